@@ -6,6 +6,7 @@
 mod archive;
 mod directory;
 mod git;
+mod gitignore;
 mod ignored;
 mod scratch;
 mod source;

@@ -1,6 +1,8 @@
 //! Commits, by the user's own git.
 
+use std::collections::HashSet;
 use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 
@@ -94,6 +96,57 @@ impl Clean {
             hash: commit.hash,
         }))
     }
+}
+
+/// Whether the repository around a directory ignores it as a whole. The path is canonical.
+pub(super) fn is_ignored(directory: &Path) -> bool {
+    top_level(directory).is_some_and(|top| top != directory)
+        && stdout(in_work_tree(directory, ["check-ignore", "--quiet"]).arg(directory)).is_some()
+}
+
+/// The ignored files and directories below a directory. `None` if Git cannot list them.
+pub(super) fn ignored_paths(directory: &Path) -> Option<HashSet<PathBuf>> {
+    let top = top_level(directory)?;
+    let status = [
+        "status",
+        "--porcelain",
+        "-z",
+        "--ignored=matching",
+        "--untracked-files=all",
+        "--ignore-submodules=all",
+        "--no-renames",
+        ".",
+    ];
+    let listed = stdout(&mut in_work_tree(directory, status))?;
+    let paths = listed
+        .split(|&byte| byte == 0)
+        .filter_map(|record| record.strip_prefix(b"!! "))
+        .map(|path| top.join(OsStr::from_bytes(path)));
+    Some(paths.collect())
+}
+
+fn top_level(directory: &Path) -> Option<PathBuf> {
+    let line = stdout(&mut in_work_tree(
+        directory,
+        ["rev-parse", "--show-toplevel"],
+    ))?;
+    std::fs::canonicalize(OsStr::from_bytes(line.strip_suffix(b"\n")?)).ok()
+}
+
+/// Runs Git on the repository that contains the directory. Hooks set `GIT_DIR`, with which Git
+/// would take the directory for the top level and miss the ignore files above it.
+fn in_work_tree<const N: usize>(directory: &Path, arguments: [&str; N]) -> Command {
+    let mut command = git(directory, arguments);
+    for variable in ["GIT_DIR", "GIT_WORK_TREE", "GIT_INDEX_FILE"] {
+        command.env_remove(variable);
+    }
+    command
+}
+
+/// The output of a command that succeeded.
+fn stdout(command: &mut Command) -> Option<Vec<u8>> {
+    let output = command.output().ok()?;
+    output.status.success().then_some(output.stdout)
 }
 
 fn short(commit: &Commit) -> Result<String, Failure> {

@@ -5,8 +5,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use ignore::gitignore::{Gitignore, GitignoreBuilder};
-use ignore::{DirEntry, WalkBuilder};
 
+use super::gitignore::GitRules;
 use crate::failure::Failure;
 
 /// Directories of version control.
@@ -15,36 +15,39 @@ const NEVER: &[&str] = &[".git", ".hg", ".svn", ".jj"];
 /// All entries below `root` that belong to the artefact, as paths below it, sorted by bytes.
 pub(super) fn walk(root: &Path) -> Result<Vec<PathBuf>, Failure> {
     let docker = docker_rules(root)?;
-    let walk = WalkBuilder::new(root)
-        .standard_filters(false)
-        .git_ignore(true)
-        .require_git(false)
-        .follow_links(false)
-        .filter_entry(|entry| !is_version_control(entry))
-        .build();
-    let mut paths = Vec::new();
-    for entry in walk {
-        let entry = entry
-            .map_err(|error| Failure::failed(format!("cannot read the directory: {error}")))?;
-        let Ok(path) = entry.path().strip_prefix(root) else {
-            continue;
-        };
-        let is_directory = entry.file_type().is_some_and(|kind| kind.is_dir());
-        // Directories come with their files: Docker's rules may take back single ones.
-        let kept = !is_directory
-            && !docker
-                .matched_path_or_any_parents(entry.path(), false)
-                .is_ignore();
-        if kept {
-            paths.push(path.to_owned());
-        }
-    }
+    let mut paths = files(root)
+        .map_err(|error| Failure::failed(format!("cannot read {}: {error}", root.display())))?;
+    paths.retain(|path| {
+        let found = docker.matched_path_or_any_parents(root.join(path), false);
+        !found.is_ignore()
+    });
     paths.sort();
     Ok(paths)
 }
 
-fn is_version_control(entry: &DirEntry) -> bool {
-    entry.depth() > 0 && NEVER.iter().any(|name| entry.file_name() == *name)
+/// Everything but directories that Git does not ignore.
+fn files(root: &Path) -> std::io::Result<Vec<PathBuf>> {
+    let root = root.canonicalize()?;
+    let mut paths = Vec::new();
+    let mut pending = vec![(PathBuf::new(), GitRules::at(&root)?)];
+    while let Some((directory, rules)) = pending.pop() {
+        for entry in fs::read_dir(root.join(&directory))? {
+            let entry = entry?;
+            let is_directory = entry.file_type()?.is_dir();
+            if NEVER.iter().any(|name| entry.file_name() == *name)
+                || rules.ignores(&entry.path(), is_directory)
+            {
+                continue;
+            }
+            let path = directory.join(entry.file_name());
+            if is_directory {
+                pending.push((path, rules.enter(&entry.path())?));
+            } else {
+                paths.push(path);
+            }
+        }
+    }
+    Ok(paths)
 }
 
 /// Docker anchors every pattern at the root; git lets one without a slash match anywhere.

@@ -11,6 +11,7 @@ mod contexts;
 mod environments;
 mod failover;
 mod fake;
+mod gitignore;
 mod promotions;
 mod releases;
 mod repository;

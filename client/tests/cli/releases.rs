@@ -11,7 +11,7 @@ use crate::run::line;
 use crate::transcript::end;
 
 /// Paths of the files in an archive; git also puts the commit's hash into a global header.
-fn names(tar: &[u8]) -> Vec<String> {
+pub(crate) fn names(tar: &[u8]) -> Vec<String> {
     let mut archive = tar::Archive::new(tar);
     let entries = archive.entries().unwrap().map(Result::unwrap);
     let files = entries.filter(|entry| !entry.header().entry_type().is_pax_global_extensions());

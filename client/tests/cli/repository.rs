@@ -26,6 +26,15 @@ impl Repository {
         self.directory.path()
     }
 
+    /// Writes files, with their directories.
+    pub(crate) fn write(&self, files: &[(&str, &str)]) {
+        for (path, text) in files {
+            let path = self.path().join(path);
+            std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+            std::fs::write(path, text).unwrap();
+        }
+    }
+
     /// The full hash of its commit.
     pub(crate) fn head(&self) -> String {
         self.git(&["rev-parse", "HEAD"])

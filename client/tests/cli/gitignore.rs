@@ -1,0 +1,100 @@
+//! Files that Git ignores are not uploaded.
+
+use crate::fake::Fake;
+use crate::releases::names;
+use crate::repository::Repository;
+use crate::run::line;
+
+/// An app in `shop`, with one file for each place that ignore rules come from.
+fn monorepo() -> Repository {
+    let repository = Repository::new("one");
+    repository.write(&[
+        (".gitignore", "\u{feff}.env\r\n*.log\r\nvendor/\r\n"),
+        (".git/info/exclude", "/shop/notes\n"),
+        ("home/git/ignore", "*.swp\n"),
+        ("shop/.gitignore", "!kept.log\n"),
+        ("shop/fleet.yml", "services: {}"),
+        ("shop/.env", ""),
+        ("shop/a.swp", ""),
+        ("shop/kept.log", ""),
+        ("shop/new/ä b\n.log", ""),
+        ("shop/new/page", ""),
+        ("shop/notes", ""),
+        ("shop/vendor/lib", ""),
+    ]);
+    repository
+}
+
+const KEPT: [&str; 4] = [".gitignore", "fleet.yml", "kept.log", "new/page"];
+
+async fn uploaded(repository: &Repository, variables: &[(&str, &str)]) -> Vec<String> {
+    let fake = Fake::default();
+    let address = fake.serve().await;
+    let mut command = line("release create ./shop --no-wait -a shop", &[&address])
+        .directory(repository.path())
+        .process();
+    command
+        .env("HOME", repository.path().join("home"))
+        .env("XDG_CONFIG_HOME", repository.path().join("home"))
+        .env("GIT_CONFIG_GLOBAL", "/dev/null")
+        .env("GIT_CONFIG_NOSYSTEM", "1")
+        .envs(variables.iter().copied());
+    let output = command.output().await.unwrap();
+    assert!(output.status.success(), "{output:?}");
+    names(&fake.script.lock().unwrap().blobs[0].1)
+}
+
+#[tokio::test]
+async fn rules_outside_the_directory_apply_with_and_without_git() {
+    let repository = monorepo();
+    assert_eq!(uploaded(&repository, &[]).await, KEPT);
+    for variable in [
+        ("PATH", "/nonexistent"),
+        ("GIT_TEST_ASSUME_DIFFERENT_OWNER", "1"),
+    ] {
+        assert_eq!(uploaded(&repository, &[variable]).await, KEPT);
+    }
+}
+
+#[tokio::test]
+async fn rules_apply_in_a_git_hook() {
+    let repository = monorepo();
+    let git_dir = repository.path().join(".git");
+    let variable = ("GIT_DIR", git_dir.to_str().unwrap());
+    assert_eq!(uploaded(&repository, &[variable]).await, KEPT);
+}
+
+#[tokio::test]
+async fn tracked_files_stay() {
+    let repository = monorepo();
+    repository.write(&[("shop/vendor/patched", "")]);
+    repository.git(&["add", "-f", "shop/vendor/patched"]);
+    let expected = [&KEPT[..], &["vendor/patched"]].concat();
+    assert_eq!(uploaded(&repository, &[]).await, expected);
+}
+
+#[tokio::test]
+async fn a_nested_repository_has_its_own_rules() {
+    let repository = monorepo();
+    repository.git(&["init", "-q", "shop/theme"]);
+    repository.write(&[
+        ("shop/theme/.git/info/exclude", "key"),
+        ("shop/theme/key", ""),
+        ("shop/theme/a.log", ""),
+    ]);
+    let expected = [&KEPT[..], &["theme/a.log"]].concat();
+    assert_eq!(uploaded(&repository, &[]).await, expected);
+}
+
+#[tokio::test]
+async fn an_ignored_directory_can_be_released_by_name() {
+    let repository = Repository::new("one");
+    repository.write(&[
+        (".gitignore", "*"),
+        ("shop/.gitignore", ".*"),
+        ("shop/.env", ""),
+        ("shop/app", ""),
+        ("shop/fleet.yml", "services: {}"),
+    ]);
+    assert_eq!(uploaded(&repository, &[]).await, ["app", "fleet.yml"]);
+}

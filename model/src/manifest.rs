@@ -9,6 +9,7 @@ mod health;
 mod interpolate;
 mod later;
 mod scale;
+mod security;
 mod service;
 mod variables;
 
@@ -19,6 +20,7 @@ pub use self::{
     health::{Health, Liveness, Startup, Timings},
     interpolate::{interpolated, names_in},
     scale::{Resources, Scale, Targets},
+    security::SecurityContext,
     service::{
         Affinity, Build, DEFAULT_TERMINATION_GRACE, Deployment, Lifecycle, Port, Run, Scheme,
         Service, SourceStep,

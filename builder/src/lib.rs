@@ -1,0 +1,1 @@
+//! Makes one image: builds a Dockerfile or pulls from a registry.

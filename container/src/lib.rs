@@ -1,0 +1,1 @@
+//! Runs one container: root file system, OCI runtime and network.

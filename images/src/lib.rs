@@ -1,0 +1,1 @@
+//! Container image formats: configuration, archives and layers.

@@ -1,1 +1,18 @@
 //! Container image formats: configuration, archives and layers.
+//!
+//! All functions block. All input is untrusted: its size is limited and its digests are verified.
+
+pub mod archive;
+mod config;
+mod error;
+pub mod layer;
+mod reference;
+pub mod space;
+mod stream;
+mod tar_entry;
+
+pub use self::{
+    config::{ConfigError, Healthcheck, ImageConfig, host_architecture},
+    error::Error,
+    reference::{ReferenceError, check_reference},
+};

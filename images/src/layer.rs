@@ -1,0 +1,130 @@
+//! Layers as blobs and as overlayfs directories.
+//!
+//! A layer blob is [`MARKER`] followed by the layer's tar, compressed with zstd. Its name is the
+//! digest of the uncompressed tar (the diffID), so the source's compression does not affect it.
+
+mod directory;
+mod extract;
+mod metadata;
+
+use std::{
+    fs::{self, File, Permissions},
+    io::{self, BufReader, Read, Write},
+    os::unix::fs::PermissionsExt as _,
+    path::Path,
+};
+
+use fleet_model::ids::Digest;
+use rustix::{
+    fs::{CWD, RenameFlags},
+    io::Errno,
+};
+
+use self::{directory::Root, extract::extract};
+pub use crate::Error;
+use crate::{
+    stream::{BUFFER, VerifyingReader, for_each_chunk, read_up_to},
+    tar_entry::{Entry, padding},
+};
+
+/// Distinguishes layers from other blobs. It is a skippable frame, so `zstd -d` reads the blob.
+pub const MARKER: [u8; 21] = *b"\x50\x2a\x4d\x18\x0d\0\0\0fleet-layer-1";
+
+/// The size limit of an uncompressed layer.
+pub const LARGEST: u64 = 32 << 30;
+
+const ZSTD_LEVEL: i32 = 3;
+
+/// Up to this many entries are synced one by one. `syncfs` is faster for more, but it also waits for
+/// the writes of every other process.
+const SMALL_LAYER: u64 = 64;
+
+/// Converts a tar, plain or compressed with gzip or zstd, to a blob and returns the blob's size.
+///
+/// The same tar always gives the same bytes. After an error the caller must discard the output.
+pub fn encode(input: impl Read, expected: &Digest, out: impl Write) -> Result<u64, Error> {
+    VerifyingReader::new(input, expected)
+        .and_then(|tar| compress(tar, out))
+        .map_err(|error| Error::io(format!("store layer {expected:.12}"), error))
+}
+
+fn compress(tar: impl Read, mut out: impl Write) -> io::Result<u64> {
+    let mut size = 0;
+    let mut drain = |compressed: &mut Vec<u8>| {
+        size += compressed.len() as u64;
+        out.write_all(compressed).map(|()| compressed.clear())
+    };
+    let mut encoder = zstd::Encoder::new(MARKER.to_vec(), ZSTD_LEVEL)?;
+    // Fixed chunks make the output independent of how the input arrives.
+    for_each_chunk(tar, |chunk| {
+        encoder.write_all(chunk)?;
+        drain(encoder.get_mut())
+    })?;
+    drain(&mut encoder.finish()?)?;
+    out.flush()?;
+    Ok(size)
+}
+
+/// Unpacks a blob or a tar as a lower directory for overlayfs. Requires root.
+///
+/// `directory` appears only when it is complete, verified and synced. If it already exists, it is
+/// kept. A killed process leaves a sibling whose name starts with `.`, for the caller to remove.
+///
+/// The parent must exist. Only root may have access to it: layers contain set-user-ID programs.
+pub fn unpack(blob: impl Read, expected: &Digest, directory: &Path) -> Result<(), Error> {
+    let failed = |error| Error::io(format!("unpack layer {expected:.12}"), error);
+    let directory = std::path::absolute(directory).map_err(failed)?;
+    let parent = directory.parent().unwrap_or(&directory);
+    let staging = tempfile::Builder::new()
+        .prefix(".unpack-")
+        .permissions(Permissions::from_mode(0o700))
+        .tempdir_in(parent)
+        .map_err(failed)?;
+    let root = Root::open(staging.path()).map_err(failed)?;
+    let tar = VerifyingReader::new(blob, expected).map_err(failed)?;
+    let mut tar = BufReader::with_capacity(BUFFER, tar);
+    let mut entries = 0;
+    while let Some(entry) = Entry::read(&mut tar).map_err(failed)? {
+        let mut content = tar.by_ref().take(entry.size);
+        extract(&root, &entry, &mut content).map_err(|error| {
+            let path = &entry.path;
+            Error::io(format!("unpack {path:?} of layer {expected:.12}"), error)
+        })?;
+        io::copy(&mut content, &mut io::sink()).map_err(failed)?;
+        read_up_to(&mut tar, padding(entry.size)).map_err(failed)?;
+        entries += 1;
+    }
+    // The digest covers the end blocks too, and is checked at the end of the stream.
+    io::copy(&mut tar, &mut io::sink()).map_err(failed)?;
+    publish(&root, entries, &directory).map_err(failed)?;
+    File::open(parent)
+        .and_then(|parent| parent.sync_all())
+        .map_err(failed)
+}
+
+fn publish(root: &Root, entries: u64, directory: &Path) -> io::Result<()> {
+    root.file.set_permissions(Permissions::from_mode(0o755))?;
+    if entries <= SMALL_LAYER {
+        sync_tree(root.path)?;
+    } else {
+        rustix::fs::syncfs(&root.file)?;
+    }
+    // A plain rename would replace an empty layer that is already mounted.
+    match rustix::fs::renameat_with(CWD, root.path, CWD, directory, RenameFlags::NOREPLACE) {
+        Ok(()) | Err(Errno::EXIST) => Ok(()),
+        Err(error) => Err(error.into()),
+    }
+}
+
+fn sync_tree(directory: &Path) -> io::Result<()> {
+    for entry in fs::read_dir(directory)? {
+        let entry = entry?;
+        let kind = entry.file_type()?;
+        if kind.is_dir() {
+            sync_tree(&entry.path())?;
+        } else if kind.is_file() {
+            File::open(entry.path())?.sync_all()?;
+        }
+    }
+    File::open(directory)?.sync_all()
+}

@@ -1,0 +1,84 @@
+//! Owners, modes, extended attributes and times of unpacked files.
+
+use std::{ffi::OsStr, fs::File, io};
+
+use rustix::{
+    fs::{AtFlags, Gid, Mode, Timestamps, Uid, XattrFlags},
+    io::Errno,
+};
+
+use super::directory::Root;
+use crate::{error::invalid, tar_entry::Entry};
+
+const CAPABILITY: &str = "security.capability";
+
+/// Refuses attributes that control overlayfs: `redirect` and `metacopy` point to other files.
+pub(super) fn check(entry: &Entry) -> io::Result<()> {
+    for (name, _) in &entry.xattrs {
+        // A builder that runs on overlayfs can leak these three. They are dropped.
+        if overlay_attribute(name).is_some_and(|key| !matches!(key, "origin" | "impure" | "uuid")) {
+            return Err(invalid(format!(
+                "attribute {name:?} is reserved for overlayfs"
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// Sets the metadata of a regular file or a directory.
+pub(super) fn apply(root: &Root, file: &File, entry: &Entry) -> io::Result<()> {
+    // The owner comes first, because changing it clears set-user-ID bits and capabilities.
+    let (uid, gid) = owner(entry)?;
+    rustix::fs::fchown(file, Some(uid), Some(gid))?;
+    rustix::fs::fchmod(file, Mode::from_raw_mode(entry.mode))?;
+    for (name, value) in entry.xattrs.iter().filter(|(name, _)| is_kept(name)) {
+        root.ensure_space(value.len() as u64)?;
+        match rustix::fs::fsetxattr(file, name, value, XattrFlags::empty()) {
+            Err(Errno::NOTSUP) if name != CAPABILITY => {}
+            // ext4 returns ENOSPC when the attributes of a file exceed one block.
+            Err(Errno::INVAL | Errno::RANGE | Errno::TOOBIG | Errno::NOSPC) => {
+                return Err(invalid(format!(
+                    "attribute {name:?} is invalid or too large"
+                )));
+            }
+            result => result?,
+        }
+    }
+    Ok(rustix::fs::futimens(file, &times(entry))?)
+}
+
+/// Sets the owner and times of a symbolic link or a FIFO without opening it.
+pub(super) fn apply_at(parent: &File, name: &OsStr, entry: &Entry) -> io::Result<()> {
+    let (uid, gid) = owner(entry)?;
+    let flags = AtFlags::SYMLINK_NOFOLLOW;
+    rustix::fs::chownat(parent, name, Some(uid), Some(gid), flags)?;
+    Ok(rustix::fs::utimensat(parent, name, &times(entry), flags)?)
+}
+
+/// Other attributes, such as SELinux labels, describe the machine that built the image.
+fn is_kept(name: &str) -> bool {
+    name == CAPABILITY
+        || name.starts_with("system.posix_acl_")
+        || (name.starts_with("user.") && overlay_attribute(name).is_none())
+}
+
+fn overlay_attribute(name: &str) -> Option<&str> {
+    name.strip_prefix("trusted.overlay.")
+        .or_else(|| name.strip_prefix("user.overlay."))
+}
+
+fn owner(entry: &Entry) -> io::Result<(Uid, Gid)> {
+    // chown reads the largest value as "unchanged", which would leave the file owned by root.
+    let id = |id: u64| match u32::try_from(id) {
+        Ok(id) if id < u32::MAX => Ok(id),
+        _ => Err(invalid(format!("user or group ID {id} is out of range"))),
+    };
+    Ok((Uid::from_raw(id(entry.uid)?), Gid::from_raw(id(entry.gid)?)))
+}
+
+fn times(entry: &Entry) -> Timestamps {
+    Timestamps {
+        last_access: entry.mtime,
+        last_modification: entry.mtime,
+    }
+}

@@ -1,0 +1,202 @@
+//! Reads the headers of one tar entry, with its GNU and PAX extensions.
+//!
+//! `tar::Archive` does not suit layers. It buffers extension headers of any size, splits PAX records
+//! at newlines, which binary attributes contain, and requires padding after the last file.
+
+use std::{
+    ffi::OsStr,
+    io::{self, Read},
+    os::unix::ffi::OsStrExt as _,
+    path::{Component, Path, PathBuf},
+    str::FromStr,
+};
+
+use rustix::fs::Timespec;
+use tar::{EntryType, Header};
+
+use crate::{error::invalid, stream::read_up_to};
+
+const BLOCK: usize = 512;
+const MAX_EXTENSION: u64 = 1 << 20;
+const MAX_PATH: usize = 4095;
+
+pub(crate) struct Entry {
+    pub(crate) kind: EntryType,
+    pub(crate) path: PathBuf,
+    pub(crate) link: PathBuf,
+    /// Bytes of content that follow the header, without [`padding`].
+    pub(crate) size: u64,
+    pub(crate) mode: u32,
+    pub(crate) uid: u64,
+    pub(crate) gid: u64,
+    pub(crate) mtime: Timespec,
+    /// Major and minor number.
+    pub(crate) device: (u32, u32),
+    pub(crate) xattrs: Vec<(String, Vec<u8>)>,
+}
+
+impl Entry {
+    /// Reads up to the content of the next entry. Returns `None` at the end of the tar.
+    pub(crate) fn read(tar: &mut impl Read) -> io::Result<Option<Self>> {
+        let (mut path, mut link, mut pax) = (None, None, Vec::new());
+        let header = loop {
+            let Some(header) = read_header(tar)? else {
+                return Ok(None);
+            };
+            match header.entry_type() {
+                EntryType::GNULongName => path = Some(read_extension(tar, &header)?),
+                EntryType::GNULongLink => link = Some(read_extension(tar, &header)?),
+                EntryType::XHeader => pax = read_extension(tar, &header)?,
+                EntryType::XGlobalHeader => drop(read_extension(tar, &header)?),
+                _ => break header,
+            }
+        };
+        let fields = header.as_old();
+        let link = link.or_else(|| header.link_name_bytes().map(Into::into));
+        let mut entry = Self {
+            kind: header.entry_type(),
+            path: parse_path(&path.unwrap_or_else(|| header.path_bytes().into()))?,
+            link: parse_path(&link.unwrap_or_default())?,
+            size: number(&fields.size, header.entry_size())?,
+            mode: number(&fields.mode, header.mode())? & 0o7777,
+            uid: number(&fields.uid, header.uid())?,
+            gid: number(&fields.gid, header.gid())?,
+            mtime: Timespec {
+                tv_sec: number(&fields.mtime, header.mtime())?.cast_signed(),
+                tv_nsec: 0,
+            },
+            device: (
+                header.device_major().ok().flatten().unwrap_or(0),
+                header.device_minor().ok().flatten().unwrap_or(0),
+            ),
+            xattrs: Vec::new(),
+        };
+        entry.apply_pax(&pax)?;
+        // The V7 format marks a directory only with a trailing slash.
+        if fields.linkflag == [0] && entry.path.as_os_str().as_bytes().ends_with(b"/") {
+            entry.kind = EntryType::Directory;
+        }
+        // Links, devices, directories and FIFOs have no content, even if a size is set.
+        if matches!(entry.kind.as_byte(), b'1'..=b'6') {
+            entry.size = 0;
+        }
+        Ok(Some(entry))
+    }
+
+    fn apply_pax(&mut self, mut records: &[u8]) -> io::Result<()> {
+        let malformed = || invalid("a PAX header is malformed");
+        while !records.is_empty() {
+            let (key, value) = next_record(&mut records).ok_or_else(malformed)?;
+            if let Some(name) = key.strip_prefix(b"SCHILY.xattr.") {
+                let name = String::from_utf8_lossy(name).into_owned();
+                self.xattrs.push((name, value.to_vec()));
+            }
+            match key {
+                _ if value.is_empty() => {}
+                b"path" | b"GNU.sparse.name" => self.path = parse_path(value)?,
+                b"linkpath" => self.link = parse_path(value)?,
+                b"size" => self.size = decimal(value).ok_or_else(malformed)?,
+                b"uid" => self.uid = decimal(value).ok_or_else(malformed)?,
+                b"gid" => self.gid = decimal(value).ok_or_else(malformed)?,
+                b"mtime" => self.mtime = parse_time(value).ok_or_else(malformed)?,
+                _ if key.starts_with(b"GNU.sparse.") => self.kind = EntryType::GNUSparse,
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The bytes between content of this size and the next header.
+pub(crate) fn padding(size: u64) -> usize {
+    (size.wrapping_neg() % BLOCK as u64) as usize
+}
+
+/// Makes a path relative to the root of the tar and removes `.` and `..` lexically.
+pub(crate) fn normalize(path: &Path) -> io::Result<PathBuf> {
+    let mut normal = PathBuf::new();
+    for component in path.components() {
+        if let Component::Normal(name) = component {
+            normal.push(name);
+        } else if component == Component::ParentDir && !normal.pop() {
+            return Err(invalid(format!("{path:?} is outside the root directory")));
+        }
+    }
+    Ok(normal)
+}
+
+pub(crate) fn truncated() -> io::Error {
+    invalid("the tar is truncated")
+}
+
+fn read_header(tar: &mut impl Read) -> io::Result<Option<Header>> {
+    let block = read_up_to(tar, BLOCK)?;
+    // Some tools omit the end blocks, so no bytes at all also end the tar.
+    if block.iter().all(|byte| *byte == 0) {
+        return Ok(None);
+    }
+    if block.len() == BLOCK {
+        let mut header = Header::from_byte_slice(&block).clone();
+        let stored = header.cksum().ok();
+        header.set_cksum();
+        if stored == header.cksum().ok() {
+            return Ok(Some(header));
+        }
+    }
+    Err(invalid("it is not a tar, or it is corrupt or truncated"))
+}
+
+fn read_extension(tar: &mut impl Read, header: &Header) -> io::Result<Vec<u8>> {
+    let size = number(&header.as_old().size, header.entry_size())?;
+    if size > MAX_EXTENSION {
+        let limit = MAX_EXTENSION >> 20;
+        return Err(invalid(format!("a tar header is larger than {limit} MiB")));
+    }
+    let mut data = read_up_to(tar, size as usize + padding(size))?;
+    if data.len() < size as usize {
+        return Err(truncated());
+    }
+    data.truncate(size as usize);
+    Ok(data)
+}
+
+/// A blank numeric field means zero.
+fn number<T: Default>(field: &[u8], parsed: io::Result<T>) -> io::Result<T> {
+    if field.iter().all(|byte| matches!(byte, 0 | b' ')) {
+        return Ok(T::default());
+    }
+    parsed.map_err(|_| invalid("a tar header contains an invalid number"))
+}
+
+fn parse_path(bytes: &[u8]) -> io::Result<PathBuf> {
+    let bytes = split_once(bytes, 0).map_or(bytes, |(path, _)| path);
+    if bytes.len() > MAX_PATH {
+        return Err(invalid(format!("a path is longer than {MAX_PATH} bytes")));
+    }
+    Ok(OsStr::from_bytes(bytes).into())
+}
+
+/// Takes one `LENGTH KEY=VALUE\n` from the front. The length covers the whole record.
+fn next_record<'a>(records: &mut &'a [u8]) -> Option<(&'a [u8], &'a [u8])> {
+    let (length, _) = split_once(records, b' ')?;
+    let record = records.split_off(..decimal::<usize>(length)?)?;
+    split_once(record.get(length.len() + 1..)?.strip_suffix(b"\n")?, b'=')
+}
+
+fn parse_time(value: &[u8]) -> Option<Timespec> {
+    let (seconds, fraction) = split_once(value, b'.').unwrap_or((value, b""));
+    let nanos: u32 = decimal(&[fraction, b"000000000"].concat()[..9])?;
+    Some(Timespec {
+        tv_sec: decimal(seconds)?,
+        tv_nsec: nanos.into(),
+    })
+}
+
+fn decimal<T: FromStr>(digits: &[u8]) -> Option<T> {
+    str::from_utf8(digits).ok()?.parse().ok()
+}
+
+fn split_once(bytes: &[u8], separator: u8) -> Option<(&[u8], &[u8])> {
+    let at = bytes.iter().position(|byte| *byte == separator)?;
+    Some((&bytes[..at], &bytes[at + 1..]))
+}

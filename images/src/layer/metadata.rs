@@ -11,6 +11,7 @@ use super::directory::Root;
 use crate::{error::invalid, tar_entry::Entry};
 
 const CAPABILITY: &str = "security.capability";
+const NOBODY: u16 = 65534;
 
 /// Refuses attributes that control overlayfs: `redirect` and `metacopy` point to other files.
 pub(super) fn check(entry: &Entry) -> io::Result<()> {
@@ -28,7 +29,7 @@ pub(super) fn check(entry: &Entry) -> io::Result<()> {
 /// Sets the metadata of a regular file or a directory.
 pub(super) fn apply(root: &Root, file: &File, entry: &Entry) -> io::Result<()> {
     // The owner comes first, because changing it clears set-user-ID bits and capabilities.
-    let (uid, gid) = owner(entry)?;
+    let (uid, gid) = owner(entry);
     rustix::fs::fchown(file, Some(uid), Some(gid))?;
     rustix::fs::fchmod(file, Mode::from_raw_mode(entry.mode))?;
     for (name, value) in entry.xattrs.iter().filter(|(name, _)| is_kept(name)) {
@@ -49,7 +50,7 @@ pub(super) fn apply(root: &Root, file: &File, entry: &Entry) -> io::Result<()> {
 
 /// Sets the owner and times of a symbolic link or a FIFO without opening it.
 pub(super) fn apply_at(parent: &File, name: &OsStr, entry: &Entry) -> io::Result<()> {
-    let (uid, gid) = owner(entry)?;
+    let (uid, gid) = owner(entry);
     let flags = AtFlags::SYMLINK_NOFOLLOW;
     rustix::fs::chownat(parent, name, Some(uid), Some(gid), flags)?;
     Ok(rustix::fs::utimensat(parent, name, &times(entry), flags)?)
@@ -67,13 +68,10 @@ fn overlay_attribute(name: &str) -> Option<&str> {
         .or_else(|| name.strip_prefix("user.overlay."))
 }
 
-fn owner(entry: &Entry) -> io::Result<(Uid, Gid)> {
-    // chown reads the largest value as "unchanged", which would leave the file owned by root.
-    let id = |id: u64| match u32::try_from(id) {
-        Ok(id) if id < u32::MAX => Ok(id),
-        _ => Err(invalid(format!("user or group ID {id} is out of range"))),
-    };
-    Ok((Uid::from_raw(id(entry.uid)?), Gid::from_raw(id(entry.gid)?)))
+/// A container maps 16-bit IDs only, and overlayfs cannot copy up a file whose owner is not mapped.
+fn owner(entry: &Entry) -> (Uid, Gid) {
+    let id = |id: u64| u16::try_from(id).unwrap_or(NOBODY).into();
+    (Uid::from_raw(id(entry.uid)), Gid::from_raw(id(entry.gid)))
 }
 
 fn times(entry: &Entry) -> Timestamps {

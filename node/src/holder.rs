@@ -10,6 +10,7 @@
 //!   takes 1 ms where cloning a large agent takes 28 (engineering/runtime.md).
 //! - No call on the loop waits for a child: not for its exec, its output, its exit or its tree.
 //! - An id is started at most once per Start; an exit is reported when nothing of its tree is left.
+//!   The exception is a process that collides with its port redirect: it is started once more.
 //! - If the holder is killed, its processes live on, and the next holder adopts exactly those whose
 //!   pid, start time and boot id match the record.
 //!
@@ -30,6 +31,7 @@ mod identity;
 mod listeners;
 mod logs;
 mod poll;
+mod port_redirect;
 mod process;
 mod record;
 mod sandbox;
@@ -49,8 +51,8 @@ pub use self::{
     client::{Client, Error, Refusal, Version},
     server::RunError,
     spec::{
-        EventKind, Exit, ExitStatus, InvalidProcessId, Landlock, Limits, Phase, ProcessEvent,
-        ProcessId, ProcessInfo, ProcessSpec, Restart, Sandbox, Usage, User,
+        EventKind, Exit, ExitStatus, InvalidProcessId, Landlock, Limits, Phase, PortRedirect,
+        ProcessEvent, ProcessId, ProcessInfo, ProcessSpec, Restart, Sandbox, Usage, User,
     },
 };
 

@@ -14,6 +14,8 @@ mod harness;
 mod listeners;
 #[path = "holder/output.rs"]
 mod output;
+#[path = "holder/port_redirect.rs"]
+mod port_redirect;
 #[path = "holder/sandbox.rs"]
 mod sandbox;
 #[path = "holder/start.rs"]

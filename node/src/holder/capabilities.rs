@@ -36,6 +36,8 @@ pub struct Capabilities {
     pub user_namespaces: bool,
     /// The exit status of processes of an earlier holder can be learned (kernel 6.15).
     pub exit_status_after_adoption: bool,
+    /// A [`PortRedirect`](super::PortRedirect) takes effect.
+    pub port_redirect: bool,
     /// Why cgroups are not used, one clause; empty when they are.
     pub cgroup_problem: String,
 }
@@ -128,6 +130,13 @@ impl Capabilities {
                 Verdict::Advisory,
                 "the kernel keeps it",
                 "lost if the holder was dead at that time; needs kernel 6.15",
+            ),
+            rung(
+                "fixed ports",
+                self.port_redirect,
+                Verdict::Absent,
+                "a plain process may listen on its manifest port instead of $PORT",
+                "a plain process must listen on $PORT; needs root, cgroup v2 and BPF",
             ),
         ]
     }

@@ -8,8 +8,8 @@ use fleet_proto::internal as pb;
 use super::{
     capabilities::{Capabilities, Cgroups},
     spec::{
-        EventKind, Exit, ExitStatus, Landlock, Limits, Phase, ProcessEvent, ProcessId, ProcessInfo,
-        ProcessSpec, Restart, Sandbox, Usage, User,
+        EventKind, Exit, ExitStatus, Landlock, Limits, Phase, PortRedirect, ProcessEvent,
+        ProcessId, ProcessInfo, ProcessSpec, Restart, Sandbox, Usage, User,
     },
 };
 
@@ -68,6 +68,10 @@ pub(super) fn spec_to_wire(spec: &ProcessSpec) -> pb::HeldSpec {
         retire_grace_ms: spec.retire_grace.map_or(0, millis),
         ready_within_ms: millis(spec.ready_within),
         tenured: spec.tenured,
+        port_redirect: spec.port_redirect.map(|ports| pb::HeldPortRedirect {
+            from: ports.from.into(),
+            to: ports.to.into(),
+        }),
     }
 }
 
@@ -130,13 +134,12 @@ pub(super) fn spec_from_wire(wire: pb::HeldSpec) -> Result<ProcessSpec, Malforme
             .then(|| Duration::from_millis(wire.retire_grace_ms)),
         ready_within: Duration::from_millis(wire.ready_within_ms),
         tenured: wire.tenured,
+        port_redirect: wire.port_redirect.map(redirect_from_wire).transpose()?,
     })
 }
 
 fn landlock_from_wire(wire: pb::held_sandbox::Paths) -> Result<Landlock, Malformed> {
     let paths = |paths: Vec<String>| paths.into_iter().map(Into::into).collect();
-    let port =
-        |port: u32| u16::try_from(port).map_err(|_| Malformed(format!("there is no port {port}")));
     Ok(Landlock {
         read: paths(wire.read),
         execute: paths(wire.execute),
@@ -144,9 +147,20 @@ fn landlock_from_wire(wire: pb::held_sandbox::Paths) -> Result<Landlock, Malform
         bind_tcp: wire
             .bind_tcp
             .into_iter()
-            .map(port)
+            .map(port_from_wire)
             .collect::<Result<_, _>>()?,
     })
+}
+
+fn redirect_from_wire(wire: pb::HeldPortRedirect) -> Result<PortRedirect, Malformed> {
+    Ok(PortRedirect {
+        from: port_from_wire(wire.from)?,
+        to: port_from_wire(wire.to)?,
+    })
+}
+
+fn port_from_wire(port: u32) -> Result<u16, Malformed> {
+    u16::try_from(port).map_err(|_| Malformed(format!("there is no port {port}")))
 }
 
 fn user_to_wire(user: User) -> pb::HeldUser {
@@ -323,6 +337,7 @@ pub(super) fn capabilities_to_wire(found: &Capabilities) -> pb::HolderCapabiliti
         own_uids: found.own_uids,
         user_namespaces: found.user_namespaces,
         exit_status_after_adoption: found.exit_status_after_adoption,
+        port_redirect: found.port_redirect,
         cgroup_problem: found.cgroup_problem.clone(),
     }
 }
@@ -344,6 +359,7 @@ pub(super) fn capabilities_from_wire(wire: pb::HolderCapabilities) -> Capabiliti
         own_uids: wire.own_uids,
         user_namespaces: wire.user_namespaces,
         exit_status_after_adoption: wire.exit_status_after_adoption,
+        port_redirect: wire.port_redirect,
         cgroup_problem: wire.cgroup_problem,
     }
 }
@@ -401,6 +417,7 @@ mod tests {
         };
         spec.notify = true;
         spec.tenured = true;
+        spec.port_redirect = Some(PortRedirect { from: 80, to: 8000 });
         spec
     }
 

@@ -78,6 +78,8 @@ pub struct ProcessSpec {
     pub ready_within: Duration,
     /// It may run only while [`renew`](super::Client::renew) is called again and again.
     pub tenured: bool,
+    /// Ignored unless [`Capabilities::port_redirect`](super::Capabilities::port_redirect) is set.
+    pub port_redirect: Option<PortRedirect>,
 }
 
 impl ProcessSpec {
@@ -99,8 +101,17 @@ impl ProcessSpec {
             retire_grace: None,
             ready_within: Duration::from_secs(60),
             tenured: false,
+            port_redirect: None,
         }
     }
+}
+
+/// A TCP bind of port `from` binds port `to` instead, unless the process has bound `to` itself.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct PortRedirect {
+    /// The holder adds it to [`Landlock::bind_tcp`] while the redirect is in effect.
+    pub from: u16,
+    pub to: u16,
 }
 
 /// Whose rights a process has. Supplementary groups are always emptied.

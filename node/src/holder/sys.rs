@@ -1,6 +1,8 @@
 //! System calls that no safe wrapper offers, each made safe here.
 #![allow(unsafe_code)]
 
+pub(super) mod bpf;
+
 use std::{
     io,
     mem::MaybeUninit,

@@ -5,7 +5,7 @@ use std::fs;
 use super::{
     super::{
         cgroup::{Kind, Place, Unusable},
-        sys,
+        port_redirect, sys,
     },
     Capabilities, Cgroups,
 };
@@ -31,6 +31,11 @@ pub(in super::super) fn probe(place: &Result<Place, Unusable>) -> Capabilities {
             && maps_every_uid(&fs::read_to_string("/proc/self/uid_map").unwrap_or_default()),
         user_namespaces: sys::may_create_user_namespace(),
         exit_status_after_adoption: sys::keeps_exit_status(),
+        port_redirect: place.as_ref().is_ok_and(|place| {
+            port_redirect::probe(place, sys::landlock_abi())
+                .inspect_err(|error| tracing::info!(%error, "fixed ports are not supported"))
+                .is_ok()
+        }),
         cgroup_problem: place
             .as_ref()
             .err()

@@ -10,10 +10,11 @@ use super::{
         identity::Identity,
         logs::Stream,
         poll::Source,
+        port_redirect::{AttachedRedirect, LANDLOCK_PORTS_ABI},
         process::{ExecFailure, Main, Process},
         sandbox,
         spawn::{self, Failed, Gifts, Step},
-        spec::{Phase, ProcessId, ProcessSpec},
+        spec::{Phase, ProcessId, ProcessSpec, Sandbox},
         tree,
     },
     Table,
@@ -54,6 +55,8 @@ impl Table {
             Some(place) => Some(Cgroup::create(place, id.as_str(), &process.spec.limits)?),
             None => None,
         };
+        let mut sandbox = process.spec.sandbox.clone();
+        process.redirect = self.redirect_port(process, &mut sandbox);
         process.fifos.make(process.spec.user, process.spec.notify)?;
         self.open_fifos(process)?;
         // Before the clone: should this holder die between the two, the next one finds the cgroup.
@@ -84,7 +87,7 @@ impl Table {
             ],
             listeners: listeners.map(std::os::fd::AsFd::as_fd).collect(),
             notify: notify.as_ref().map(std::os::fd::AsFd::as_fd),
-            sandbox: sandbox::build(&process.spec.sandbox, &process.fifos.outputs())
+            sandbox: sandbox::build(&sandbox, &process.fifos.outputs())
                 .map_err(io::Error::other)?,
             cgroup: process.cgroup.as_ref(),
             env: self.environment(&process.spec),
@@ -105,6 +108,24 @@ impl Table {
             end: None,
         });
         Ok(())
+    }
+
+    /// Attaches the port redirect and, only if that succeeds, lets `sandbox` allow the fixed port.
+    fn redirect_port(&self, process: &Process, sandbox: &mut Sandbox) -> Option<AttachedRedirect> {
+        let (id, ports) = (&process.spec.id, process.spec.port_redirect?);
+        if !self.capabilities.port_redirect || ports.from == ports.to {
+            return None;
+        }
+        let confined =
+            sandbox.landlock.is_some() && self.capabilities.landlock_abi >= LANDLOCK_PORTS_ABI;
+        // A failure is not fatal: a process that uses $PORT needs no redirect.
+        let redirect = AttachedRedirect::attach(process.cgroup.as_ref()?, ports, confined)
+            .inspect_err(|error| tracing::warn!(%id, %error, "cannot redirect the fixed port"))
+            .ok()?;
+        if let Some(rules) = &mut sandbox.landlock {
+            rules.bind_tcp.push(ports.from);
+        }
+        Some(redirect)
     }
 
     /// The variables of the spec and those that tell of the gifts.

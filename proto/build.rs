@@ -5,7 +5,10 @@ use std::path::{Path, PathBuf};
 use prost::Message as _;
 
 /// What holds open keys and is printed without them (`src/silent.rs`).
-const WITH_KEYS: [&str; 3] = [
+const WITH_KEYS: [&str; 6] = [
+    ".fleet.v1.AddRegistryRequest",
+    ".fleet.internal.ImageOrder",
+    ".fleet.internal.RegistryAccess",
     ".fleet.v1.AddCertificateRequest",
     ".fleet.internal.ServedCertificate",
     ".fleet.internal.TicketKey",

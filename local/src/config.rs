@@ -6,6 +6,7 @@
 //! plus identity: what `control` and `ingress` run on. Nothing here talks to the network.
 
 mod access_lines;
+mod containers;
 mod disk;
 mod endpoint;
 mod file;
@@ -20,6 +21,7 @@ mod roles;
 mod seat;
 mod settings;
 
+pub use self::containers::{Containers, ContainersError};
 pub use access_lines::{AccessLines, AccessLinesError};
 pub use disk::{sync_directory, write_atomic};
 pub use endpoint::{Endpoint, EndpointError};

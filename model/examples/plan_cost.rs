@@ -189,6 +189,8 @@ impl Cluster {
             holder: NodeId(1),
             environment: None,
             description: None,
+            images: Vec::new(),
+            layers: Vec::new(),
         }));
         let second = self.state.nodes.keys().copied().nth(1).unwrap_or(NodeId(1));
         self.commit(Command::RecordCopy {

@@ -114,6 +114,8 @@ impl Cluster {
                 holder: NodeId(1),
                 environment: None,
                 description: None,
+                images: Vec::new(),
+                layers: Vec::new(),
             }),
             Command::RecordCopy {
                 digest: fits(Digest::parse(&format!("{number:064x}"))),

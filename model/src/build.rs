@@ -6,7 +6,8 @@ use imbl::OrdSet;
 
 use crate::{
     Time,
-    ids::{AppName, BuildId, Digest, NodeId},
+    ids::{AppName, BuildId, Digest, NodeId, ServiceName},
+    image::{BuildImage, Image},
     manifest::Manifest,
     time::Millis,
 };
@@ -29,9 +30,15 @@ pub struct Build {
     /// The step that is to make the artefact; `None` once it has, and where none is asked for.
     pub step: Option<BuildStep>,
     /// What the step said, once it has ended.
-    pub log: Option<BuildLog>,
+    pub log: Option<Blob>,
     /// Control nodes that hold a verified copy of the archive.
     pub holders: OrdSet<NodeId>,
+    /// Services that are in none of them run as plain processes.
+    pub images: Vec<BuildImage>,
+    /// The distinct layers of all its images, sorted by digest.
+    pub layers: Vec<Blob>,
+    /// The worker that built its Dockerfiles and has their layer cache.
+    pub builder: Option<NodeId>,
     pub created: Time,
     pub updated: Time,
     /// Log index of the last change.
@@ -39,11 +46,75 @@ pub struct Build {
 }
 
 impl Build {
-    /// Everything kept for it, each with its size and who holds it: the archive and the log.
-    pub fn kept(&self) -> impl Iterator<Item = (&Digest, u64, &OrdSet<NodeId>)> {
-        let log = self.log.iter();
+    /// The archive and the layers, each with its size and the nodes that hold it.
+    pub fn content(&self) -> impl Iterator<Item = (&Digest, u64, &OrdSet<NodeId>)> {
         std::iter::once((&self.digest, self.size, &self.holders))
-            .chain(log.map(|log| (&log.digest, log.size, &log.holders)))
+            .chain(self.layers.iter().map(Blob::parts))
+    }
+
+    /// Everything stored for it: [`Self::content`], then the log.
+    pub fn kept(&self) -> impl Iterator<Item = (&Digest, u64, &OrdSet<NodeId>)> {
+        self.content().chain(self.log.iter().map(Blob::parts))
+    }
+
+    pub(crate) fn holders_mut(&mut self) -> impl Iterator<Item = (&Digest, &mut OrdSet<NodeId>)> {
+        let blobs = self.layers.iter_mut().chain(&mut self.log);
+        std::iter::once((&self.digest, &mut self.holders))
+            .chain(blobs.map(|blob| (&blob.digest, &mut blob.holders)))
+    }
+
+    /// The lowest number of copies of any part of its content.
+    #[must_use]
+    pub fn copies(&self) -> usize {
+        let copies = self.content().map(|(.., holders)| holders.len());
+        copies.min().unwrap_or(0)
+    }
+
+    /// The image that a service runs; `None` for a plain process.
+    #[must_use]
+    pub fn image_of(&self, service: &ServiceName) -> Option<&Image> {
+        let mut images = self.images.iter();
+        images
+            .find(|image| image.services.contains(service))?
+            .image
+            .as_ref()
+    }
+
+    /// The image of a service's init step, if the manifest names a separate one.
+    #[must_use]
+    pub fn init_image_of(&self, service: &ServiceName) -> Option<&Image> {
+        let mut images = self.images.iter();
+        images
+            .find(|image| image.init_steps.contains(service))?
+            .image
+            .as_ref()
+    }
+
+    /// All images that a frontend of a service needs.
+    pub fn images_of(&self, service: &ServiceName) -> impl Iterator<Item = &Image> + use<'_> {
+        self.image_of(service)
+            .into_iter()
+            .chain(self.init_image_of(service))
+    }
+
+    /// The images that a worker must still build or pull.
+    pub fn pending_images(&self) -> impl Iterator<Item = &BuildImage> {
+        self.images.iter().filter(|image| image.image.is_none())
+    }
+
+    /// Whether the worker of its step needs this capability.
+    #[must_use]
+    pub fn needs(&self, capability: &str) -> bool {
+        self.pending_images()
+            .any(|image| image.source.needs() == capability)
+    }
+
+    #[must_use]
+    pub fn layer(&self, digest: &Digest) -> Option<&Blob> {
+        let found = self
+            .layers
+            .binary_search_by(|layer| layer.digest.cmp(digest));
+        self.layers.get(found.ok()?)
     }
 
     /// The step that is still to end.
@@ -85,14 +156,20 @@ pub struct BuildStep {
     pub since: Time,
 }
 
-/// The log of a build step, kept like an artefact.
+/// A log or an image layer, stored and copied like an artefact.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct BuildLog {
+pub struct Blob {
     pub digest: Digest,
     /// Bytes.
     pub size: u64,
     /// Control nodes that hold a verified copy.
     pub holders: OrdSet<NodeId>,
+}
+
+impl Blob {
+    fn parts(&self) -> (&Digest, u64, &OrdSet<NodeId>) {
+        (&self.digest, self.size, &self.holders)
+    }
 }
 
 /// How long a build may take, its waiting for a worker included. What has not ended within an hour

@@ -20,6 +20,7 @@ mod load;
 mod node;
 mod outcome;
 mod promotion;
+mod registry;
 mod release;
 mod rollout;
 mod scale;
@@ -43,6 +44,7 @@ pub use environment::Wishes;
 pub use frontend::{Action, Placement, Report, Step};
 pub use node::NodeChange;
 pub use outcome::{Class, Code, Detail, Outcome, Rejection};
+pub use registry::RegistryChange;
 pub use release::KEPT_RELEASES;
 pub use scale::Scale;
 pub use scaling::{AutoscalingChange, Rescale, TargetsChange};
@@ -58,6 +60,7 @@ use crate::{
         AppName, BuildId, Digest, EnvironmentKey, EnvironmentName, FrontendId, LoadedKey, NodeId,
         RequestId, RolloutId, ServiceName,
     },
+    image::BuildImage,
     manifest::Manifest,
     node::{Facts, Lease, Role},
     time::Millis,
@@ -126,6 +129,10 @@ pub enum Command {
     Certificate(Box<CertificateChange>),
     /// Whitelists, who has which, and limits of requests. Boxed likewise.
     Access(Box<AccessChange>),
+    SetRegistry(RegistryChange),
+    RemoveRegistry {
+        server: String,
+    },
 
     // Apps, builds.
     CreateApp {
@@ -337,6 +344,9 @@ pub struct NewBuild {
     pub environment: Option<EnvironmentName>,
     /// What the release says of itself; else `build`, the name and the message.
     pub description: Option<String>,
+    pub images: Vec<BuildImage>,
+    /// Digest and size of the uploaded layers on `holder`. Other builds provide the rest.
+    pub layers: Vec<(Digest, u64)>,
 }
 
 /// A change of an environment's variables.

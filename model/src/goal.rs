@@ -112,7 +112,7 @@ fn build(state: &State, id: &BuildId) -> Progress {
         },
         Some((build, BuildStatus::Running)) => Progress::Pending {
             phase: "copying",
-            done: build.holders.len() as u32,
+            done: build.copies() as u32,
             total: copies::wanted(state) as u32,
         },
     }

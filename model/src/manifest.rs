@@ -22,8 +22,8 @@ pub use self::{
     scale::{Resources, Scale, Targets},
     security::SecurityContext,
     service::{
-        Affinity, Build, DEFAULT_TERMINATION_GRACE, Deployment, Lifecycle, Port, Run, Scheme,
-        Service, SourceStep,
+        Affinity, Build, DEFAULT_TERMINATION_GRACE, Deployment, Lifecycle, Port, Run,
+        RuntimeOptions, Scheme, Service, SourceStep,
     },
     variables::{Declared, Variable},
 };

@@ -167,6 +167,19 @@ impl Node {
         self.roles.contains(&role)
     }
 
+    /// What its worker reported about a capability.
+    #[must_use]
+    pub fn capability(&self, name: &str) -> Option<&Capability> {
+        let mut all = self.facts.as_ref()?.capabilities.iter();
+        all.find(|capability| capability.name == name)
+    }
+
+    #[must_use]
+    pub fn supports(&self, capability: &str) -> bool {
+        self.capability(capability)
+            .is_some_and(|found| found.enforced)
+    }
+
     /// The failure domain it is in: its label `zone`.
     #[must_use]
     pub fn zone(&self) -> Option<&str> {

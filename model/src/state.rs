@@ -25,6 +25,7 @@ use crate::{
         ServiceName,
     },
     node::{Node, Role},
+    registry::Registry,
     release::Release,
     rollout::Rollout,
     trust::Trust,
@@ -54,6 +55,8 @@ pub struct State {
     pub certificates: OrdMap<Arc<str>, Certificate>,
     /// With authorities that give certificates, by their directories.
     pub accounts: OrdMap<Arc<str>, Account>,
+    /// Image registries, by server.
+    pub registries: OrdMap<String, Registry>,
     pub events: OrdMap<u64, Event>,
     /// Answers to requests, so that a retry takes effect once.
     pub requests: OrdMap<RequestId, Answered>,

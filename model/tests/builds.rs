@@ -1,5 +1,7 @@
 //! Build steps: which worker runs them, what becomes of them when it is lost, and how they end.
 
+mod images;
+
 use fleet_model::{
     Command, Time,
     build::{Build, BuildStatus, STEP_DEADLINE},
@@ -31,6 +33,8 @@ pub fn source(name: &str, number: u64) -> Command {
         holder: NodeId(1),
         environment: Some(environment("shop/prod").name),
         description: None,
+        images: Vec::new(),
+        layers: Vec::new(),
     })
 }
 
@@ -98,6 +102,7 @@ impl Shop {
             holder: NodeId(1),
             log: Some((digest(70), 7)),
             end,
+images: Vec::new(), layers: Vec::new(),
         }
     }
 }

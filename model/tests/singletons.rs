@@ -31,6 +31,8 @@ fn healthy() -> (Checked, Load, Frontend) {
         holder: NodeId(1),
         environment: None,
         description: None,
+        images: Vec::new(),
+        layers: Vec::new(),
     };
     for command in [
         Command::RegisterNode(registration(1, Some(1))),

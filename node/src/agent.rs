@@ -139,7 +139,7 @@ async fn work(agent: &Agent, node: &Node) -> anyhow::Result<()> {
     }
     let refused = agent.refused.clone();
     refused.send_replace(None);
-    worker::run_processes(node, &agent.holder, refused)
+    worker::run_processes(node, &agent.holder, executable()?, refused)
         .await
         .context("the worker failed")
 }

@@ -25,6 +25,7 @@ mod membership;
 mod metrics;
 mod reconciler;
 mod refusal;
+mod registries;
 mod routes;
 mod server;
 mod sessions;

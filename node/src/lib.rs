@@ -8,6 +8,7 @@ pub mod consensus;
 pub mod control;
 pub mod framed;
 pub mod holder;
+mod image;
 pub mod manifest;
 pub mod telemetry;
 pub mod worker;

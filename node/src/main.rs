@@ -5,9 +5,14 @@ use std::process::ExitCode;
 use anyhow::Context as _;
 use clap::Parser as _;
 use fleet_node::config::{Node, Process, Run, Settings};
+use fleet_node::worker::runtime::workshop::BUILD_IMAGE;
 use fleet_node::{agent, control, holder, telemetry};
 
 fn main() -> ExitCode {
+    // Both enter namespaces, which needs a single thread, and neither reads the node's settings.
+    if let Some(status) = fleet_container::dispatch().or_else(build_image) {
+        return status;
+    }
     let run = Run::parse();
     telemetry::init();
     match dispatch(run) {
@@ -16,6 +21,13 @@ fn main() -> ExitCode {
             tracing::error!("{error:#}");
             ExitCode::FAILURE
         }
+    }
+}
+
+fn build_image() -> Option<ExitCode> {
+    match &std::env::args_os().collect::<Vec<_>>()[..] {
+        [_, command, job] if command == BUILD_IMAGE => Some(fleet_builder::run(job.as_ref())),
+        _ => None,
     }
 }
 

@@ -12,6 +12,7 @@
 mod artefacts;
 mod assignment;
 mod builds;
+mod capabilities;
 mod hands;
 mod launch;
 mod ledger;
@@ -23,6 +24,7 @@ mod session;
 mod supervisor;
 mod usage;
 
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use anyhow::Context as _;
@@ -30,18 +32,18 @@ use fleet_model::node::Role;
 use fleet_proto::internal as wire;
 use tokio::sync::watch;
 
-use self::artefacts::{Artefacts, Holders};
+use self::artefacts::{Artefacts, Holders, Layers};
 use self::builds::Builds;
 use self::ledger::Ledger;
 use self::machine::Machine;
-use self::runtime::Runtime;
 use self::runtime::process::ProcessRuntime;
 use self::runtime::workshop::Workshop;
+use self::runtime::{ContainerSettings, Runtime};
 use self::session::{Introduction, Session};
 use self::supervisor::{Premises, Supervisor};
 use crate::{config, holder};
 
-/// Runs the worker with frontends as plain processes of the holder. `refused` says why the cluster
+/// Runs the worker with frontends as processes of the holder. `refused` says why the cluster
 /// wants nothing of this node, while that is so.
 ///
 /// # Errors
@@ -49,20 +51,25 @@ use crate::{config, holder};
 pub async fn run_processes(
     node: &config::Node,
     holder: &holder::Client,
+    fleetd: PathBuf,
     refused: watch::Sender<Option<String>>,
 ) -> anyhow::Result<()> {
     let uids = node.settings.frontend_uids;
     let uids = uids.first()..uids.last() + 1;
     let data_dir = node.settings.data_dir.clone();
-    let runtime = ProcessRuntime::new(holder.clone(), data_dir, uids).await?;
+    let configured = node.settings.containers;
+    let containers = ContainerSettings {
+        ids: configured.ids().first()..configured.ids().last() + 1,
+        network: fleet_container::network::Settings {
+            range: configured.network.map(|network| network.to_string()),
+        },
+        fleetd,
+    };
+    let runtime = ProcessRuntime::new(holder.clone(), data_dir, uids, containers.clone()).await?;
     let rungs = runtime.capabilities().rungs();
-    run(
-        node,
-        Arc::new(runtime),
-        rungs.into_iter().map(capability).collect(),
-        refused,
-    )
-    .await
+    let scratch = node.paths().worker().join("probe");
+    let capabilities = capabilities::watch(rungs, containers, scratch).await;
+    run(node, Arc::new(runtime), capabilities, refused).await
 }
 
 /// Runs the worker until it is dropped; frontends outlive it.
@@ -72,7 +79,7 @@ pub async fn run_processes(
 pub async fn run<R: Runtime + Workshop>(
     node: &config::Node,
     runtime: Arc<R>,
-    capabilities: Vec<wire::Capability>,
+    capabilities: watch::Receiver<Vec<wire::Capability>>,
     refused: watch::Sender<Option<String>>,
 ) -> anyhow::Result<()> {
     let root = node.paths().worker();
@@ -83,8 +90,10 @@ pub async fn run<R: Runtime + Workshop>(
         .context("failed opening the artefacts of the worker")?;
     let builds = Builds::start(root.join("builds"), runtime.clone(), holders.clone())
         .context("failed opening the directory of builds")?;
+    let layers = Layers::cache(root.join("layers"), holders.clone())
+        .context("failed opening the image layers of the worker")?;
     let artefacts = Artefacts::open(cache, holders)?;
-    let machine = Arc::new(Machine::new(runtime.clone(), artefacts));
+    let machine = Arc::new(Machine::new(runtime.clone(), artefacts, layers));
 
     let boot_id = std::fs::read_to_string("/proc/sys/kernel/random/boot_id")
         .context("failed reading the boot id of the kernel")?;
@@ -127,19 +136,5 @@ pub async fn run<R: Runtime + Workshop>(
     tokio::select! {
         () = session.run() => Ok(()),
         ended = ended => ended.context("the supervisor of frontends panicked"),
-    }
-}
-
-fn capability(rung: holder::Rung) -> wire::Capability {
-    let verdict = match rung.verdict {
-        holder::Verdict::Enforced => wire::capability::Verdict::Enforced,
-        holder::Verdict::Advisory => wire::capability::Verdict::Advisory,
-        holder::Verdict::Absent => wire::capability::Verdict::Absent,
-    };
-    let name = rung.name.to_owned();
-    wire::Capability {
-        name,
-        verdict: verdict.into(),
-        sentence: rung.sentence,
     }
 }

@@ -2,29 +2,28 @@
 
 use std::fmt;
 
-use crate::internal::{ServedCertificate, TicketKey};
-use crate::v1::AddCertificateRequest;
+use crate::internal::{ImageOrder, RegistryAccess, ServedCertificate, TicketKey};
+use crate::v1::{AddCertificateRequest, AddRegistryRequest};
 
-impl fmt::Debug for AddCertificateRequest {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut shown = f.debug_struct("AddCertificateRequest");
-        shown.field("name", &self.name).finish_non_exhaustive()
-    }
+/// Implements `Debug` with one field that is not secret.
+macro_rules! debug_only {
+    ($message:ident . $field:ident) => {
+        impl fmt::Debug for $message {
+            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.debug_struct(stringify!($message))
+                    .field(stringify!($field), &self.$field)
+                    .finish_non_exhaustive()
+            }
+        }
+    };
 }
 
-impl fmt::Debug for ServedCertificate {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut shown = f.debug_struct("ServedCertificate");
-        shown.field("name", &self.name).finish_non_exhaustive()
-    }
-}
-
-impl fmt::Debug for TicketKey {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut shown = f.debug_struct("TicketKey");
-        shown.field("id", &self.id).finish_non_exhaustive()
-    }
-}
+debug_only!(AddCertificateRequest.name);
+debug_only!(AddRegistryRequest.server);
+debug_only!(ImageOrder.services);
+debug_only!(RegistryAccess.server);
+debug_only!(ServedCertificate.name);
+debug_only!(TicketKey.id);
 
 #[cfg(test)]
 mod tests {

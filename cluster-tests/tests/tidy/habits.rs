@@ -9,7 +9,7 @@ use crate::source::Workspace;
 const MAX_LINES: usize = 500;
 
 /// The one room with unsafe code.
-const UNSAFE_ROOM: &str = "node/src/holder";
+const UNSAFE_MODULES: [&str; 2] = ["node/src/holder", "container/src/sys"];
 
 /// The one file in which tests may let time pass: it polls until a deadline.
 const WAITING_ROOM: &str = "cluster-tests/src/wait.rs";
@@ -46,13 +46,13 @@ pub(crate) fn unsafe_breaches(workspace: &Workspace) -> Vec<Breach> {
     for file in workspace
         .files
         .iter()
-        .filter(|file| !file.path.starts_with(UNSAFE_ROOM))
+        .filter(|file| !UNSAFE_MODULES.iter().any(|module| file.path.starts_with(module)))
     {
         let mut finder = UnsafeFinder { what: Vec::new() };
         finder.visit_file(&file.syntax);
         breaches.extend(finder.what.into_iter().map(|what| Breach {
             place: file.path.clone(),
-            what: format!("has {what} outside {UNSAFE_ROOM}"),
+            what: format!("has {what} outside {}", UNSAFE_MODULES.join(" and ")),
         }));
     }
     breaches

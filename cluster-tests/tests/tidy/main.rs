@@ -58,10 +58,10 @@ fn modules_are_named_by_their_file() {
 }
 
 #[test]
-fn unsafe_code_lives_in_the_holder() {
+fn unsafe_code_lives_in_the_holder_and_the_keeper() {
     expect_none(
         habits::unsafe_breaches(&Workspace::load()),
-        "clone, exec and descriptors need unsafe code, nothing else does; one room to review",
+        "clone, exec, namespaces and descriptors need unsafe code; nothing else does",
     );
 }
 

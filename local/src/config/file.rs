@@ -30,6 +30,8 @@ pub(super) struct File {
     pub roles: Option<Vec<String>>,
     pub frontend_ports: Option<String>,
     pub frontend_uids: Option<String>,
+    pub container_ids: Option<String>,
+    pub container_network: Option<String>,
     pub dev: Option<bool>,
     pub labels: BTreeMap<String, String>,
     pub raft: RaftFile,

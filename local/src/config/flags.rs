@@ -171,6 +171,22 @@ pub struct Flags {
         value_name = "FIRST-LAST"
     )]
     pub frontend_uids: Option<String>,
+    /// Host user ids for containers, 65536 for each [default: 1073741824-1342177279]
+    #[arg(
+        long,
+        global = true,
+        env = "FLEETD_CONTAINER_IDS",
+        value_name = "FIRST-LAST"
+    )]
+    pub container_ids: Option<String>,
+    /// IPv4 addresses for outbound traffic of containers [default: an unused private range]
+    #[arg(
+        long,
+        global = true,
+        env = "FLEETD_CONTAINER_NETWORK",
+        value_name = "CIDR"
+    )]
+    pub container_network: Option<String>,
     /// A cluster of this one node, initialised at once
     #[arg(long, global = true)]
     pub dev: bool,

@@ -6,6 +6,7 @@ use std::num::{NonZeroU16, NonZeroU32};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use super::containers::{Containers, ContainersError};
 use super::file::{File, RaftFile};
 use super::{
     AccessLines, AccessLinesError, Endpoint, EndpointError, Flags, Network, NetworkError, Paths,
@@ -45,6 +46,7 @@ pub struct Settings {
     pub labels: BTreeMap<String, String>,
     pub frontend_ports: Range,
     pub frontend_uids: Range,
+    pub containers: Containers,
     pub raft: RaftTimers,
     /// A one-node cluster that initialises itself.
     pub dev: bool,
@@ -107,6 +109,8 @@ pub enum SettingsError {
     PortRange,
     #[error("frontend_uids must not hold 0, which is root, nor numbers above 4294967293")]
     UidRange,
+    #[error(transparent)]
+    Containers(#[from] ContainersError),
     #[error("label {0:?} is not of the form key=value")]
     Label(String),
     #[error("{0:?} is not a node name: lowercase letters, digits and dashes, at most 63")]
@@ -176,6 +180,8 @@ impl Settings {
             ),
             frontend_ports: Some(self.frontend_ports.to_string()),
             frontend_uids: Some(self.frontend_uids.to_string()),
+            container_ids: self.containers.configured_ids.map(|ids| ids.to_string()),
+            container_network: self.containers.network.map(|network| network.to_string()),
             dev: Some(self.dev),
             labels: self.labels.clone(),
             raft: RaftFile {
@@ -268,6 +274,10 @@ impl Settings {
             labels: labels(&flags.labels, file.labels)?,
             frontend_ports: ports(flags.frontend_ports.clone().or(file.frontend_ports))?,
             frontend_uids: uids(flags.frontend_uids.clone().or(file.frontend_uids))?,
+            containers: Containers::parse(
+                flags.container_ids.clone().or(file.container_ids),
+                flags.container_network.clone().or(file.container_network),
+            )?,
             raft: timers(&file.raft)?,
             dev,
         })

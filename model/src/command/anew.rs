@@ -182,7 +182,7 @@ fn lose_artefacts(state: &mut State) {
     let lost: Vec<_> = state
         .builds
         .values()
-        .filter(|build| build.holders.is_empty())
+        .filter(|build| build.copies() == 0)
         .filter(|build| !matches!(build.status, BuildStatus::Failed { .. }))
         .map(|build| build.id.clone())
         .collect();

@@ -2,8 +2,8 @@
 
 use super::{
     Command, Detail, Entry, Outcome, Rejection, access, anew, app, backup, build, certificate,
-    cluster, environment, frontend, load, node, promotion, release, rollout, scale, scaling,
-    settings, source, trust, variables,
+    cluster, environment, frontend, load, node, promotion, registry, release, rollout, scale,
+    scaling, settings, source, trust, variables,
 };
 use crate::State;
 
@@ -55,6 +55,8 @@ impl State {
             Command::Trust(change) => trust::change(self, *change, actor),
             Command::Certificate(change) => certificate::change(self, *change, actor),
             Command::Access(change) => access::change(self, *change, actor),
+            Command::SetRegistry(change) => registry::set(self, change, actor),
+            Command::RemoveRegistry { server } => registry::remove(self, &server, actor),
             Command::CreateApp { name } => app::create(self, &name, actor),
             Command::DeleteApp { app } => app::delete(self, &app, actor),
             Command::SetLocked { app, on } => app::lock(self, &app, on, actor),

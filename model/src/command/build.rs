@@ -1,16 +1,17 @@
 //! Builds: the release library.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use super::{
     Code, Detail, NewBuild, Rejection, environment::refuse_if_destroying, itself, release,
 };
 use crate::{
     State,
-    build::{Build, BuildStatus, BuildStep, LOST_ARTEFACT},
+    build::{Blob, Build, BuildStatus, BuildStep, LOST_ARTEFACT},
     environment::MOST_FRONTENDS,
     event::Kind,
     ids::{AppName, BuildId, Digest, EnvironmentKey, NodeId},
+    image::BuildImage,
     manifest::{Manifest, Scale},
     plan::copies,
     reference::{self, unknown_app},
@@ -42,7 +43,9 @@ pub(super) fn create(
     };
     let id = BuildId::from_index(state.index);
     let described = describe(&new.name, &new.message);
-    let step = !new.manifest.source_steps().is_empty();
+    let step = !new.manifest.source_steps().is_empty()
+        || new.images.iter().any(|image| image.image.is_none());
+    let layers = layers_of(state, &new.images, &new.layers, new.holder)?;
     let build = Build {
         id: id.clone(),
         app: new.app,
@@ -55,6 +58,9 @@ pub(super) fn create(
         step: step.then(BuildStep::default),
         log: None,
         holders: imbl::OrdSet::unit(new.holder),
+        images: new.images,
+        layers,
+        builder: None,
         created: state.now,
         updated: state.now,
         revision: state.index,
@@ -65,6 +71,9 @@ pub(super) fn create(
     state.builds.insert(id.clone(), build);
     complete(state, &id);
     revive(state, &digest, new.holder);
+    for (layer, _) in &new.layers {
+        add_copy(state, layer, new.holder);
+    }
     let release = environment.map(|key| {
         let variables = state
             .environments
@@ -79,6 +88,39 @@ pub(super) fn create(
         name: new.name,
         release,
     })
+}
+
+/// The layers of `images` with their holders: `new` ones are on `holder`, the others must belong to
+/// an existing build.
+pub(super) fn layers_of(
+    state: &State,
+    images: &[BuildImage],
+    new: &[(Digest, u64)],
+    holder: NodeId,
+) -> Result<Vec<Blob>, Rejection> {
+    let mut layers = BTreeMap::new();
+    let stored = copies::layers(state);
+    for digest in images
+        .iter()
+        .flat_map(|image| &image.image)
+        .flat_map(|image| &image.layers)
+    {
+        let received = new.iter().find(|(name, _)| name == digest);
+        let layer = match (stored.get(digest), received) {
+            (Some(layer), _) => Blob::clone(layer),
+            (None, Some((_, size))) => Blob {
+                digest: digest.clone(),
+                size: *size,
+                holders: imbl::OrdSet::unit(holder),
+            },
+            (None, None) => {
+                let message = format!("layer {digest} is no longer in the cluster; build again");
+                return Err(Rejection::new(Code::InvalidValue, message));
+            }
+        };
+        layers.insert(digest, layer);
+    }
+    Ok(layers.into_values().collect())
 }
 
 /// `build 0a1b2c3d4e my commit message` (surface.md B.2).
@@ -106,8 +148,7 @@ pub(super) fn complete(state: &mut State, id: &BuildId) {
     let Some(build) = state.builds.get_mut(id) else {
         return;
     };
-    if build.status == BuildStatus::Running && build.step.is_none() && build.holders.len() >= wanted
-    {
+    if build.status == BuildStatus::Running && build.step.is_none() && build.copies() >= wanted {
         build.status = BuildStatus::Complete;
         build.updated = now;
         build.revision = index;
@@ -125,7 +166,8 @@ pub(super) fn complete(state: &mut State, id: &BuildId) {
 /// Builds that had lost their artefact wait for copies again, now that there is one.
 fn revive(state: &mut State, digest: &Digest, holder: NodeId) {
     let lost = |build: &&Build| {
-        build.digest == *digest
+        build.content().any(|(part, ..)| part == digest)
+            && build.pending_images().next().is_none()
             && matches!(&build.status, BuildStatus::Failed { reason } if reason == LOST_ARTEFACT)
     };
     let ids: Vec<_> = state
@@ -136,8 +178,10 @@ fn revive(state: &mut State, digest: &Digest, holder: NodeId) {
         .collect();
     for id in &ids {
         if let Some(build) = state.builds.get_mut(id) {
-            build.status = BuildStatus::Running;
-            build.holders.insert(holder);
+            add_holder(build, digest, holder);
+            if build.copies() > 0 {
+                build.status = BuildStatus::Running;
+            }
             build.revision = state.index;
         }
         complete(state, id);
@@ -152,30 +196,35 @@ pub(super) fn record_copy(
     if !state.nodes.contains_key(&node) {
         return Err(unknown_node(node));
     }
-    let index = state.index;
+    Ok(Detail::Batch {
+        applied: add_copy(state, digest, node),
+        stale: 0,
+    })
+}
+
+/// Records a copy in every build that keeps the object, and returns how many do.
+pub(super) fn add_copy(state: &mut State, digest: &Digest, node: NodeId) -> u32 {
     let ids: Vec<_> = state
         .builds
         .values()
-        .filter(|b| b.digest == *digest || b.log.as_ref().is_some_and(|log| log.digest == *digest))
-        .map(|b| b.id.clone())
+        .filter(|build| build.kept().any(|(kept, ..)| kept == digest))
+        .map(|build| build.id.clone())
         .collect();
     revive(state, digest, node);
     for id in &ids {
         if let Some(build) = state.builds.get_mut(id) {
-            if build.digest == *digest {
-                build.holders.insert(node);
-            }
-            if let Some(log) = build.log.as_mut().filter(|log| log.digest == *digest) {
-                log.holders.insert(node);
-            }
-            build.revision = index;
+            add_holder(build, digest, node);
+            build.revision = state.index;
         }
         complete(state, id);
     }
-    Ok(Detail::Batch {
-        applied: ids.len() as u32,
-        stale: 0,
-    })
+    ids.len() as u32
+}
+
+fn add_holder(build: &mut Build, digest: &Digest, node: NodeId) {
+    for (_, holders) in build.holders_mut().filter(|(kept, _)| *kept == digest) {
+        holders.insert(node);
+    }
 }
 
 pub(super) fn destroy(

@@ -136,6 +136,16 @@ pub(super) fn first_time(
 
 /// The manifest of a build as a release runs it; refused before anything starts.
 fn manifest_of(build: &Build, release: &Release) -> Result<Manifest, Rejection> {
+    // Builds of stored format 1 may name an image or a Dockerfile, and have no images.
+    for (name, service) in &build.manifest.services {
+        let needs_image = service.image.is_some() || service.command.is_none();
+        if needs_image && build.image_of(name).is_none() {
+            let message = format!("build {} has no image for service {name}", build.name);
+            return Err(
+                Rejection::new(Code::Unsupported, message).hint("build it again: fleet build")
+            );
+        }
+    }
     if let Some(sentence) = build.manifest.unsupported() {
         return Err(Rejection::new(Code::Unsupported, sentence));
     }
@@ -215,7 +225,7 @@ pub(super) fn first_counts(
 ) -> imbl::OrdMap<ServiceName, u32> {
     let count = |name: &ServiceName, service: &Service| {
         if service.agent {
-            return placement::agents(state, service);
+            return placement::agents(state, loaded, name);
         }
         let bounds = loaded.bounds(name, &environment.settings);
         bounds.clamp(service.scale.map_or(bounds.min, |scale| scale.count))

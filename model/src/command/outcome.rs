@@ -143,6 +143,7 @@ pub enum Code {
     UnknownToken,
     UnknownCertificate,
     UnknownWhitelist,
+    UnknownRegistry,
     UnknownRule,
     TokenRefused,
     AlreadyExists,
@@ -191,6 +192,7 @@ impl Code {
             | Self::UnknownToken
             | Self::UnknownCertificate
             | Self::UnknownWhitelist
+            | Self::UnknownRegistry
             | Self::UnknownRule => Class::NotFound,
             _ => Class::Refused,
         }
@@ -211,6 +213,7 @@ impl Code {
             Self::UnknownToken => "UNKNOWN_TOKEN",
             Self::UnknownCertificate => "UNKNOWN_CERTIFICATE",
             Self::UnknownWhitelist => "UNKNOWN_WHITELIST",
+            Self::UnknownRegistry => "UNKNOWN_REGISTRY",
             Self::UnknownRule => "UNKNOWN_RULE",
             Self::TokenRefused => "TOKEN_REFUSED",
             Self::AlreadyExists => "ALREADY_EXISTS",
@@ -236,7 +239,7 @@ impl Code {
         }
     }
 
-    pub const ALL: [Self; 33] = [
+    pub const ALL: [Self; 34] = [
         Self::InvalidName,
         Self::InvalidValue,
         Self::UnknownApp,
@@ -248,6 +251,7 @@ impl Code {
         Self::UnknownToken,
         Self::UnknownCertificate,
         Self::UnknownWhitelist,
+        Self::UnknownRegistry,
         Self::UnknownRule,
         Self::TokenRefused,
         Self::AlreadyExists,

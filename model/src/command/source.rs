@@ -3,9 +3,10 @@
 use super::{Detail, Rejection, build as library, itself};
 use crate::{
     State,
-    build::{Build, BuildLog, BuildStatus, BuildStep, STEP_ATTEMPTS, STEPS_PER_NODE},
+    build::{Blob, Build, BuildStatus, BuildStep, STEP_ATTEMPTS, STEPS_PER_NODE},
     event::Kind,
     ids::{BuildId, Digest, NodeId},
+    image::{BUILDER, BuildImage, Image},
     node::{Lease, Role},
 };
 
@@ -21,6 +22,10 @@ pub struct BuildReport {
     /// Digest and bytes of what the step said; `None` if that is lost.
     pub log: Option<(Digest, u64)>,
     pub end: Built,
+    /// One for each of [`Build::pending_images`], unless the step failed.
+    pub images: Vec<Image>,
+    /// Digest and size of the layers that were sent to `holder`. Other builds provide the rest.
+    pub layers: Vec<(Digest, u64)>,
 }
 
 /// How a build step ended.
@@ -28,6 +33,8 @@ pub struct BuildReport {
 pub enum Built {
     /// With an artefact, of so many bytes.
     Artefact { digest: Digest, size: u64 },
+    /// It made only images; the source archive is unchanged.
+    Images,
     Failed {
         reason: String,
         /// Its last lines, oldest first.
@@ -62,6 +69,7 @@ pub(super) fn assign(
     let again = lost.map_or_else(String::new, |lost| format!(", because {lost} was lost"));
     let sentence = format!("build step of {} runs on {}{again}", build.name, fit.name);
     change(state, id, sentence, |build, now| {
+        build.builder = build.needs(BUILDER).then_some(node);
         build.step = Some(BuildStep {
             node: Some(node),
             attempt,
@@ -93,7 +101,9 @@ pub(super) fn report(state: &mut State, report: BuildReport) -> Result<Detail, R
         attempt,
         holder,
         log,
-        end,
+        mut end,
+        images,
+        layers,
     } = report;
     let (build, step) = due(state, &id)?;
     if (step.node, step.attempt) != (Some(node), attempt) {
@@ -102,19 +112,43 @@ pub(super) fn report(state: &mut State, report: BuildReport) -> Result<Detail, R
     if !state.nodes.contains_key(&holder) {
         return Err(library::unknown_node(holder));
     }
+    let mut made = None;
+    if !matches!(end, Built::Failed { .. }) {
+        match with_images(state, build, images, &layers, holder) {
+            Ok(complete) => made = Some(complete),
+            Err(reason) => {
+                let output = Vec::new();
+                end = Built::Failed { reason, output };
+            }
+        }
+    }
     let sentence = match &end {
+        Built::Images => {
+            let bytes = layers
+                .iter()
+                .fold(0_u64, |sum, (_, size)| sum.saturating_add(*size));
+            format!(
+                "images of {} are ready (new layers: {}, {bytes} bytes)",
+                build.name,
+                layers.len()
+            )
+        }
         Built::Artefact { size, .. } => {
             format!("build step of {} ended, with {size} bytes", build.name)
         }
         Built::Failed { reason, .. } => format!("build of {} failed: {reason}", build.name),
     };
     change(state, &id, sentence, |build, _| {
-        build.log = log.map(|(digest, size)| BuildLog {
+        build.log = log.map(|(digest, size)| Blob {
             digest,
             size,
             holders: imbl::OrdSet::unit(holder),
         });
+        if let Some(made) = made {
+            (build.images, build.layers) = made;
+        }
         match end {
+            Built::Images => build.step = None,
             Built::Artefact { digest, size } => {
                 build.step = None;
                 build.digest = digest;
@@ -124,8 +158,29 @@ pub(super) fn report(state: &mut State, report: BuildReport) -> Result<Detail, R
             Built::Failed { reason, output } => give_up(build, &with_output(reason, &output)),
         }
     });
+    for (layer, _) in &layers {
+        library::add_copy(state, layer, holder);
+    }
     library::complete(state, &id);
     Ok(Detail::Done)
+}
+
+/// The images and layers of a build once `made` has taken the place of its pending images.
+fn with_images(
+    state: &State,
+    build: &Build,
+    made: Vec<Image>,
+    layers: &[(Digest, u64)],
+    holder: NodeId,
+) -> Result<(Vec<BuildImage>, Vec<Blob>), String> {
+    let mut images = build.images.clone();
+    let mut made = made.into_iter();
+    for pending in images.iter_mut().filter(|image| image.image.is_none()) {
+        let missing = || format!("the worker reported no image for {}", pending.source);
+        pending.image = Some(made.next().ok_or_else(missing)?);
+    }
+    let layers = library::layers_of(state, &images, layers, holder);
+    Ok((images, layers.map_err(|missing| missing.message)?))
 }
 
 fn give_up(build: &mut Build, reason: &str) {

@@ -34,17 +34,6 @@ impl Manifest {
 
 fn unsupported(name: &ServiceName, service: &Service) -> Option<String> {
     let name = name.as_str();
-    if let Some(image) = &service.image {
-        return Some(format!(
-            "service {name:?} cannot run image {image:?} yet: images come with a later version"
-        ));
-    }
-    if service.command.is_none() {
-        return Some(format!(
-            "service {name:?} has no command, and the one of its Dockerfile is not known yet: \
-             images come with a later version"
-        ));
-    }
     if let Some(Scale {
         min: 0, max: 1.., ..
     }) = service.scale
@@ -106,7 +95,6 @@ mod tests {
         resources.resources = ["main".to_owned()].into();
         let mut balancers = manifest(|_| ());
         balancers.balancers = ["udp".to_owned()].into();
-        let image = |service: &mut Service| service.image = Some("nginx".to_owned());
         let cases = [
             (
                 timers,
@@ -119,14 +107,6 @@ mod tests {
             (
                 balancers,
                 r#"balancer "udp" cannot listen yet: balancers come with a later version"#,
-            ),
-            (
-                manifest(image),
-                r#"service "web" cannot run image "nginx" yet: images come with a later version"#,
-            ),
-            (
-                manifest(|service| service.command = None),
-                r#"service "web" has no command, and the one of its Dockerfile is not known yet: images come with a later version"#,
             ),
             (
                 manifest(|service| {

@@ -5,7 +5,9 @@ use std::{
     fmt,
 };
 
-use super::{Declared, Health, Liveness, Manifest, Resources, Scale, Startup, Targets};
+use super::{
+    Declared, Health, Liveness, Manifest, Resources, Scale, SecurityContext, Startup, Targets,
+};
 use crate::{ids::ServiceName, time::Millis};
 
 /// An entry of `services`. Defaults are those of surface.md B.4.
@@ -48,6 +50,7 @@ pub struct Service {
     /// Runs to its end, in the place of the frontend, before the command starts.
     pub init_step: Option<Run>,
     pub lifecycle: Lifecycle,
+    pub runtime: RuntimeOptions,
     /// From SIGTERM to SIGKILL.
     pub termination_grace: Millis,
     /// From withdrawal to SIGTERM, for requests under way.
@@ -69,6 +72,21 @@ pub struct Service {
     /// Keys that ask for what does not exist yet, as `volumes`; see
     /// [`super::Manifest::unsupported`].
     pub later: BTreeSet<String>,
+}
+
+/// Settings that apply either to plain processes or to containers.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct RuntimeOptions {
+    /// Where in the artefact a plain process starts; `None` is the root.
+    pub directory: Option<String>,
+    /// `initContainer.image`.
+    pub init_image: Option<String>,
+    /// The manifest has its own `health`, which replaces HEALTHCHECK of the image.
+    pub overrides_healthcheck: bool,
+    pub security: SecurityContext,
+    /// What is wrong with `securityContext`. Plain processes ignore that key, so it is an error
+    /// only for a service with an image.
+    pub security_error: Option<String>,
 }
 
 /// How something is started.
@@ -99,6 +117,10 @@ pub struct Build {
     pub manifest: String,
     /// Arguments of the Dockerfile and of the step, by name, with defaults as given.
     pub args: BTreeMap<String, String>,
+    /// Variables that the Dockerfile can mount as secrets.
+    pub secrets: BTreeSet<String>,
+    /// The stage of the Dockerfile to build.
+    pub target: Option<String>,
     /// A step to run on the source before it becomes the artefact. `None`: it is one as it is.
     pub command: Option<Run>,
 }
@@ -109,6 +131,8 @@ impl Default for Build {
             path: ".".to_owned(),
             manifest: "Dockerfile".to_owned(),
             args: BTreeMap::new(),
+            secrets: BTreeSet::new(),
+            target: None,
             command: None,
         }
     }
@@ -278,6 +302,7 @@ impl Default for Service {
             init: true,
             init_step: None,
             lifecycle: Lifecycle::default(),
+            runtime: RuntimeOptions::default(),
             termination_grace: DEFAULT_TERMINATION_GRACE,
             drain: None,
             timeout: None,

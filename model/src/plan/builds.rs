@@ -6,8 +6,9 @@ use super::Draft;
 use crate::{
     State,
     build::{Build, BuildStep, STEP_ATTEMPTS, STEP_DEADLINE, STEPS_PER_NODE},
-    command::Command,
+    command::{Command, builds_newest_first},
     ids::NodeId,
+    image::{BUILDER, CONTAINERS},
     node::{Lease, Node, Role},
     report::{NodeName, Reason, Refusal, Waiting},
 };
@@ -40,7 +41,7 @@ pub(super) fn plan(state: &State, draft: &mut Draft) {
                     format!("{STEP_ATTEMPTS} workers were lost during its step, {lost} the last");
                 fail(build, why, draft);
             }
-            Some((_, None)) | None => match choose(state, &running) {
+            Some((_, None)) | None => match choose(state, build, &running) {
                 Ok(node) => {
                     *running.entry(node).or_default() += 1;
                     draft.commands.push(Command::AssignBuild {
@@ -63,23 +64,31 @@ fn alive(state: &State, node: NodeId) -> Option<&Node> {
         .filter(|node| node.lease != Lease::Lost)
 }
 
-/// Policy, read downwards: the fewest frontends, then the oldest node.
+/// Policy, read downwards: the layer cache of the app, the fewest frontends, then the oldest node.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Score {
+    without_cache: bool,
     frontends: usize,
     node: NodeId,
 }
 
 /// The best worker that can take one more, or why none can.
-fn choose(state: &State, running: &BTreeMap<NodeId, usize>) -> Result<NodeId, Vec<Refusal>> {
+fn choose(
+    state: &State,
+    build: &Build,
+    running: &BTreeMap<NodeId, usize>,
+) -> Result<NodeId, Vec<Refusal>> {
     let mut refused: BTreeMap<&'static str, u32> = BTreeMap::new();
     let mut best: Option<Score> = None;
+    let earlier = builds_newest_first(state, &build.app);
+    let cache = earlier.iter().find_map(|earlier| earlier.builder);
     for node in state.nodes_with(Role::Worker) {
-        if let Some(why) = unfit(node, running) {
+        if let Some(why) = unfit(node, build, running) {
             *refused.entry(why).or_default() += 1;
             continue;
         }
         let score = Score {
+            without_cache: build.needs(BUILDER) && cache != Some(node.id),
             frontends: state.frontends_on(node.id).count(),
             node: node.id,
         };
@@ -96,11 +105,15 @@ fn choose(state: &State, running: &BTreeMap<NodeId, usize>) -> Result<NodeId, Ve
         .ok_or_else(|| refusals().collect())
 }
 
-fn unfit(node: &Node, running: &BTreeMap<NodeId, usize>) -> Option<&'static str> {
+fn unfit(node: &Node, build: &Build, running: &BTreeMap<NodeId, usize>) -> Option<&'static str> {
     if node.lease != Lease::Ready {
         Some("not ready")
     } else if node.draining {
         Some("being drained")
+    } else if build.needs(BUILDER) && !node.supports(BUILDER) {
+        Some("without a builder (install buildah)")
+    } else if build.needs(CONTAINERS) && !node.supports(CONTAINERS) {
+        Some("without a container runtime (install runc)")
     } else if running.get(&node.id).is_some_and(|n| *n >= STEPS_PER_NODE) {
         Some("running another build step")
     } else {

@@ -7,7 +7,7 @@ use imbl::OrdSet;
 use super::Draft;
 use crate::{
     State, Time,
-    build::{Build, BuildStatus, COPIES},
+    build::{Blob, Build, BuildStatus, COPIES},
     ids::{Digest, NodeId},
     node::{Lease, Node, Role},
     report::{Reason, Waiting},
@@ -29,7 +29,7 @@ pub(super) fn plan(state: &State, draft: &mut Draft) {
             release: None,
             since: build.created,
             reason: Reason::Copies {
-                have: build.holders.len() as u32,
+                have: build.copies() as u32,
                 want: wanted(state) as u32,
             },
         });
@@ -109,7 +109,9 @@ fn of_use(state: &State) -> impl Iterator<Item = (&Digest, &OrdSet<NodeId>)> {
     state.builds.values().flat_map(|build| {
         let failed = matches!(build.status, BuildStatus::Failed { .. });
         // Of a build that failed, what its step said.
-        let kept = build.kept().skip(usize::from(failed));
+        let kept = build
+            .kept()
+            .skip(if failed { build.content().count() } else { 0 });
         kept.map(|(digest, _, holders)| (digest, holders))
     })
 }
@@ -121,6 +123,14 @@ pub fn known<'a>(state: &'a State, digest: &Digest) -> Option<(u64, &'a OrdSet<N
     kept.filter(|(kept, ..)| *kept == digest)
         .map(|(_, size, holders)| (size, holders))
         .next()
+}
+
+/// The image layers that the cluster has, so that a new build need not transfer them.
+#[must_use]
+pub fn layers(state: &State) -> BTreeMap<&Digest, &Blob> {
+    let all = state.builds.values().flat_map(|build| &build.layers);
+    let held = all.filter(|layer| !layer.holders.is_empty());
+    held.map(|layer| (&layer.digest, layer)).collect()
 }
 
 fn next_in_line<'a>(

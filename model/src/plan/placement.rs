@@ -12,8 +12,10 @@ use std::{
 use self::capacity::Requested;
 use crate::{
     State, Time,
+    environment::Loaded,
     frontend::{Desired, Frontend},
     ids::{LoadedKey, NodeId, ServiceName},
+    image::{CONTAINERS, Image},
     manifest::{Resources, Service},
     node::{Lease, Node, Role},
     report::Refusal,
@@ -55,6 +57,7 @@ struct Candidate<'a> {
     node: &'a Node,
     now: Time,
     service: Option<&'a Service>,
+    images: &'a [&'a Image],
     /// Whether it has the CPU, and the memory, that the service requests.
     room: (bool, bool),
     /// Whether a frontend of the service and the release is there and has not ended; only agents
@@ -64,7 +67,7 @@ struct Candidate<'a> {
 
 type Filter = (fn(&Candidate<'_>) -> bool, &'static str);
 
-const FILTERS: [Filter; 9] = [
+const FILTERS: [Filter; 11] = [
     (|c| c.node.has(Role::Worker), "are not workers"),
     (|c| c.node.lease != Lease::New, "were never heard"),
     (|c| c.node.lease == Lease::Ready, "are silent"),
@@ -80,6 +83,18 @@ const FILTERS: [Filter; 9] = [
         },
         "lack labels it must have",
     ),
+    (
+        |c| c.images.is_empty() || c.node.supports(CONTAINERS),
+        "cannot run containers",
+    ),
+    (
+        |c| {
+            c.images
+                .iter()
+                .all(|image| image.matches_architecture(c.node))
+        },
+        "do not have the architecture of its image",
+    ),
     (|c| c.room.0, "have not the cpu it requests"),
     (|c| c.room.1, "have not the memory it requests"),
     (|c| !c.there, "run their agent already"),
@@ -87,17 +102,22 @@ const FILTERS: [Filter; 9] = [
 
 /// An agent service runs once on every worker that it may run on. One that is silent counts: its agent
 /// may run on there, and is not to make others leave when it is back.
-pub(crate) fn agents(state: &State, service: &Service) -> u32 {
-    u32::try_from(homes(state, service).count()).unwrap_or(u32::MAX)
+pub(crate) fn agents(state: &State, loaded: &Loaded, service: &ServiceName) -> u32 {
+    u32::try_from(homes(state, loaded, service).count()).unwrap_or(u32::MAX)
 }
 
 /// How many healthy frontends are waited for where `wanted` are wanted. Agents belong to their nodes:
 /// those of nodes that take none just now come later, and hold nobody up.
-pub(crate) fn awaited(state: &State, service: Option<&Service>, wanted: u32) -> u32 {
-    let Some(agent) = service.filter(|service| service.agent) else {
+pub(crate) fn awaited(state: &State, loaded: &Loaded, service: &ServiceName, wanted: u32) -> u32 {
+    if !loaded
+        .manifest
+        .services
+        .get(service)
+        .is_some_and(|service| service.agent)
+    {
         return wanted;
-    };
-    let there = homes(state, agent).filter(|node| {
+    }
+    let there = homes(state, loaded, service).filter(|node| {
         let held_back = node
             .held_back_until()
             .is_some_and(|until| until > state.now);
@@ -107,10 +127,18 @@ pub(crate) fn awaited(state: &State, service: Option<&Service>, wanted: u32) -> 
 }
 
 /// The nodes that agents of a service belong to.
-fn homes<'a>(state: &'a State, service: &'a Service) -> impl Iterator<Item = &'a Node> {
-    state
-        .nodes_with(Role::Worker)
-        .filter(|node| !node.draining && service.selects(&node.labels))
+fn homes<'a>(
+    state: &'a State,
+    loaded: &'a Loaded,
+    name: &'a ServiceName,
+) -> impl Iterator<Item = &'a Node> {
+    let service = loaded.manifest.services.get(name);
+    let build = state.builds.get(&loaded.build);
+    state.nodes_with(Role::Worker).filter(move |node| {
+        !node.draining
+            && service.is_some_and(|service| service.selects(&node.labels))
+            && build.is_none_or(|build| build.images_of(name).all(|image| image.runs_on(node)))
+    })
 }
 
 /// Whether a frontend of a service starts only when the one before it has ended.
@@ -132,6 +160,7 @@ pub fn admits(state: &State, loaded: &LoadedKey, service: &ServiceName, node: No
         node,
         now: state.now,
         service: entry,
+        images: &images(state, loaded, service),
         room: match capacity::request(state, loaded, service) {
             nothing if nothing == Resources::default() => (true, true),
             request => Requested::on(state, node.id).leaves_room(node, request),
@@ -161,6 +190,15 @@ pub fn refusals(state: &State, loaded: &LoadedKey, service: &ServiceName) -> Vec
 
 fn entry<'a>(state: &'a State, loaded: &LoadedKey, service: &ServiceName) -> Option<&'a Service> {
     state.loaded.get(loaded)?.manifest.services.get(service)
+}
+
+fn images<'a>(state: &'a State, loaded: &LoadedKey, service: &ServiceName) -> Vec<&'a Image> {
+    let loaded = state.loaded.get(loaded);
+    let build = loaded.and_then(|loaded| state.builds.get(&loaded.build));
+    build
+        .into_iter()
+        .flat_map(|build| build.images_of(service))
+        .collect()
 }
 
 impl<'a> Tally<'a> {
@@ -200,11 +238,13 @@ impl<'a> Tally<'a> {
         holding.or_insert_with(|| holders(state, loaded));
         let there = self.there(entry, loaded, service);
         let request = capacity::request(self.state, loaded, service);
+        let images = images(state, loaded, service);
         let refused_by = |node: &'a Node| {
             let candidate = Candidate {
                 node,
                 now: self.now,
                 service: entry,
+                images: &images,
                 room: self.room(node, request),
                 there: there.contains(&node.id),
             };

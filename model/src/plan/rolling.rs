@@ -277,9 +277,9 @@ impl<'a> Side<'a> {
     ) -> Self {
         let loaded = key.as_ref().and_then(|key| state.loaded.get(key));
         let base = |(name, aim): (&ServiceName, &u32)| {
-            let service = loaded.and_then(|loaded| loaded.manifest.services.get(name));
             let began = aim.saturating_sub(grown.get(name).copied().unwrap_or(0));
-            (name.clone(), placement::awaited(state, service, began))
+            let awaited = |loaded| placement::awaited(state, loaded, name, began);
+            (name.clone(), loaded.map_or(began, awaited))
         };
         let bases = aims.iter().map(base).collect();
         Self {

@@ -81,8 +81,8 @@ pub(super) fn plan(state: &State, draft: &mut Draft) {
 /// Agents run on every node they may run on, and nodes come and go.
 fn recount(state: &State, key: &LoadedKey, loaded: &Loaded, draft: &mut Draft) {
     let agents = loaded.manifest.services.iter().filter(|(_, s)| s.agent);
-    for (name, service) in agents {
-        let count = placement::agents(state, service);
+    for (name, _) in agents {
+        let count = placement::agents(state, loaded, name);
         if loaded.desired.get(name) != Some(&count) {
             draft.commands.push(Command::Recount {
                 loaded: key.clone(),

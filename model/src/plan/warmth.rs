@@ -111,10 +111,10 @@ fn awaited<'a>(
     state: &'a State,
     loaded: &'a Loaded,
 ) -> impl Iterator<Item = (&'a ServiceName, u32)> {
-    loaded.desired.iter().map(|(name, wanted)| {
-        let service = loaded.manifest.services.get(name);
-        (name, placement::awaited(state, service, *wanted))
-    })
+    loaded
+        .desired
+        .iter()
+        .map(|(name, wanted)| (name, placement::awaited(state, loaded, name, *wanted)))
 }
 
 fn healthy(state: &State, key: &LoadedKey, service: &ServiceName) -> u32 {

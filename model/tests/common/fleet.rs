@@ -67,6 +67,8 @@ impl Fleet {
             holder: NodeId(1),
             environment: None,
             description: None,
+            images: Vec::new(),
+            layers: Vec::new(),
         }));
         for node in self.nodes() {
             let digest = digest.clone();

@@ -92,5 +92,7 @@ pub fn build_of(name: &str, number: u64) -> Command {
         holder: NodeId(1),
         environment: None,
         description: None,
+        images: Vec::new(),
+        layers: Vec::new(),
     })
 }

@@ -289,6 +289,8 @@ impl Life {
             holder: NodeId(1),
             log: Some((digest(7), 7)),
             end,
+            images: Vec::new(),
+            layers: Vec::new(),
         };
         let stale = step.node.is_none() || attempts_ago > 0 && step.attempt > 0;
         let answer = self.checked.commit(self.now, Command::ReportBuild(report));
@@ -360,6 +362,8 @@ fn build(name: &str, number: u64, two_services: bool) -> Command {
         holder: NodeId(1),
         environment: None,
         description: None,
+        images: Vec::new(),
+        layers: Vec::new(),
     })
 }
 

@@ -292,5 +292,7 @@ fn build(name: &str, number: u64, count: u32, shape: Shape) -> Command {
         holder: NodeId(1),
         environment: None,
         description: None,
+        images: Vec::new(),
+        layers: Vec::new(),
     })
 }

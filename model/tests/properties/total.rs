@@ -39,6 +39,8 @@ fn build_scaled(count: u32, min: u32, max: u32) -> Command {
         holder: NodeId(1),
         environment: None,
         description: None,
+        images: Vec::new(),
+        layers: Vec::new(),
     })
 }
 

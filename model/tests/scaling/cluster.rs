@@ -109,6 +109,8 @@ impl Cluster {
             holder: NodeId(1),
             environment: None,
             description: None,
+            images: Vec::new(),
+            layers: Vec::new(),
         }));
         for node in 2..=self.nodes {
             self.commit(Command::RecordCopy {

@@ -138,6 +138,8 @@ impl Stage {
             holder: NodeId(1),
             environment: None,
             description: None,
+            images: Vec::new(),
+            layers: Vec::new(),
         })
     }
 

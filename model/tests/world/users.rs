@@ -269,5 +269,7 @@ fn build(name: &str, number: u64) -> Command {
         holder: NodeId(1),
         environment: None,
         description: None,
+        images: Vec::new(),
+        layers: Vec::new(),
     })
 }

@@ -39,6 +39,7 @@ pub async fn stop(settings: &Settings) -> anyhow::Result<()> {
                 .context("the holder could not end everything")?;
             // It answers before it ends, and whoever asked for the stop may look at once.
             ended(&paths.holder_lock(), HOLDER_WITHIN, "holder", |_| Ok(())).await?;
+            fleet_container::network::cleanup();
             tracing::info!("everything on this node has ended");
         }
         Err(holder::Error::Unreachable { .. }) => tracing::info!("nothing was running"),

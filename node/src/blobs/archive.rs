@@ -18,6 +18,7 @@ mod format;
 mod header;
 mod inspect;
 mod limits;
+mod listing;
 mod meta;
 mod meter;
 mod name;
@@ -32,6 +33,7 @@ pub use self::{
     format::Format,
     inspect::{Inspection, MANIFESTS, inspect},
     limits::Limits,
+    listing::Listing,
     pack::{PackError, pack},
     unpack::{remove_leftovers, unpack},
     walk::Totals,

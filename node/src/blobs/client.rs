@@ -6,6 +6,7 @@
 
 use std::{fmt, time::Duration};
 
+use fleet_images::layer;
 use fleet_proto::internal::{FetchRequest, blobs_client::BlobsClient};
 use fleet_trust::Whom;
 use tokio::time::timeout;
@@ -121,12 +122,6 @@ impl Client {
         if blocking(intact).await? {
             return Ok(());
         }
-        if object.size > store.largest() {
-            return Err(store::Error::TooLarge {
-                largest: store.largest(),
-            }
-            .into());
-        }
         let mut attempts = Vec::new();
         if self
             .fetch_together(object, holders, store, &mut attempts)
@@ -205,28 +200,25 @@ impl Client {
             offset: incoming.written(),
         };
         let mut chunks = self.within_stall(client.fetch(request)).await?.into_inner();
+        let mut expected = object.size;
         let mut first = true;
         while let Some(chunk) = self.within_stall(chunks.message()).await? {
-            let found = if first { chunk.total } else { object.size };
+            // The name of a layer does not determine its size: versions of zstd differ.
+            if incoming.written() == 0 && chunk.data.starts_with(&layer::MARKER) {
+                expected = chunk.total;
+            }
+            let found = if first { chunk.total } else { expected };
             let after = incoming.written() + chunk.data.len() as u64;
-            if found != object.size || after > object.size {
+            if found != expected || after > expected {
                 let found = found.max(after);
-                return Err(Failure::Size {
-                    expected: object.size,
-                    found,
-                }
-                .into());
+                return Err(Failure::Size { expected, found }.into());
             }
             first = false;
             incoming.write(chunk.data).await.map_err(Ended::Store)?;
         }
-        if incoming.written() < object.size {
+        if incoming.written() < expected {
             let found = incoming.written();
-            return Err(Failure::Size {
-                expected: object.size,
-                found,
-            }
-            .into());
+            return Err(Failure::Size { expected, found }.into());
         }
         Ok(())
     }

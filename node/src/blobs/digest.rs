@@ -1,27 +1,114 @@
-//! The name of an artefact, and how it is taken while the bytes pass by.
+//! The name of an object, computed while its bytes pass by.
+//!
+//! An object is named by the sha256 of its bytes. An image layer, which starts with
+//! [`MARKER`], is named by the sha256 of what it decompresses to.
 
-use sha2::Digest as _;
+use std::io;
+
+use fleet_images::layer::{self, MARKER};
+use sha2::{Digest as _, Sha256};
+use zstd::stream::raw::{Decoder, Operation as _};
 
 pub use fleet_model::ids::Digest;
 
-/// A digest in the making.
-#[derive(Clone, Default)]
-pub struct Hasher(sha2::Sha256);
+#[derive(Default)]
+pub struct Hasher {
+    hash: Sha256,
+    content: Content,
+}
+
+enum Content {
+    /// So many bytes have arrived, and all match the marker.
+    Undecided(usize),
+    Plain,
+    Layer(Decompressor),
+    /// A layer that cannot be decompressed.
+    Damaged,
+}
+
+impl Default for Content {
+    fn default() -> Self {
+        Self::Undecided(0)
+    }
+}
 
 impl Hasher {
     pub fn update(&mut self, bytes: &[u8]) {
-        self.0.update(bytes);
+        match &mut self.content {
+            Content::Undecided(seen) => {
+                let expected = &MARKER[*seen..];
+                if let Some(rest) = bytes.strip_prefix(expected) {
+                    self.hash = Sha256::new();
+                    self.content = Decompressor::new().map_or(Content::Damaged, Content::Layer);
+                    return self.update(rest);
+                }
+                self.hash.update(bytes);
+                self.content = match expected.starts_with(bytes) {
+                    true => Content::Undecided(*seen + bytes.len()),
+                    false => Content::Plain,
+                };
+            }
+            Content::Plain => self.hash.update(bytes),
+            Content::Layer(decompressor) => {
+                if decompressor.feed(bytes, &mut self.hash).is_err() {
+                    self.content = Content::Damaged;
+                }
+            }
+            Content::Damaged => {}
+        }
+    }
+
+    #[must_use]
+    pub fn is_layer(&self) -> bool {
+        matches!(self.content, Content::Layer(_) | Content::Damaged)
     }
 
     #[must_use]
     pub fn finish(self) -> Digest {
-        use std::fmt::Write as _;
-        let mut hex = String::with_capacity(64);
-        for byte in self.0.finalize() {
-            // Writing to a `String` cannot fail.
-            let _ = write!(hex, "{byte:02x}");
-        }
+        let hex = match self.content {
+            // No content has this digest, so every verification fails.
+            Content::Damaged
+            | Content::Layer(Decompressor {
+                complete: false, ..
+            }) => "0".repeat(64),
+            _ => format!("{:x}", self.hash.finalize()),
+        };
         Digest::parse(&hex).expect("32 bytes are 64 digits")
+    }
+}
+
+struct Decompressor {
+    decoder: Decoder<'static>,
+    buffer: Vec<u8>,
+    size: u64,
+    /// The input so far ends with a whole frame.
+    complete: bool,
+}
+
+impl Decompressor {
+    fn new() -> io::Result<Self> {
+        Ok(Self {
+            decoder: Decoder::new()?,
+            buffer: vec![0; 128 << 10],
+            size: 0,
+            complete: false,
+        })
+    }
+
+    fn feed(&mut self, mut input: &[u8], hash: &mut Sha256) -> io::Result<()> {
+        let mut more_output = false;
+        while !input.is_empty() || more_output {
+            let status = self.decoder.run_on_buffers(input, &mut self.buffer)?;
+            hash.update(&self.buffer[..status.bytes_written]);
+            input = &input[status.bytes_read..];
+            self.complete = status.remaining == 0;
+            more_output = !self.complete && status.bytes_written == self.buffer.len();
+            self.size += status.bytes_written as u64;
+            if self.size > layer::LARGEST {
+                return Err(io::ErrorKind::FileTooLarge.into());
+            }
+        }
+        Ok(())
     }
 }
 
@@ -36,6 +123,23 @@ pub fn of(bytes: &[u8]) -> Digest {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_layer_is_named_by_its_uncompressed_content() {
+        let tar: Vec<u8> = (0..1_u32 << 17)
+            .flat_map(|n| (n % 251).to_le_bytes())
+            .collect();
+        let blob = [&MARKER[..], &zstd::encode_all(&tar[..], 3).unwrap()].concat();
+        for chunk in [1, 7, MARKER.len(), blob.len()] {
+            let mut hasher = Hasher::default();
+            blob.chunks(chunk).for_each(|bytes| hasher.update(bytes));
+            assert_eq!(hasher.finish(), of(&tar), "chunks of {chunk}");
+        }
+        assert_ne!(of(&blob[..blob.len() - 1]), of(&tar), "truncated");
+        assert_ne!(of(&[&blob[..], b"x"].concat()), of(&tar), "extended");
+        let short = &MARKER[..5];
+        assert_eq!(of(short).as_str(), format!("{:x}", Sha256::digest(short)));
+    }
 
     #[test]
     fn the_digest_of_nothing_is_the_known_one() {

@@ -81,6 +81,11 @@ impl Incoming {
         Ok(())
     }
 
+    #[must_use]
+    pub fn is_layer(&self) -> bool {
+        self.upload.as_ref().is_some_and(Upload::is_layer)
+    }
+
     /// Bytes taken so far.
     #[must_use]
     pub fn written(&self) -> u64 {

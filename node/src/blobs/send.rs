@@ -45,6 +45,14 @@ pub enum Error {
     Read { source: std::io::Error },
 }
 
+impl Error {
+    /// Whether the node's disk is full or the object is too large, so that a retry would fail too.
+    #[must_use]
+    pub fn is_out_of_space(&self) -> bool {
+        matches!(self, Self::Refused { status, .. } if status.code() == tonic::Code::ResourceExhausted)
+    }
+}
+
 /// Makes sure that the control node at `address` (`host:port`) holds `object`, which lies in `file`.
 ///
 /// # Errors

@@ -218,10 +218,13 @@ impl Store {
         }
     }
 
-    /// Bytes of the largest object this store takes.
+    /// Bytes of the largest image layer, or other object, that this store takes.
     #[must_use]
-    pub fn largest(&self) -> u64 {
-        self.inner.largest
+    pub fn largest(&self, layer: bool) -> u64 {
+        match layer {
+            true => fleet_images::layer::LARGEST,
+            false => self.inner.largest,
+        }
     }
 
     fn path(&self, digest: &Digest) -> PathBuf {

@@ -75,7 +75,7 @@ pub fn restore(
         .context("failed opening the artefacts of this node")?;
     let artefacts = backup.artefacts_into(&store)?;
     let builds = backup.state.builds.values();
-    let lost = builds.filter(|build| !store.has(&build.digest));
+    let lost = builds.filter(|build| build.content().any(|(digest, ..)| !store.has(digest)));
     Ok(Restored {
         begun,
         artefacts,

@@ -19,6 +19,7 @@ mod nodes;
 mod page;
 mod processes;
 mod progress;
+mod registries;
 mod releases;
 mod resolve;
 mod services;
@@ -72,6 +73,9 @@ pub(super) fn routes(context: &Arc<Context>) -> Routes {
         ))
         .add_service(v1::releases_server::ReleasesServer::new(
             releases::Api(of()),
+        ))
+        .add_service(v1::registries_server::RegistriesServer::new(
+            registries::Api(of()),
         ))
         .add_service(v1::trust_server::TrustServer::new(trust::Api(of())))
         .add_service(v1::services_server::ServicesServer::new(

@@ -2,16 +2,23 @@
 
 use std::collections::BTreeMap;
 
+use fleet_images::ImageConfig;
 use fleet_model::{
     State,
+    build::Build,
     frontend::{Desired, Frontend},
-    ids::{FrontendId, NodeId},
+    ids::{Digest, FrontendId, NodeId},
+    image::Image,
     manifest::{Health, Liveness, Resources, Run, Service, Startup, Timings},
+    node::{Node, Role},
 };
 use fleet_proto::internal::{
-    self, Artefact, Assignment, AssignmentDelta, CommandWords, FullAssignments, HealthCheck,
-    Limits, RepeatedCheck, assignment, health_check, worker_order::Order,
+    self, Artefact, AssignedImage, Assignment, AssignmentDelta, CommandWords, FullAssignments,
+    HealthCheck, Limits, RepeatedCheck, assignment, health_check, worker_order::Order,
 };
+use imbl::OrdSet;
+
+use crate::image::security_to_wire;
 
 /// What was last said to a worker of each of its frontends. Everything else of an assignment is
 /// fixed when the frontend is placed.
@@ -63,7 +70,8 @@ fn assignment(state: &State, frontend: &Frontend) -> Option<Assignment> {
     let held_to = environment.map_or(service.limits, |environment| {
         loaded.limits(&frontend.service, &environment.settings)
     });
-    let holders = build.holders.iter().filter_map(|id| state.nodes.get(id));
+    let image = build.image_of(&frontend.service);
+    let assigned = |image| assigned_image(state, build, image);
     let desired = match frontend.desired {
         Desired::Run | Desired::Withdrawn { .. } => assignment::Desired::Run,
         Desired::Stop => assignment::Desired::Stop,
@@ -81,15 +89,15 @@ fn assignment(state: &State, frontend: &Frontend) -> Option<Assignment> {
         slot: frontend.slot,
         incarnation: u32::try_from(frontend.incarnation).unwrap_or(u32::MAX),
         desired: desired.into(),
-        artefact: Some(Artefact {
-            sha256: build.digest.to_string(),
-            size_bytes: build.size,
-            holders: holders.map(|node| node.address.clone()).collect(),
-        }),
+        artefact: Some(artefact(state, &build.digest, build.size, &build.holders)),
         command: service.command.as_ref().map(command),
         variables,
         wants_port: service.port.is_some(),
-        health: Some(health(service)),
+        health: Some(
+            image
+                .and_then(|image| healthcheck(service, image))
+                .unwrap_or_else(|| health(service)),
+        ),
         termination_grace_ms: service.termination_grace.0,
         limits: Some(limits(held_to)),
         build_id: build.id.to_string(),
@@ -101,6 +109,69 @@ fn assignment(state: &State, frontend: &Frontend) -> Option<Assignment> {
         startup: service.startup.as_ref().map(startup),
         agent: service.agent,
         singleton: service.singleton,
+        image: image.map(assigned),
+        init_image: build.init_image_of(&frontend.service).map(assigned),
+        manifest_port: service.port.as_ref().map_or(0, |port| port.number.into()),
+        directory: service
+            .runtime
+            .directory
+            .clone()
+            .filter(|_| image.is_none())
+            .unwrap_or_default(),
+        init: service.init,
+        security: Some(security_to_wire(&service.runtime.security)),
+    })
+}
+
+/// An object with all control nodes, its holders first: the others may have copied it by the time
+/// they are asked.
+pub(super) fn artefact(
+    state: &State,
+    digest: &Digest,
+    size: u64,
+    holders: &OrdSet<NodeId>,
+) -> Artefact {
+    let mut nodes: Vec<&Node> = state.nodes_with(Role::Control).collect();
+    nodes.sort_by_key(|node| !holders.contains(&node.id));
+    Artefact {
+        sha256: digest.to_string(),
+        size_bytes: size,
+        holders: nodes.iter().map(|node| node.address.clone()).collect(),
+    }
+}
+
+fn assigned_image(state: &State, build: &Build, image: &Image) -> AssignedImage {
+    let layers = image.layers.iter().filter_map(|layer| build.layer(layer));
+    AssignedImage {
+        config: image.config.to_string(),
+        layers: layers
+            .map(|layer| artefact(state, &layer.digest, layer.size, &layer.holders))
+            .collect(),
+    }
+}
+
+/// HEALTHCHECK of the image, unless the manifest has its own check.
+fn healthcheck(service: &Service, image: &Image) -> Option<HealthCheck> {
+    if service.runtime.overrides_healthcheck {
+        return None;
+    }
+    let check = ImageConfig::parse(image.config.as_bytes())
+        .ok()?
+        .healthcheck?;
+    let millis = |time: std::time::Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
+    // Docker calls a container unhealthy when this time has passed without a success.
+    let allowed = check
+        .interval
+        .saturating_mul(check.retries)
+        .saturating_add(check.start_period);
+    Some(HealthCheck {
+        kind: health_check::Kind::Command.into(),
+        path: String::new(),
+        interval_ms: millis(check.interval),
+        timeout_ms: millis(check.timeout),
+        start_deadline_ms: millis(allowed).max(service.health.start_deadline.0),
+        argv: check.argv,
+        retries: check.retries,
     })
 }
 
@@ -148,6 +219,7 @@ fn health(service: &Service) -> HealthCheck {
         interval_ms: interval.0,
         timeout_ms: timeout.0,
         start_deadline_ms: start_deadline.0,
+        ..HealthCheck::default()
     }
 }
 

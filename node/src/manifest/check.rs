@@ -16,7 +16,12 @@ pub(super) fn check(root: &Node) -> Result<(), ManifestError> {
 }
 
 /// A mapping, called `what` in errors, as `health of service www`; `at` is where it is named.
-fn section(node: &Node, what: &str, known: &[Key], at: Position) -> Result<(), ManifestError> {
+pub(super) fn section(
+    node: &Node,
+    what: &str,
+    known: &[Key],
+    at: Position,
+) -> Result<(), ManifestError> {
     let entries = node.entries(what)?;
     for (name, value) in entries {
         let Some(key) = known.iter().find(|key| key.name == name.name) else {

@@ -7,12 +7,13 @@
 mod checks;
 mod parts;
 mod scale;
+mod security;
 mod service;
 mod top;
 
 use std::ops::RangeInclusive;
 
-pub(super) use self::top::TOP;
+pub(super) use self::{security::SECURITY, top::TOP};
 
 /// One key of a mapping.
 #[derive(Clone, Copy, Debug)]

@@ -3,6 +3,7 @@
 mod checks;
 mod later;
 mod scale;
+mod security;
 mod service;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,8 +1,9 @@
-//! Unpacked artefacts, one directory per digest, shared read-only by all frontends that run it.
+//! Unpacked artefacts or image layers: one directory per digest, shared read-only by frontends.
 //!
 //! A directory under a digest's name is complete: it gets the name when it is, and loses it
 //! before the first file is removed. Where the bytes come from is the [`Source`]'s business.
 
+mod layers;
 mod source;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,21 +13,34 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
 
+use fleet_images::space::Space;
 use fleet_model::ids::Digest;
 
 use super::assignment::Artefact;
 use super::hands::FetchError;
 
-pub(crate) use self::source::Holders;
+pub(crate) use self::{layers::Layers, source::Holders};
 
 /// How long an artefact that nobody uses any more is kept: a release that was just unloaded is
 /// often loaded again.
 const KEPT_UNUSED: Duration = Duration::from_secs(3600);
 
+/// Above the first percentage of disk use, unused entries are removed early, until use is below the
+/// second. These are the defaults of the kubelet.
+const DISK_HIGH: u64 = 85;
+const DISK_LOW: u64 = 80;
+
+/// Protects an entry that was provided after the list of those in use was made.
+const KEPT_AT_LEAST: Duration = Duration::from_secs(120);
+
 const REMOVED: &str = ".removed-";
 
 /// Where an artefact's content comes from.
 pub(crate) trait Source: Send + Sync + 'static {
+    /// How many digits of the digest name a directory.
+    const NAME_LENGTH: usize = 64;
+    const KEPT_UNUSED: Duration = KEPT_UNUSED;
+
     /// Makes `directory`, complete or not at all, from the artefact.
     fn unpack(
         &self,
@@ -39,16 +53,16 @@ pub(crate) struct Artefacts<S> {
     root: PathBuf,
     source: S,
     /// One at a time per digest.
-    turns: Mutex<BTreeMap<Digest, Arc<tokio::sync::Mutex<()>>>>,
+    turns: Mutex<BTreeMap<PathBuf, Arc<tokio::sync::Mutex<()>>>>,
 }
 
 impl<S: Source> Artefacts<S> {
-    /// Opens the cache and finishes removals that a crash interrupted.
+    /// Opens the cache and removes what a crash left half unpacked or half removed.
     pub(crate) fn open(root: PathBuf, source: S) -> io::Result<Self> {
         std::fs::create_dir_all(&root)?;
         for entry in std::fs::read_dir(&root)? {
             let entry = entry?;
-            if entry.file_name().to_string_lossy().starts_with(REMOVED) {
+            if entry.file_name().to_string_lossy().starts_with('.') {
                 std::fs::remove_dir_all(entry.path())?;
             }
         }
@@ -61,14 +75,14 @@ impl<S: Source> Artefacts<S> {
 
     /// Where an artefact lies once it was provided.
     pub(crate) fn directory(&self, digest: &Digest) -> PathBuf {
-        self.root.join(digest.as_str())
+        self.root.join(&digest.as_str()[..S::NAME_LENGTH])
     }
 
     /// Sees to it that the artefact is there. Many may ask for the same one: it is fetched once.
     pub(crate) async fn provide(&self, artefact: &Artefact) -> Result<(), FetchError> {
-        let turn = self.turn(&artefact.digest);
-        let _mine = turn.lock().await;
         let directory = self.directory(&artefact.digest);
+        let turn = self.turn(&directory);
+        let _mine = turn.lock().await;
         if !directory.is_dir() {
             self.source.unpack(artefact, &directory).await?;
         }
@@ -82,34 +96,58 @@ impl<S: Source> Artefacts<S> {
         in_use: &BTreeSet<Digest>,
         now: SystemTime,
     ) -> io::Result<()> {
+        let percent_used = || {
+            let Space { total, available } = Space::of(&self.root)?;
+            Ok(total.saturating_sub(available) / (total / 100).max(1))
+        };
+        self.collect_with(in_use, now, percent_used).await
+    }
+
+    async fn collect_with(
+        &self,
+        in_use: &BTreeSet<Digest>,
+        now: SystemTime,
+        percent_used: impl Fn() -> io::Result<u64>,
+    ) -> io::Result<()> {
+        let in_use: BTreeSet<_> = in_use.iter().map(|digest| self.directory(digest)).collect();
+        let mut unused = Vec::new();
         for entry in std::fs::read_dir(&self.root)? {
             let entry = entry?;
-            let Some(digest) = entry.file_name().to_str().and_then(Digest::parse) else {
-                continue;
-            };
-            let turn = self.turn(&digest);
-            let Ok(_mine) = turn.try_lock() else { continue };
-            if in_use.contains(&digest) {
+            let name = entry.file_name().to_string_lossy().into_owned();
+            if in_use.contains(&entry.path()) {
                 touch(&entry.path(), now);
+            } else if name.len() == S::NAME_LENGTH && !name.starts_with('.') {
+                unused.push((entry.metadata()?.modified()?, name));
+            }
+        }
+        unused.sort();
+        let filling = percent_used()? >= DISK_HIGH;
+        for (_, name) in unused {
+            let kept = match filling && percent_used()? >= DISK_LOW {
+                true => KEPT_AT_LEAST,
+                false => S::KEPT_UNUSED,
+            };
+            let directory = self.root.join(&name);
+            let turn = self.turn(&directory);
+            let Ok(_mine) = turn.try_lock() else { continue };
+            // Read again under the lock: it may have been provided since.
+            let used = directory.metadata()?.modified()?;
+            if now.duration_since(used).unwrap_or(Duration::ZERO) < kept {
                 continue;
             }
-            let used = entry.metadata()?.modified()?;
-            let idle = now.duration_since(used).unwrap_or(Duration::ZERO);
-            if idle < KEPT_UNUSED {
-                continue;
-            }
-            let removed = self.root.join(format!("{REMOVED}{digest}"));
-            std::fs::rename(entry.path(), &removed)?;
+            let removed = self.root.join(format!("{REMOVED}{name}"));
+            std::fs::rename(&directory, &removed)?;
+            File::open(&self.root)?.sync_all()?;
             tokio::fs::remove_dir_all(&removed).await?;
-            tracing::info!(%digest, "artefact removed: no frontend has used it for an hour");
+            tracing::info!(directory = %directory.display(), "removed: no frontend uses it");
         }
         Ok(())
     }
 
-    fn turn(&self, digest: &Digest) -> Arc<tokio::sync::Mutex<()>> {
+    fn turn(&self, directory: &Path) -> Arc<tokio::sync::Mutex<()>> {
         let mut turns = self.turns.lock().unwrap_or_else(PoisonError::into_inner);
-        turns.retain(|other, turn| other == digest || Arc::strong_count(turn) > 1);
-        turns.entry(digest.clone()).or_default().clone()
+        turns.retain(|other, turn| other == directory || Arc::strong_count(turn) > 1);
+        turns.entry(directory.to_owned()).or_default().clone()
     }
 }
 
@@ -187,6 +225,35 @@ mod tests {
         cache.collect(&BTreeSet::new(), later).await.unwrap();
         assert!(!there(), "neither");
         assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 0);
+    }
+
+    #[tokio::test]
+    async fn a_filling_disk_loses_the_oldest_unused_entries() {
+        let dir = tempfile::tempdir().unwrap();
+        let cache = Artefacts::open(dir.path().to_owned(), Arc::new(Counting::default())).unwrap();
+        let now = SystemTime::now();
+        let digests = [50_u8, 40, 30, 20, 1].map(|minutes| {
+            let digest = crate::blobs::digest::of(&[minutes]);
+            std::fs::create_dir(cache.directory(&digest)).unwrap();
+            touch(
+                &cache.directory(&digest),
+                now - Duration::from_secs(60) * minutes.into(),
+            );
+            digest
+        });
+        let there = || {
+            digests
+                .each_ref()
+                .map(|digest| cache.directory(digest).is_dir())
+        };
+        let in_use = BTreeSet::from([digests[0].clone()]);
+        cache.collect_with(&in_use, now, || Ok(84)).await.unwrap();
+        assert_eq!(there(), [true; 5]);
+        let percent = || Ok(66 + 4 * std::fs::read_dir(dir.path())?.count() as u64);
+        cache.collect_with(&in_use, now, percent).await.unwrap();
+        assert_eq!(there(), [true, false, false, true, true]);
+        cache.collect_with(&in_use, now, || Ok(99)).await.unwrap();
+        assert_eq!(there(), [true, false, false, false, true]);
     }
 
     #[tokio::test]

@@ -2,12 +2,17 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::sync::Arc;
 use std::time::Duration;
 
+use fleet_images::ImageConfig;
 use fleet_model::ids::{Digest, FrontendId};
+use fleet_model::image::source_path;
+use fleet_model::manifest::SecurityContext;
 use fleet_proto::internal as wire;
 
 use crate::config::Endpoint;
+use crate::image::security_from_wire;
 
 mod wire_form;
 
@@ -29,7 +34,18 @@ pub(crate) struct Assignment {
     pub(crate) incarnation: u32,
     pub(crate) desired: Desired,
     pub(crate) artefact: Artefact,
-    pub(crate) command: Command,
+    /// `None` only with an image, whose CMD then applies.
+    pub(crate) command: Option<Command>,
+    /// `None`: a plain process that runs from the artefact.
+    pub(crate) image: Option<Arc<Image>>,
+    /// `None`: the init step runs like the frontend itself.
+    pub(crate) init_image: Option<Arc<Image>>,
+    /// Where in the artefact a plain process starts.
+    pub(crate) directory: String,
+    /// A container gets an init process.
+    pub(crate) init: bool,
+    pub(crate) security: SecurityContext,
+    pub(crate) manifest_port: Option<u16>,
     pub(crate) variables: BTreeMap<String, String>,
     pub(crate) wants_port: bool,
     pub(crate) health: HealthCheck,
@@ -50,6 +66,27 @@ pub(crate) struct Assignment {
     pub(crate) agent: bool,
     /// There may never be two of it: it runs only while control confirms this node.
     pub(crate) singleton: bool,
+}
+
+impl Assignment {
+    /// The layers of both its images.
+    pub(crate) fn layers(&self) -> impl Iterator<Item = &Artefact> {
+        let images = self.image.iter().chain(&self.init_image);
+        images.flat_map(|image| &image.layers)
+    }
+
+    /// The port that a container listens on in its own network namespace.
+    pub(crate) fn container_port(&self) -> Option<u16> {
+        self.manifest_port
+            .filter(|_| self.image.is_some() && !self.agent)
+    }
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Image {
+    pub(crate) config: ImageConfig,
+    /// Where to fetch the layers that `config` names.
+    pub(crate) layers: Vec<Artefact>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -100,6 +137,11 @@ pub(crate) enum CheckKind {
     Http(String),
     /// The health service of gRPC.
     Grpc,
+    /// HEALTHCHECK of an image; `retries` failures in a row make a frontend unhealthy.
+    Command {
+        argv: Vec<String>,
+        retries: u32,
+    },
 }
 
 impl CheckKind {
@@ -109,6 +151,7 @@ impl CheckKind {
             Self::Http(path) => format!("GET {path}"),
             Self::Grpc => "gRPC's health service".to_owned(),
             Self::Tcp => "a connection to its port".to_owned(),
+            Self::Command { .. } => "HEALTHCHECK".to_owned(),
             Self::Settle => "nothing".to_owned(),
         }
     }
@@ -148,6 +191,10 @@ pub(crate) enum Unusable {
     VariableName(String),
     #[error("value of variable {0} holds a NUL byte")]
     VariableValue(String),
+    #[error("the image configuration is invalid: {0}")]
+    Image(String),
+    #[error("build.path {0:?} leads out of the source")]
+    Directory(String),
 }
 
 impl TryFrom<wire::Assignment> for Assignment {
@@ -163,6 +210,10 @@ impl TryFrom<wire::Assignment> for Assignment {
         };
         let artefact = wire.artefact.ok_or(Unusable::Missing("artefact"))?;
         check_variables(&wire.variables)?;
+        let command = command_of(wire.command);
+        if command.is_none() && wire.image.is_none() {
+            return Err(Unusable::Missing("command"));
+        }
         Ok(Self {
             id: FrontendId(wire.frontend_id),
             app: wire.app,
@@ -176,7 +227,13 @@ impl TryFrom<wire::Assignment> for Assignment {
             incarnation: wire.incarnation,
             desired,
             artefact: artefact.try_into()?,
-            command: command_of(wire.command).ok_or(Unusable::Missing("command"))?,
+            command,
+            image: wire.image.map(image).transpose()?,
+            init_image: wire.init_image.map(image).transpose()?,
+            directory: source_path(&wire.directory).ok_or(Unusable::Directory(wire.directory))?,
+            init: wire.init,
+            security: wire.security.map(security_from_wire).unwrap_or_default(),
+            manifest_port: wire.manifest_port.try_into().ok().filter(|port| *port != 0),
             variables: wire.variables,
             wants_port: wire.wants_port,
             health: health(wire.health.unwrap_or_default(), wire.wants_port)?,
@@ -221,6 +278,15 @@ impl TryFrom<wire::Artefact> for Artefact {
     }
 }
 
+fn image(wire: wire::AssignedImage) -> Result<Arc<Image>, Unusable> {
+    let config = ImageConfig::parse(wire.config.as_bytes());
+    let layers = wire.layers.into_iter().map(Artefact::try_from);
+    Ok(Arc::new(Image {
+        config: config.map_err(|error| Unusable::Image(error.to_string()))?,
+        layers: layers.collect::<Result<_, _>>()?,
+    }))
+}
+
 fn command_of(wire: Option<wire::Command>) -> Option<Command> {
     wire?.command.map(Command::from)
 }
@@ -243,6 +309,10 @@ impl TryFrom<wire::HealthCheck> for HealthCheck {
             wire::health_check::Kind::Tcp => CheckKind::Tcp,
             wire::health_check::Kind::Http => CheckKind::Http(health_path(wire.path)?),
             wire::health_check::Kind::Grpc => CheckKind::Grpc,
+            wire::health_check::Kind::Command => CheckKind::Command {
+                argv: wire.argv,
+                retries: wire.retries.max(1),
+            },
         };
         let or = |ms: u64, default: Duration| match ms {
             0 => default,
@@ -266,10 +336,10 @@ impl HealthCheck {
     pub(crate) const START_DEADLINE: Duration = Duration::from_secs(60);
 }
 
-/// A frontend without a port has nothing that could be asked.
+/// A frontend without a port can be checked only by a command.
 fn health(wire: wire::HealthCheck, has_port: bool) -> Result<HealthCheck, Unusable> {
     let check = HealthCheck::try_from(wire)?;
-    match has_port {
+    match has_port || matches!(check.kind, CheckKind::Command { .. }) {
         true => Ok(check),
         false => Ok(HealthCheck {
             kind: CheckKind::Settle,
@@ -278,7 +348,7 @@ fn health(wire: wire::HealthCheck, has_port: bool) -> Result<HealthCheck, Unusab
     }
 }
 
-/// Nor has it anything that could be asked again and again.
+/// Liveness and startup checks need a port.
 fn repeated(
     wire: Option<wire::RepeatedCheck>,
     has_port: bool,
@@ -287,7 +357,9 @@ fn repeated(
         return Ok(None);
     };
     let kind = match wire.kind() {
-        wire::health_check::Kind::Unspecified => return Ok(None),
+        wire::health_check::Kind::Unspecified | wire::health_check::Kind::Command => {
+            return Ok(None);
+        }
         wire::health_check::Kind::Tcp => CheckKind::Tcp,
         wire::health_check::Kind::Http => CheckKind::Http(health_path(wire.path)?),
         wire::health_check::Kind::Grpc => CheckKind::Grpc,

@@ -27,6 +27,7 @@ use std::{
     time::Duration,
 };
 
+use fleet_model::image::Image;
 use tokio::{sync::watch, task::JoinHandle};
 
 pub(crate) use self::{order::BuildOrder, tell::tell};
@@ -63,9 +64,18 @@ pub(crate) enum Stage {
 /// What a build came to.
 #[derive(Debug)]
 pub(crate) struct Ended {
-    pub(crate) end: Result<Packed, Failure>,
+    pub(crate) end: Result<Made, Failure>,
     /// All that its steps said.
     pub(crate) log: Option<Packed>,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Made {
+    /// `None` if no command ran, so that the source is unchanged.
+    pub(crate) artefact: Option<Packed>,
+    pub(crate) images: Vec<Image>,
+    /// The layers of the images that the cluster does not have.
+    pub(crate) layers: Vec<Packed>,
 }
 
 /// A file with its name as an artefact.

@@ -8,7 +8,7 @@ use fleet_model::ids::{Digest, FrontendId};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
-use super::assignment::{Artefact, CheckKind};
+use super::assignment::{Assignment, CheckKind};
 use super::launch::Launch;
 use super::runtime::Step;
 use super::supervisor::{Exit, Found};
@@ -20,8 +20,9 @@ pub(crate) trait Hands: Send + Sync + 'static {
     /// something may have been missed.
     fn sightings(&self) -> mpsc::Receiver<Sighting>;
 
-    /// Sees to it that the artefact lies unpacked in the cache.
-    fn fetch(&self, artefact: &Artefact) -> impl Future<Output = Result<(), FetchError>> + Send;
+    /// Makes sure that the artefact or the layers of a frontend are unpacked in the cache.
+    fn fetch(&self, assignment: &Assignment)
+    -> impl Future<Output = Result<(), FetchError>> + Send;
 
     /// Starts the process. Does not give up while the runtime is away, for only a runtime that
     /// answers knows whether there is a process.
@@ -38,6 +39,7 @@ pub(crate) trait Hands: Send + Sync + 'static {
     /// One check of a frontend at `address`, given up after `patience`; `Err` says why it failed.
     fn probe(
         &self,
+        id: FrontendId,
         kind: &CheckKind,
         patience: Duration,
         address: &str,
@@ -60,7 +62,7 @@ pub(crate) trait Hands: Send + Sync + 'static {
     /// Removes whatever an ended frontend has left.
     fn clean(&self, id: FrontendId) -> impl Future<Output = Result<(), String>> + Send;
 
-    /// Lets go of unpacked artefacts outside `in_use`.
+    /// Lets go of unpacked artefacts and layers outside `in_use`.
     fn collect(&self, in_use: &BTreeSet<Digest>) -> impl Future<Output = ()> + Send;
 
     /// Whether a process could listen on this port now.

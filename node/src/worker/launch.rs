@@ -1,25 +1,21 @@
 //! What a frontend is given when it starts: its variables, the system variables, its port.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
+use std::sync::Arc;
 
-use fleet_model::ids::{Digest, FrontendId};
-
-use super::assignment::{Assignment, Command, Limits};
+use super::assignment::{Assignment, Command, Image};
 use super::runtime::Step;
 
+/// One process of a frontend: the frontend itself, or one of its steps.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Launch {
-    pub(crate) id: FrontendId,
-    pub(crate) artefact: Digest,
-    pub(crate) command: Command,
+    pub(crate) assignment: Box<Assignment>,
+    pub(crate) image: Option<Arc<Image>>,
+    pub(crate) command: Option<Command>,
     pub(crate) environment: BTreeMap<String, String>,
+    /// The frontend's address on the node.
+    pub(crate) host: String,
     pub(crate) port: Option<u16>,
-    pub(crate) limits: Limits,
-    /// Between SIGTERM and SIGKILL.
-    pub(crate) termination_grace: Duration,
-    /// Runs only while control confirms this node.
-    pub(crate) singleton: bool,
 }
 
 /// Where a frontend is started.
@@ -36,29 +32,25 @@ pub(crate) struct Site<'a> {
 impl Launch {
     pub(crate) fn new(assignment: &Assignment, site: Site<'_>) -> Self {
         Self {
-            id: assignment.id,
-            artefact: assignment.artefact.digest.clone(),
+            assignment: Box::new(assignment.clone()),
+            image: assignment.image.clone(),
             command: assignment.command.clone(),
             environment: environment(assignment, site),
+            host: site.host.to_owned(),
             port: site.port,
-            limits: assignment.limits,
-            termination_grace: assignment.termination_grace,
-            singleton: assignment.singleton,
         }
     }
 
     /// Another command in the same place, with the same rights.
-    pub(crate) fn step(self, step: Step, command: &Command) -> Self {
-        let mut environment = self.environment;
+    pub(crate) fn step(mut self, step: Step, command: &Command) -> Self {
         if step == Step::Init {
             // surface.md B.4, `initContainer`.
-            environment.insert("INIT_CONTAINER".to_owned(), "true".to_owned());
+            self.environment
+                .insert("INIT_CONTAINER".to_owned(), "true".to_owned());
+            self.image = self.assignment.init_image.clone().or(self.image);
         }
-        Self {
-            command: command.clone(),
-            environment,
-            ..self
-        }
+        self.command = Some(command.clone());
+        self
     }
 }
 
@@ -78,7 +70,7 @@ fn environment(assignment: &Assignment, site: Site<'_>) -> BTreeMap<String, Stri
     if assignment.agent {
         environment.insert("INSTANCE_IP".to_owned(), site.host.to_owned());
     }
-    match site.port {
+    match assignment.container_port().or(site.port) {
         Some(port) => environment.insert("PORT".to_owned(), port.to_string()),
         None => environment.remove("PORT"),
     };
@@ -88,7 +80,7 @@ fn environment(assignment: &Assignment, site: Site<'_>) -> BTreeMap<String, Stri
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::worker::assignment::testing::assignment;
+    use crate::worker::assignment::testing::{assignment, container};
 
     #[test]
     fn system_variables_win_over_the_release() {
@@ -119,13 +111,17 @@ mod tests {
         assert_eq!(launch.environment, BTreeMap::from(expected));
         let portless = Launch::new(&assignment, Site { port: None, ..site });
         assert_eq!(portless.environment.get("PORT"), None);
+        assert_eq!(Launch::new(&container(2), site).environment["PORT"], "3000");
         assignment.agent = true;
         let agent = Launch::new(&assignment, site);
         assert_eq!(agent.environment["INSTANCE_IP"], "10.0.0.4");
         let command = Command::Line("./migrate".into());
         let step = agent.clone().step(Step::Init, &command);
         assert_eq!(step.environment["INIT_CONTAINER"], "true");
-        assert_eq!((step.command, step.port), (command.clone(), Some(20_001)));
+        assert_eq!(
+            (step.command, step.port),
+            (Some(command.clone()), Some(20_001))
+        );
         let other = agent.step(Step::PreStop, &command);
         assert_eq!(other.environment.get("INIT_CONTAINER"), None);
     }

@@ -10,12 +10,12 @@ use fleet_model::ids::{Digest, FrontendId};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
 
-use super::artefacts::{Artefacts, Source};
-use super::assignment::{self, Artefact, CheckKind};
+use super::artefacts::{Artefacts, Holders, Layers};
+use super::assignment::{self, Assignment, CheckKind};
 use super::hands::{FetchError, Hands, Sighting, Started};
 use super::launch::Launch;
 use super::probe;
-use super::runtime::{self, FrontendKey, FrontendSpec, Runtime, Step};
+use super::runtime::{self, FrontendKey, FrontendSpec, Program, Runtime, Step};
 use super::supervisor::{Exit, Found};
 use crate::clock::Boot;
 
@@ -26,14 +26,67 @@ const RUNTIME_RETRY: Duration = Duration::from_millis(200);
 /// Between SIGTERM and SIGKILL whatever a step before has used up, unless the grace is shorter.
 const LAST_GRACE: Duration = Duration::from_secs(2);
 
-pub(crate) struct Machine<R, S> {
+pub(crate) struct Machine<R> {
     runtime: Arc<R>,
-    artefacts: Artefacts<S>,
+    artefacts: Artefacts<Holders>,
+    layers: Artefacts<Layers>,
 }
 
-impl<R: Runtime, S: Source> Machine<R, S> {
-    pub(crate) fn new(runtime: Arc<R>, artefacts: Artefacts<S>) -> Self {
-        Self { runtime, artefacts }
+impl<R: Runtime> Machine<R> {
+    pub(crate) fn new(
+        runtime: Arc<R>,
+        artefacts: Artefacts<Holders>,
+        layers: Artefacts<Layers>,
+    ) -> Self {
+        Self {
+            runtime,
+            artefacts,
+            layers,
+        }
+    }
+
+    fn spec(&self, launch: Launch) -> FrontendSpec {
+        let assignment = &launch.assignment;
+        FrontendSpec {
+            id: key(assignment.id),
+            program: self.program(&launch),
+            env: launch.environment,
+            port: launch.port,
+            manifest_port: assignment.manifest_port,
+            limits: runtime::Limits {
+                memory_bytes: assignment.limits.memory_bytes,
+                cpu_millicores: assignment.limits.cpu_millicores,
+                pids: assignment.limits.pids,
+            },
+            termination_grace: assignment.termination_grace,
+            singleton: assignment.singleton,
+        }
+    }
+
+    fn program(&self, launch: &Launch) -> Program {
+        let assignment = &launch.assignment;
+        let command = launch.command.clone().map(runtime::Command::from);
+        let Some(image) = &launch.image else {
+            let code = self.artefacts.directory(&assignment.artefact.digest);
+            return Program::Process {
+                directory: code.join(&assignment.directory).components().collect(),
+                code,
+                // An assignment without an image has a command. The runtime refuses an empty one.
+                command: command.unwrap_or(runtime::Command::Words(Vec::new())),
+            };
+        };
+        let layers = image.config.layers.iter();
+        Program::Container(Box::new(runtime::Container {
+            layers: layers.map(|layer| self.layers.directory(layer)).collect(),
+            config: image.config.clone(),
+            command,
+            init: assignment.init,
+            host_network: assignment.agent,
+            security: assignment.security.clone(),
+            // A host name has at most 63 bytes.
+            hostname: format!("{:.42}-{}", assignment.service, assignment.id.0),
+            node_host: launch.host.clone(),
+        }))
     }
 
     async fn launch(&self, spec: &FrontendSpec) -> Result<runtime::Running, runtime::Error> {
@@ -42,20 +95,27 @@ impl<R: Runtime, S: Source> Machine<R, S> {
     }
 }
 
-impl<R: Runtime, S: Source> Hands for Machine<R, S> {
+impl<R: Runtime> Hands for Machine<R> {
     fn sightings(&self) -> mpsc::Receiver<Sighting> {
         let (tell, sightings) = mpsc::channel(64);
         tokio::spawn(watch(self.runtime.clone(), tell));
         sightings
     }
 
-    async fn fetch(&self, artefact: &Artefact) -> Result<(), FetchError> {
-        self.artefacts.provide(artefact).await
+    async fn fetch(&self, assignment: &Assignment) -> Result<(), FetchError> {
+        if assignment.image.is_none() {
+            self.artefacts.provide(&assignment.artefact).await?;
+        }
+        // All run to their end, because an unpacking thread cannot be cancelled.
+        let layers = assignment.layers().map(|layer| self.layers.provide(layer));
+        futures::future::join_all(layers)
+            .await
+            .into_iter()
+            .collect()
     }
 
     async fn start(&self, launch: Launch) -> Started {
-        let code = self.artefacts.directory(&launch.artefact);
-        let spec = spec(launch, code);
+        let spec = self.spec(launch);
         loop {
             match self.launch(&spec).await {
                 Ok(runtime::Running {
@@ -75,8 +135,7 @@ impl<R: Runtime, S: Source> Hands for Machine<R, S> {
     }
 
     async fn run_step(&self, step: Step, launch: Launch) -> Result<Exit, String> {
-        let code = self.artefacts.directory(&launch.artefact);
-        let spec = spec(launch, code);
+        let spec = self.spec(launch);
         loop {
             match self.runtime.run_step(step, spec.clone()).await {
                 Ok(exit) => return Ok(exit.into()),
@@ -91,11 +150,18 @@ impl<R: Runtime, S: Source> Hands for Machine<R, S> {
 
     async fn probe(
         &self,
+        id: FrontendId,
         kind: &CheckKind,
         patience: Duration,
         address: &str,
     ) -> Result<(), String> {
-        probe::probe(kind, patience, address).await
+        probe::probe(kind, patience, address).await?;
+        match kind {
+            CheckKind::Command { argv, .. } => {
+                self.runtime.exec_check(key(id), argv, patience).await
+            }
+            _ => Ok(()),
+        }
     }
 
     async fn stop(
@@ -148,6 +214,9 @@ impl<R: Runtime, S: Source> Hands for Machine<R, S> {
     async fn collect(&self, in_use: &BTreeSet<Digest>) {
         if let Err(error) = self.artefacts.collect(in_use, SystemTime::now()).await {
             tracing::warn!(%error, "could not remove unused artefacts");
+        }
+        if let Err(error) = self.layers.collect(in_use, SystemTime::now()).await {
+            tracing::warn!(%error, "could not remove unused layers");
         }
     }
 
@@ -204,23 +273,12 @@ async fn watch_once<R: Runtime>(
     Ok(())
 }
 
-fn spec(launch: Launch, code: std::path::PathBuf) -> FrontendSpec {
-    FrontendSpec {
-        id: key(launch.id),
-        code,
-        command: match launch.command {
-            assignment::Command::Line(line) => runtime::Command::Line(line),
-            assignment::Command::Words(words) => runtime::Command::Words(words),
-        },
-        env: launch.environment,
-        port: launch.port,
-        limits: runtime::Limits {
-            memory_bytes: launch.limits.memory_bytes,
-            cpu_millicores: launch.limits.cpu_millicores,
-            pids: launch.limits.pids,
-        },
-        termination_grace: launch.termination_grace,
-        singleton: launch.singleton,
+impl From<assignment::Command> for runtime::Command {
+    fn from(command: assignment::Command) -> Self {
+        match command {
+            assignment::Command::Line(line) => Self::Line(line),
+            assignment::Command::Words(words) => Self::Words(words),
+        }
     }
 }
 
@@ -254,4 +312,14 @@ fn unix_ms(time: SystemTime) -> u64 {
 pub(crate) fn chain(error: &dyn std::error::Error) -> String {
     let causes = std::iter::successors(error.source(), |cause| cause.source());
     causes.fold(error.to_string(), |line, cause| format!("{line}: {cause}"))
+}
+
+/// Runs `work` on a thread that may block.
+pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+    match tokio::task::spawn_blocking(work).await {
+        Ok(done) => done,
+        Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
+        // Cancelled: the agent is ending.
+        Err(_) => std::future::pending().await,
+    }
 }

@@ -39,7 +39,9 @@ pub(crate) async fn probe(
     let attempt = async {
         match kind {
             CheckKind::Settle => Ok(()),
-            CheckKind::Tcp => connect(address).await.map(drop),
+            // The runtime executes the command itself.
+            CheckKind::Command { .. } if address.is_empty() => Ok(()),
+            CheckKind::Tcp | CheckKind::Command { .. } => connect(address).await.map(drop),
             CheckKind::Http(path) => get(address, path).await,
             CheckKind::Grpc => ask(address).await,
         }

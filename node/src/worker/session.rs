@@ -35,7 +35,7 @@ pub(crate) struct Introduction {
     pub(crate) boot_id: String,
     /// Chosen when the agent starts.
     pub(crate) nonce: u64,
-    pub(crate) capabilities: Vec<wire::Capability>,
+    pub(crate) capabilities: watch::Receiver<Vec<wire::Capability>>,
     pub(crate) cpu_millicores: u32,
     pub(crate) memory_bytes: u64,
     pub(crate) host: String,
@@ -103,7 +103,7 @@ impl Session {
             node_id: self.introduction.node_id,
             boot_id: self.introduction.boot_id.clone(),
             session_nonce: self.introduction.nonce,
-            capabilities: capabilities.clone(),
+            capabilities: capabilities.borrow().clone(),
             architecture: std::env::consts::ARCH.to_owned(),
             cpu_millicores: self.introduction.cpu_millicores,
             memory_bytes: self.introduction.memory_bytes,

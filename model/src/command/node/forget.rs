@@ -41,9 +41,8 @@ pub(in crate::command) fn forget(state: &mut State, nodes: &BTreeSet<NodeId>) {
         .collect();
     for id in holding {
         if let Some(build) = state.builds.get_mut(&id) {
-            build.holders = without(&build.holders, nodes);
-            if let Some(log) = &mut build.log {
-                log.holders = without(&log.holders, nodes);
+            for (_, holders) in build.holders_mut() {
+                *holders = without(holders, nodes);
             }
             build.revision = index;
         }

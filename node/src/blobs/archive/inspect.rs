@@ -3,7 +3,7 @@
 use std::io::Read;
 
 use super::{
-    Error, Limits, Totals,
+    Error, Limits, Listing, Totals,
     name::Name,
     stream::Body,
     walk::{Mode, Sink, walk},
@@ -20,6 +20,7 @@ pub struct Inspection {
     pub manifest_name: String,
     /// As written; [`crate::manifest`] reads it.
     pub manifest: String,
+    pub listing: Listing,
 }
 
 /// Reads all of `reader` and refuses what [`super::unpack`] would refuse, and an archive without a
@@ -29,6 +30,7 @@ pub fn inspect(reader: impl Read, limits: &Limits) -> Result<Inspection, Error> 
         limits: *limits,
         manifests: [None, None],
         top: Top::default(),
+        listing: Listing::default(),
     };
     let totals = walk(reader, limits, &mut look)?;
     let found = MANIFESTS
@@ -46,6 +48,7 @@ pub fn inspect(reader: impl Read, limits: &Limits) -> Result<Inspection, Error> 
             totals,
             manifest_name: name,
             manifest,
+            listing: look.listing,
         }),
         Err(_) => Err(Error::ManifestNotText { name }),
     }
@@ -56,6 +59,7 @@ struct Look {
     /// Bytes of those of [`MANIFESTS`] seen at the root.
     manifests: [Option<Vec<u8>>; 2],
     top: Top,
+    listing: Listing,
 }
 
 /// Which of [`MANIFESTS`] `name` is.
@@ -81,11 +85,13 @@ impl Look {
 
 impl Sink for Look {
     fn directory(&mut self, name: &Name) -> Result<(), Error> {
+        self.listing.add_directory(name.bytes());
         self.not_a_manifest(name)
     }
 
     fn file(&mut self, name: &Name, _: Mode, body: &mut Body<'_, '_>) -> Result<(), Error> {
         self.top.see(name);
+        self.listing.add_file(name.bytes());
         let Some(found) = position(name.bytes()) else {
             return Ok(());
         };
@@ -108,11 +114,13 @@ impl Sink for Look {
         Ok(())
     }
 
-    fn symlink(&mut self, name: &Name, _: &[u8]) -> Result<(), Error> {
+    fn symlink(&mut self, name: &Name, target: &[u8]) -> Result<(), Error> {
+        self.listing.add_link(name.bytes(), target);
         self.not_a_manifest(name)
     }
 
     fn hard_link(&mut self, name: &Name, _: &Name) -> Result<(), Error> {
+        self.listing.add_file(name.bytes());
         self.not_a_manifest(name)
     }
 }

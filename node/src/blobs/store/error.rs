@@ -14,6 +14,9 @@ pub enum Error {
     /// The disk or the quota is full. Nothing was stored; what is there stays readable.
     #[error("no space left for artefacts in {}", path.display())]
     NoSpace { path: PathBuf, source: io::Error },
+    /// An image layer would use the space that is kept free.
+    #[error(transparent)]
+    Reserve(fleet_images::space::Error),
     #[error("artefact is larger than {largest} bytes")]
     TooLarge { largest: u64 },
     #[error("artefact hashes to {found}, not to {expected}")]
@@ -36,6 +39,11 @@ pub enum Error {
 }
 
 impl Error {
+    #[must_use]
+    pub fn is_disk_full(&self) -> bool {
+        matches!(self, Self::NoSpace { .. } | Self::Reserve(_))
+    }
+
     /// For `map_err`: says what was being done to which path, and tells a full disk apart.
     pub(super) fn io(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Self {
         let path = path.to_owned();

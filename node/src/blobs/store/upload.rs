@@ -6,6 +6,8 @@ use std::{
     path::PathBuf,
 };
 
+use fleet_images::space;
+
 use super::{Digest, Error, Hasher, Store, partial::Claim, sync_directory};
 
 /// An object being written. It gets its name only when complete and on disk; dropped before that,
@@ -80,18 +82,28 @@ impl Upload {
         // Until it has gone well.
         self.spoilt = true;
         let written = self.written + bytes.len() as u64;
-        if written > self.store.largest() {
-            return Err(Error::TooLarge {
-                largest: self.store.largest(),
-            });
+        self.hasher.update(bytes);
+        let largest = self.store.largest(self.hasher.is_layer());
+        if written > largest {
+            return Err(Error::TooLarge { largest });
+        }
+        // Images must not take the space that the Raft log and the logs of frontends need.
+        if self.hasher.is_layer() {
+            let reserve = space::ensure(&self.store.inner.objects, bytes.len() as u64);
+            reserve.map_err(Error::Reserve)?;
         }
         self.file
             .write_all(bytes)
             .map_err(Error::io("write", &self.path))?;
-        self.hasher.update(bytes);
         self.written = written;
         self.spoilt = false;
         Ok(())
+    }
+
+    /// Whether the bytes so far are those of an image layer.
+    #[must_use]
+    pub fn is_layer(&self) -> bool {
+        self.hasher.is_layer()
     }
 
     /// Bytes taken so far: where another source would have to go on.

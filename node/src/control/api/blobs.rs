@@ -47,10 +47,12 @@ impl Blobs for Api {
             // Somebody else sends the same content: whether they end well or go away shows soon.
             tokio::time::sleep(LOOK_AGAIN).await;
         }
-        if header.size > self.0.blobs.largest() {
-            let largest = self.0.blobs.largest();
-            return Err(stored(store::Error::TooLarge { largest }));
-        }
+        let fits = |layer| match self.0.blobs.largest(layer) {
+            largest if header.size > largest => Err(stored(store::Error::TooLarge { largest })),
+            _ => Ok(()),
+        };
+        // Only the first chunk shows whether the higher limit of layers applies.
+        fits(true)?;
         let mut incoming = Incoming::resume(&self.0.blobs, digest.clone(), header.offset)
             .await
             .map_err(stored)?;
@@ -59,7 +61,9 @@ impl Blobs for Api {
                 Some(Part::Chunk(chunk)) => incoming.write(chunk).await.map_err(stored)?,
                 _ => return Err(Status::invalid_argument("after the header come chunks")),
             }
+            fits(incoming.is_layer())?;
         }
+        fits(incoming.is_layer())?;
         let size = incoming.written();
         if size < header.size {
             // What came stays: the sender may go on.
@@ -105,7 +109,7 @@ fn answer(digest: &Digest, size: u64, already_there: bool) -> Response<v1::Uploa
     })
 }
 
-fn parse(sha256: &str) -> Result<Digest, Status> {
+pub(super) fn parse(sha256: &str) -> Result<Digest, Status> {
     let hint = "64 lowercase hexadecimal digits";
     Digest::parse(sha256).ok_or_else(|| invalid(format!("{sha256:?} is no sha256"), hint))
 }
@@ -132,7 +136,7 @@ fn stored(error: store::Error) -> Status {
             "TAKEN_OVER",
             "somebody else sends the same artefact now",
         ),
-        store::Error::NoSpace { .. } => (
+        _ if error.is_disk_full() => (
             tonic::Code::ResourceExhausted,
             "DISK_FULL",
             "free some space under the node's data directory",

@@ -1,5 +1,6 @@
 //! `fleet.v1.Builds`: the release library.
 
+mod images;
 mod logs;
 
 use std::{collections::BTreeSet, sync::Arc};
@@ -9,6 +10,7 @@ use fleet_model::{
     build::{Build, BuildStatus},
     command::NewBuild,
     ids::Digest,
+    image::BuildInput,
     manifest::Manifest,
     reference,
 };
@@ -17,13 +19,18 @@ use tonic::{Request, Response, Status};
 
 use super::{ACTOR, instant, message, page, request_id, resolve};
 use crate::{
-    blobs::{self, archive},
+    blobs::{
+        self,
+        archive::{self, Listing},
+    },
     control::{
         Context, copies,
         refusal::{detail, invalid, refused, rejected, unread, with_detail},
     },
     manifest,
 };
+
+const MANIFEST_HINT: &str = "see docs/manifest.md";
 
 pub(crate) struct Api(pub(super) Arc<Context>);
 
@@ -37,17 +44,26 @@ impl Builds for Api {
         let id = request_id(&asked.request_id)?;
         let state = self.0.read(false).await.map_err(unread)?;
         let app = resolve::app(&state, &asked.app)?;
-        let digest = Digest::parse(&asked.sha256).ok_or_else(|| {
-            invalid(
-                format!("{:?} is no sha256", asked.sha256),
-                "64 lowercase hexadecimal digits",
-            )
-        })?;
-        let environment = match &asked.environment {
-            None => None,
-            Some(name) => Some(resolve::environment_or_default(&state, app.as_str(), name)?),
-        };
-        let (size, manifest) = self.inspect(&state, &digest, &asked.manifest_path).await?;
+        let digest = super::blobs::parse(&asked.sha256)?;
+        let named = asked.environment.as_deref();
+        let key = resolve::environment_or_default(&state, app.as_str(), named.unwrap_or_default())?;
+        let environment = named.map(|_| key.clone());
+        let size = self.obtain(&state, &digest).await?;
+        let (manifest, listing) = self.inspect(&digest, &asked.manifest_path).await?;
+        let options = images::options(asked.options)?;
+        let selection = images::accept(
+            &state,
+            &BuildInput {
+                environment: &key,
+                manifest: &manifest,
+                tree: &listing,
+                options: &options,
+            },
+        )?;
+        let mut layers = Vec::new();
+        for layer in images::new_layers(&state, &options) {
+            layers.push((layer.clone(), self.obtain(&state, layer).await?));
+        }
         let command = Command::CreateBuild(NewBuild {
             app: app.clone(),
             name: asked.name,
@@ -58,6 +74,8 @@ impl Builds for Api {
             holder: self.0.id(),
             environment: environment.as_ref().map(|key| key.name.clone()),
             description: asked.description,
+            images: selection.images,
+            layers,
         });
         let outcome = self.0.ask(&id, ACTOR, &command).await.map_err(refused)?;
         let state = self.0.read(false).await.map_err(unread)?;
@@ -83,11 +101,24 @@ impl Builds for Api {
                     .map(ToString::to_string)
                     .unwrap_or_default(),
                 wait: Some(wait),
+                notices: selection.notices,
                 ..v1::Receipt::default()
             }),
             build: state.builds.get(&id).map(|found| build(&state, found)),
             release_id: release.map(|id| id.to_string()).unwrap_or_default(),
         }))
+    }
+
+    async fn check(
+        &self,
+        request: Request<v1::CheckBuildRequest>,
+    ) -> Result<Response<v1::CheckBuildResponse>, Status> {
+        let state = self.0.read(false).await.map_err(unread)?;
+        let checked = tokio::task::spawn_blocking(move || images::check(&state, message(request)));
+        let checked = checked
+            .await
+            .map_err(|_| Status::internal("checking the build panicked"))?;
+        checked.map(Response::new)
     }
 
     async fn list(
@@ -169,14 +200,9 @@ impl Builds for Api {
 }
 
 impl Api {
-    /// Reads the artefact without trusting it. It is fetched first if the upload went to another
+    /// Returns the size of an uploaded object. It is fetched first if the upload went to another
     /// control node.
-    async fn inspect(
-        &self,
-        state: &State,
-        digest: &Digest,
-        manifest: &str,
-    ) -> Result<(u64, Manifest), Status> {
+    async fn obtain(&self, state: &State, digest: &Digest) -> Result<u64, Status> {
         // Its grace begins anew: it must be here when the command that refers to it is committed.
         let (store, asked) = (self.0.blobs.clone(), digest.clone());
         let here = blobs::receive::blocking(move || store.confirm(&asked)).await;
@@ -190,6 +216,17 @@ impl Api {
                     with_detail(tonic::Code::FailedPrecondition, &message, &detail)
                 })?;
         }
+        let size = self.0.blobs.size(digest);
+        size.map_err(|error| unreadable(digest, &error))?
+            .ok_or_else(|| missing(digest))
+    }
+
+    /// Reads the artefact without trusting it.
+    async fn inspect(
+        &self,
+        digest: &Digest,
+        manifest: &str,
+    ) -> Result<(Manifest, Listing), Status> {
         let (store, digest) = (self.0.blobs.clone(), digest.clone());
         let manifest = manifest.trim_start_matches("./").to_owned();
         let inspected =
@@ -198,14 +235,15 @@ impl Api {
     }
 }
 
-fn inspect(store: &blobs::Store, digest: &Digest, wanted: &str) -> Result<(u64, Manifest), Status> {
-    let missing = || Status::failed_precondition(format!("the artefact {digest} is not here"));
-    let internal = |error: blobs::store::Error| unreadable(digest, &error);
-    let size = store.size(digest).map_err(internal)?.ok_or_else(missing)?;
+fn inspect(
+    store: &blobs::Store,
+    digest: &Digest,
+    wanted: &str,
+) -> Result<(Manifest, Listing), Status> {
     let file = store
         .open_verified(digest)
-        .map_err(internal)?
-        .ok_or_else(missing)?;
+        .map_err(|error| unreadable(digest, &error))?
+        .ok_or_else(|| missing(digest))?;
     let inspection = archive::inspect(file, &archive::Limits::default()).map_err(|error| {
         invalid(
             error.to_string(),
@@ -219,8 +257,12 @@ fn inspect(store: &blobs::Store, digest: &Digest, wanted: &str) -> Result<(u64, 
         return Err(invalid(text, hint));
     }
     let manifest = manifest::parse(&inspection.manifest)
-        .map_err(|error| invalid(format!("{name}: {error}"), "see docs/manifest.md"))?;
-    Ok((size, manifest))
+        .map_err(|error| invalid(format!("{name}: {error}"), MANIFEST_HINT))?;
+    Ok((manifest, inspection.listing))
+}
+
+fn missing(digest: &Digest) -> Status {
+    Status::failed_precondition(format!("the artefact {digest} is not here"))
 }
 
 fn unreadable(digest: &Digest, error: &blobs::store::Error) -> Status {
@@ -259,6 +301,7 @@ fn build(state: &State, build: &Build) -> v1::Build {
         size: build.size,
         loaded_in: loaded_in.into_iter().collect(),
         commit: String::new(),
+        images: images::shown(build),
         manifest: build.manifest.text.clone(),
         release_id: release
             .map(|release| release.id.to_string())

@@ -2,9 +2,11 @@
 
 use std::sync::Arc;
 
+use fleet_images::ImageConfig;
 use fleet_model::{
     State,
     frontend::{Desired, Frontend, Phase},
+    image::Image,
     manifest::Run,
     plan::placement::capacity,
 };
@@ -93,6 +95,14 @@ fn process(state: &State, frontend: &Frontend) -> v1::Process {
         command: service
             .and_then(|service| service.command.as_ref())
             .map(Run::to_string)
+            .or_else(|| {
+                image_command(
+                    state
+                        .builds
+                        .get(&loaded?.build)?
+                        .image_of(&frontend.service)?,
+                )
+            })
             .unwrap_or_default(),
         node_id: frontend.node.0,
         node: state
@@ -122,4 +132,9 @@ fn status(frontend: &Frontend) -> ProcessStatus {
         (Phase::Healthy, _) => ProcessStatus::Running,
         (Phase::Unhealthy, _) => ProcessStatus::Unhealthy,
     }
+}
+
+fn image_command(image: &Image) -> Option<String> {
+    let config = ImageConfig::parse(image.config.as_bytes()).ok()?;
+    Some([config.entrypoint, config.cmd].concat().join(" "))
 }

@@ -44,6 +44,9 @@ pub(in crate::control) fn state(service: &str) -> State {
     let build = Build {
         step: None,
         log: None,
+        images: Vec::new(),
+        layers: Vec::new(),
+        builder: None,
         id: id.clone(),
         app: key.environment.app.clone(),
         name: "037205f".to_owned(),

@@ -29,6 +29,8 @@ fn cluster(dir: &TempDir) -> (State, Store, Object) {
         holder: NodeId(1),
         environment: None,
         description: None,
+        images: Vec::new(),
+        layers: Vec::new(),
     };
     let commands = [
         Command::InitCluster {

@@ -9,11 +9,13 @@ use fleet_model::{
     ids::{BuildId, Digest, NodeId},
 };
 use fleet_proto::internal::{BuildEnded, Object, build_ended::End};
+use prost::Message as _;
 use tonic::Status;
 
 use crate::{
     blobs::{receive::blocking, store},
-    control::{Context, context::Refused},
+    consensus::MAX_PROPOSAL_BYTES,
+    control::{Context, context::Refused, convert::Stored},
 };
 
 /// Rest before what found no quorum is proposed again.
@@ -29,15 +31,17 @@ pub(in crate::control) async fn settle(
     ended: BuildEnded,
 ) -> Result<(), Status> {
     let report = understood(context, node, ended)
+        .map(within_limit)
         .ok_or_else(|| Status::invalid_argument("the end of a build step is unreadable"))?;
     while is_news(context, &report) {
         let made = match &report.end {
             Built::Artefact { digest, .. } => Some(digest),
-            Built::Failed { .. } => None,
+            Built::Images | Built::Failed { .. } => None,
         };
         for digest in made
             .into_iter()
             .chain(report.log.as_ref().map(|log| &log.0))
+            .chain(report.layers.iter().map(|layer| &layer.0))
         {
             if !is_here(context, digest).await? {
                 let text =
@@ -54,6 +58,23 @@ pub(in crate::control) async fn settle(
         }
     }
     Ok(())
+}
+
+/// A report that does not fit into a log entry fails its build.
+fn within_limit(report: BuildReport) -> BuildReport {
+    const LIMIT: usize = MAX_PROPOSAL_BYTES - 1024;
+    if report.to_stored().encoded_len() <= LIMIT {
+        return report;
+    }
+    BuildReport {
+        end: Built::Failed {
+            reason: format!("the configurations of its images exceed {LIMIT} bytes; split the app"),
+            output: Vec::new(),
+        },
+        images: Vec::new(),
+        layers: Vec::new(),
+        ..report
+    }
 }
 
 /// Whether anybody still waits for this very attempt.
@@ -81,6 +102,7 @@ fn understood(context: &Context, node: NodeId, ended: BuildEnded) -> Option<Buil
             let (digest, size) = kept(object)?;
             Built::Artefact { digest, size }
         }
+        End::OnlyImages(_) => Built::Images,
         End::Failed(failure) => Built::Failed {
             reason: failure.reason,
             output: failure.last_lines,
@@ -93,5 +115,11 @@ fn understood(context: &Context, node: NodeId, ended: BuildEnded) -> Option<Buil
         holder: context.id(),
         log: ended.log.and_then(kept),
         end,
+        images: ended
+            .images
+            .into_iter()
+            .map(|image| Stored::from_stored(image).ok())
+            .collect::<Option<_>>()?,
+        layers: ended.layers.into_iter().map(kept).collect::<Option<_>>()?,
     })
 }

@@ -9,7 +9,7 @@ use std::{
 
 use fleet_model::{
     State,
-    build::{Build, BuildLog},
+    build::{Blob, Build},
     ids::{BuildId, Digest},
 };
 
@@ -68,7 +68,7 @@ impl Reader {
         lines
     }
 
-    async fn kept(&self, state: &State, log: &BuildLog) -> Result<Vec<u8>, ReadError> {
+    async fn kept(&self, state: &State, log: &Blob) -> Result<Vec<u8>, ReadError> {
         if !self.context.blobs.has(&log.digest) {
             copies::fetch(&self.context, state, &log.digest).await?;
         }

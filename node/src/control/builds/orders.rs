@@ -1,17 +1,25 @@
 //! Which build steps a worker shall run, derived from the state.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use fleet_model::{
     State,
     build::{Build, BuildStep},
-    ids::{BuildId, NodeId},
+    ids::{BuildId, EnvironmentKey, NodeId},
+    image::{BuildImage, ImageSource},
     manifest::SourceStep,
-    node::{Node, Role},
+    plan::copies,
 };
-use fleet_proto::internal::{Artefact, BuildCommand, BuildOrder, BuildOrders};
+use fleet_proto::internal::{
+    BuildCommand, BuildOrder, BuildOrders, ImageOrder, image_order::Source,
+};
 
-use crate::control::assignments::command;
+use crate::control::{
+    Context,
+    assignments::{artefact, command},
+    convert::Stored as _,
+    registries,
+};
 
 /// What a worker was last told. All else of an order is fixed with build and attempt, but for the
 /// order of those it fetches from.
@@ -20,7 +28,12 @@ pub(in crate::control) struct Told(Option<BTreeSet<(BuildId, u32)>>);
 
 impl Told {
     /// Everything `node` shall run; `None` if it was told so.
-    pub(in crate::control) fn news(&mut self, state: &State, node: NodeId) -> Option<BuildOrders> {
+    pub(in crate::control) fn news(
+        &mut self,
+        context: &Context,
+        state: &State,
+        node: NodeId,
+    ) -> Option<BuildOrders> {
         let steps: Vec<(&Build, &BuildStep)> = state
             .builds
             .values()
@@ -39,30 +52,57 @@ impl Told {
         *self = now;
         let builds = steps
             .into_iter()
-            .map(|(build, step)| order(state, build, step));
+            .map(|(build, step)| order(context, state, build, step));
         Some(BuildOrders {
             builds: builds.collect(),
         })
     }
 }
 
-fn order(state: &State, build: &Build, step: &BuildStep) -> BuildOrder {
-    let holds = |node: &&Node| build.holders.contains(&node.id);
-    // The others may have copied it by the time they are asked.
-    let (holders, rest): (Vec<_>, Vec<_>) = state.nodes_with(Role::Control).partition(holds);
-    let addresses = holders.iter().chain(&rest).map(|node| node.address.clone());
+fn order(context: &Context, state: &State, build: &Build, step: &BuildStep) -> BuildOrder {
     let commands = build.manifest.source_steps().into_iter().map(one);
-    BuildOrder {
+    let images = build.pending_images().map(|of| image(state, build, of));
+    let mut order = BuildOrder {
         build_id: build.id.to_string(),
         attempt: step.attempt,
         app: build.app.to_string(),
-        source: Some(Artefact {
-            sha256: build.digest.to_string(),
-            size_bytes: build.size,
-            holders: addresses.collect(),
-        }),
+        source: Some(artefact(state, &build.digest, build.size, &build.holders)),
         commands: commands.collect(),
         created_unix_ms: build.created.0,
+        images: images.collect(),
+        ..BuildOrder::default()
+    };
+    if !order.images.is_empty() {
+        order.registries = registries::access(context, state);
+        order.known_layers = copies::layers(state)
+            .keys()
+            .map(ToString::to_string)
+            .collect();
+    }
+    order
+}
+
+fn image(state: &State, build: &Build, image: &BuildImage) -> ImageOrder {
+    let mut secrets = BTreeMap::new();
+    let source = match &image.source {
+        ImageSource::Dockerfile(dockerfile) => {
+            let environment = state.environments.get(&EnvironmentKey {
+                app: build.app.clone(),
+                name: dockerfile.environment.clone(),
+            });
+            secrets.extend(dockerfile.secrets.iter().filter_map(|name| {
+                let value = environment?.variables.get(name.as_str())?;
+                Some((name.clone(), value.to_string()))
+            }));
+            Some(Source::Dockerfile(dockerfile.to_stored()))
+        }
+        ImageSource::Registry { reference } => Some(Source::Reference(reference.clone())),
+        ImageSource::Upload { .. } => None,
+    };
+    ImageOrder {
+        services: image.users(),
+        source,
+        secrets,
     }
 }
 

@@ -46,6 +46,7 @@ plain_enum!(
         Unsupported,
         UnknownCertificate,
         UnknownWhitelist,
+        UnknownRegistry,
         UnknownRule,
     ]
 );

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use fleet_model::{
     Time,
-    build::{Build, BuildLog, BuildStatus, BuildStep},
+    build::{Blob, Build, BuildStatus, BuildStep},
     ids::{AppName, BuildId, Digest, NodeId},
 };
 use fleet_proto::stored::{self, build_status::Status};
@@ -26,6 +26,9 @@ impl Stored for Build {
             status,
             step,
             log,
+            images,
+            layers,
+            builder,
             holders,
             created,
             updated,
@@ -45,7 +48,10 @@ impl Stored for Build {
             updated_ms: updated.to_stored(),
             revision: *revision,
             step: step.as_ref().map(BuildStep::to_stored),
-            log: log.as_ref().map(BuildLog::to_stored),
+            log: log.as_ref().map(Blob::to_stored),
+            images: all_stored(images),
+            layers: all_stored(layers),
+            builder: builder.map(|node| node.0),
         }
     }
 
@@ -65,6 +71,9 @@ impl Stored for Build {
             revision,
             step,
             log,
+            images,
+            layers,
+            builder,
         } = wire;
         Ok(Self {
             id: BuildId::from_stored(id)?,
@@ -81,6 +90,9 @@ impl Stored for Build {
             revision,
             step: optional(step)?,
             log: optional(log)?,
+            images: all(images)?,
+            layers: all(layers)?,
+            builder: builder.map(NodeId),
         })
     }
 }
@@ -138,8 +150,8 @@ impl Stored for BuildStep {
     }
 }
 
-impl Stored for BuildLog {
-    type Wire = stored::BuildLog;
+impl Stored for Blob {
+    type Wire = stored::Blob;
 
     fn to_stored(&self) -> Self::Wire {
         let Self {
@@ -147,7 +159,7 @@ impl Stored for BuildLog {
             size,
             holders,
         } = self;
-        stored::BuildLog {
+        stored::Blob {
             digest: digest.to_stored(),
             size: *size,
             holders: all_stored(holders),
@@ -155,7 +167,7 @@ impl Stored for BuildLog {
     }
 
     fn from_stored(wire: Self::Wire) -> Result<Self, DecodeError> {
-        let stored::BuildLog {
+        let stored::Blob {
             digest,
             size,
             holders,
@@ -165,5 +177,21 @@ impl Stored for BuildLog {
             size,
             holders: all(holders)?,
         })
+    }
+}
+
+/// An object by digest and size.
+impl Stored for (Digest, u64) {
+    type Wire = stored::Kept;
+
+    fn to_stored(&self) -> Self::Wire {
+        stored::Kept {
+            digest: self.0.to_stored(),
+            size: self.1,
+        }
+    }
+
+    fn from_stored(wire: Self::Wire) -> Result<Self, DecodeError> {
+        Ok((Digest::from_stored(wire.digest)?, wire.size))
     }
 }

@@ -50,6 +50,8 @@ impl Stored for Command {
             Self::Trust(change) => Wire::Trust(change.to_stored()),
             Self::Certificate(change) => Wire::Certificate(change.to_stored()),
             Self::Access(change) => Wire::Access(change.to_stored()),
+            Self::SetRegistry(change) => Wire::SetRegistry(change.to_stored()),
+            Self::RemoveRegistry { server } => Wire::RemoveRegistry(server.clone()),
             Self::RecordFacts { node, facts } => node::facts_to_stored(*node, facts),
             Self::CreateApp { name } => Wire::CreateApp(stored::CreateApp { name: name.clone() }),
             Self::DeleteApp { app } => Wire::DeleteApp(stored::DeleteApp {
@@ -268,6 +270,8 @@ impl Stored for Command {
             Wire::Trust(wire) => Self::Trust(Box::new(TrustChange::from_stored(wire)?)),
             Wire::Access(wire) => Self::Access(Box::new(AccessChange::from_stored(wire)?)),
             Wire::Certificate(wire) => certificate::from_stored(wire)?,
+            Wire::SetRegistry(wire) => Self::SetRegistry(Stored::from_stored(wire)?),
+            Wire::RemoveRegistry(server) => Self::RemoveRegistry { server },
             Wire::RecordFacts(wire) => node::facts_from_stored(wire)?,
             Wire::CreateApp(stored::CreateApp { name }) => Self::CreateApp { name },
             Wire::DeleteApp(stored::DeleteApp { app }) => Self::DeleteApp {

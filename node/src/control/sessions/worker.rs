@@ -141,18 +141,7 @@ async fn listen(
     news: News,
 ) -> Option<Status> {
     context.board.worker(node, context.now());
-    let facts = facts(hello);
-    let known = context
-        .snapshot()
-        .nodes
-        .get(&node)
-        .and_then(|node| node.facts.clone());
-    if known.as_ref() != Some(&facts) {
-        let command = Command::RecordFacts { node, facts };
-        if let Err(error) = context.act(&command).await {
-            tracing::warn!(%error, %node, "what a worker says of itself was not recorded");
-        }
-    }
+    record_facts(context, node, facts(hello, &hello.capabilities)).await;
     while let Some(report) = reports.next().await {
         let report = match report {
             Ok(report) => report.report,
@@ -170,6 +159,9 @@ async fn listen(
             Some(worker_report::Report::BuildEnded(ended)) => {
                 news.endings.send(ended).ok()?;
             }
+            Some(worker_report::Report::Capabilities(now)) => {
+                record_facts(context, node, facts(hello, &now.capabilities)).await;
+            }
             Some(worker_report::Report::Hello(_)) => {
                 return Some(Status::invalid_argument("hello is said once"));
             }
@@ -185,6 +177,20 @@ async fn listen(
         }
     }
     None
+}
+
+async fn record_facts(context: &Context, node: NodeId, facts: Facts) {
+    let known = context
+        .snapshot()
+        .nodes
+        .get(&node)
+        .and_then(|node| node.facts.clone());
+    if known.as_ref() != Some(&facts) {
+        let command = Command::RecordFacts { node, facts };
+        if let Err(error) = context.act(&command).await {
+            tracing::warn!(%error, %node, "what a worker says of itself was not recorded");
+        }
+    }
 }
 
 fn read(usage: &WorkerUsage) -> Vec<FrontendUsage> {
@@ -312,7 +318,7 @@ async fn order(
         fence: Some(context.fence(&state)),
         control_addresses: addresses.clone(),
         order: Some(full),
-        builds: told.news(&state, node),
+        builds: told.news(context, &state, node),
         confirmed: None,
     };
     if orders.send(Ok(first)).await.is_err() {
@@ -333,7 +339,7 @@ async fn order(
         };
         let confirms = confirms.filter(|_| registered.lease == Lease::Ready);
         let order = said.delta(&state, node);
-        let builds = told.news(&state, node);
+        let builds = told.news(context, &state, node);
         let now = control_addresses(&state);
         if order.is_none() && builds.is_none() && confirms.is_none() && now == addresses {
             continue;
@@ -352,7 +358,7 @@ async fn order(
     }
 }
 
-fn facts(hello: &WorkerHello) -> Facts {
+fn facts(hello: &WorkerHello, capabilities: &[fleet_proto::internal::Capability]) -> Facts {
     let capability = |rung: &fleet_proto::internal::Capability| Capability {
         name: rung.name.clone(),
         enforced: rung.verdict() == Verdict::Enforced,
@@ -363,7 +369,7 @@ fn facts(hello: &WorkerHello) -> Facts {
         boot: hello.boot_id.clone(),
         cpu_millicores: hello.cpu_millicores.into(),
         memory_bytes: hello.memory_bytes,
-        capabilities: hello.capabilities.iter().map(capability).collect(),
+        capabilities: capabilities.iter().map(capability).collect(),
     }
 }
 

@@ -28,7 +28,7 @@ pub(super) const SERVICE: &[Key] = &[
         "build",
         Kind::Or(&Kind::Text, BUILD),
         "{command: make}",
-        "the directory of the source, or how the artefact is made of it",
+        "the directory of the source, with its Dockerfile if it has one, or how it is built (docs/builds.md)",
     )
     .or("`.`"),
     key("certificate", Kind::Anything, "{duration: 2160h}", "the certificate of `domain`").ignored(),
@@ -37,7 +37,7 @@ pub(super) const SERVICE: &[Key] = &[
         Kind::Run,
         "[./serve, --quiet]",
         "how a frontend is started: a text is a line for `/bin/sh -c`, a list is executed as it is; \
-         without one, the release is refused when it is loaded",
+         in a container it replaces CMD, and a text is split into words without a shell",
     ),
     key("configMounts", Kind::Anything, "[{id: app-config}]", "files put in place").refused(),
     key(
@@ -81,15 +81,15 @@ pub(super) const SERVICE: &[Key] = &[
         "/health",
         "whether a frontend is ready for requests",
     )
-    .or("a TCP connection to the port"),
-    key("image", Kind::Text, "nginx:1.27", "an image to run instead of the artefact").refused(),
-    key("imagePullSecrets", Kind::Anything, "[]", "access to registries").ignored(),
+    .or("a TCP connection to the port, and HEALTHCHECK of the image"),
+    key("image", Kind::Text, "nginx:1.27", "an image to pull and run; it overrides `build`"),
+    key("imagePullSecrets", Kind::Anything, "[]", "logins for registries; use `fleet registries add`").ignored(),
     key("ingressAnnotations", Kind::Anything, "[a=b]", "notes for the platform's ingress").ignored(),
     key(
         "init",
         Kind::Flag,
         "true",
-        "a reaper of orphaned processes; fleet always has one",
+        "PID 1 of a container is an init process; with `false` it is the program",
     )
     .or("true"),
     key(
@@ -135,7 +135,7 @@ pub(super) const SERVICE: &[Key] = &[
         "port",
         Kind::Or(&Kind::Port, PORT),
         "https:3000",
-        "number, or scheme and number, the app would choose by itself; it must listen on `$PORT`; \
+        "number, or scheme and number, that the app listens on; it may listen on `$PORT` instead; \
          with `grpc` it is spoken to in HTTP/2",
     )
     .or("none: no endpoint, healthy while it runs"),
@@ -150,7 +150,7 @@ pub(super) const SERVICE: &[Key] = &[
          number to the environment",
     )
     .or("the environment's autoscaling limits decide"),
-    key("securityContext", Kind::Anything, "{runAsNonRoot: true}", "rights; fleet gives none").ignored(),
+    key("securityContext", Kind::Anything, "{runAsNonRoot: true}", "user, capabilities and other restrictions of a container (docs/containers.md); plain processes ignore it"),
     key(
         "singleton",
         Kind::Flag,
@@ -215,8 +215,11 @@ const BUILD: &[Key] = &[
         "a step run in the source by a worker; what it leaves there is the artefact (docs/builds.md)",
     )
     .or("none: the source is the artefact"),
-    key("manifest", Kind::Text, "Dockerfile.web", "the Dockerfile").or("Dockerfile"),
+    key("context", Kind::Text, "web", "another name for `path`"),
+    key("manifest", Kind::Text, "Dockerfile.web", "the Dockerfile, relative to `path`; `none` makes the service a plain process").or("Dockerfile"),
     key("path", Kind::Text, "web", "directory of the source").or("."),
+    key("secrets", Kind::Texts, "[NPM_TOKEN]", "variables that the Dockerfile can read with `RUN --mount=type=secret,id=NAME`"),
+    key("target", Kind::Text, "production", "the stage of the Dockerfile to build").or("the last"),
 ];
 
 const INIT: &[Key] = &[
@@ -229,7 +232,7 @@ const INIT: &[Key] = &[
     )
     .required(),
     key("configMounts", Kind::Anything, "[{id: app-config}]", "files put in place").refused(),
-    key("image", Kind::Text, "migrate:1", "an image of its own").refused(),
+    key("image", Kind::Text, "migrate:1", "an image of its own"),
     key("volumeOptions", Kind::Anything, "[]", "directories that are kept or shared").refused(),
 ];
 

@@ -17,8 +17,6 @@ pub(super) fn of(service: &Node, port: Option<&Port>) -> BTreeSet<String> {
     let services = TOP.iter().find(|key| key.name == "services");
     let known = services.map(|key| key.kind.keys()).unwrap_or_default();
     collect(service, known, "", &mut later);
-    // `image` has its own sentence.
-    later.remove("image");
     // Checks of the service's own port are what there is; those of another would need one.
     let asked = [
         ("health", "port"),

@@ -6,7 +6,7 @@ use fleet_model::{
     ids::ServiceName,
     manifest::{
         self, Affinity, Build, DEFAULT_TERMINATION_GRACE, Deployment, Health, Lifecycle, Run,
-        Service,
+        RuntimeOptions, Service,
     },
 };
 
@@ -17,7 +17,7 @@ use super::{
         node::{Key, Node, Value},
         values,
     },
-    checks, declared, later, scale,
+    checks, declared, later, scale, security,
 };
 
 pub(super) fn read(key: &Key, name: &ServiceName, node: &Node) -> Result<Service, ManifestError> {
@@ -35,13 +35,13 @@ pub(super) fn read(key: &Key, name: &ServiceName, node: &Node) -> Result<Service
         .transpose()?;
     let singleton = fields.flag("singleton").unwrap_or(false);
     let agent = agent(&fields);
-    let lifecycle = fields.within("lifecycle");
-    let termination = fields.within("termination");
     let liveness = checks::liveness(&fields)?;
+    let build = fields.get("build").map(build).transpose()?;
     Ok(Service {
         command: run(&fields, "command")?,
         image: fields.text("image"),
-        build: fields.get("build").map(build).transpose()?,
+        runtime: runtime(&fields, build.as_ref()),
+        build,
         internal: internal || internal_router,
         health: Health {
             grpc: fields.flag("grpcHealthEnabled").unwrap_or(false),
@@ -71,11 +71,9 @@ pub(super) fn read(key: &Key, name: &ServiceName, node: &Node) -> Result<Service
         sticky: fields.flag("sticky").unwrap_or(false),
         init: fields.flag("init").unwrap_or(true),
         init_step: run(&fields.within("initContainer"), "command")?,
-        lifecycle: Lifecycle {
-            pre_stop: run(&lifecycle, "preStop")?,
-            post_start: run(&lifecycle, "postStart")?,
-        },
-        termination_grace: termination
+        lifecycle: lifecycle(&fields.within("lifecycle"))?,
+        termination_grace: fields
+            .within("termination")
             .seconds("grace")
             .unwrap_or(DEFAULT_TERMINATION_GRACE),
         drain: fields.seconds("drain"),
@@ -83,10 +81,7 @@ pub(super) fn read(key: &Key, name: &ServiceName, node: &Node) -> Result<Service
         domains: items(&fields, "domain", manifest::domain)?,
         whitelist: items(&fields, "whitelist", manifest::network)?,
         environment: declared(&fields)?,
-        resources: match fields.get("resources") {
-            Some(node) => values::texts(node, "resources")?,
-            None => Vec::new(),
-        },
+        resources: texts(&fields, "resources")?,
         node_selector: match fields.get("nodeSelectorLabels") {
             Some(node) => values::labels(node, "nodeSelectorLabels")?
                 .into_iter()
@@ -100,6 +95,35 @@ pub(super) fn read(key: &Key, name: &ServiceName, node: &Node) -> Result<Service
         later: later::of(node, port.as_ref()),
         port,
     })
+}
+
+fn runtime(fields: &Fields<'_>, build: Option<&Build>) -> RuntimeOptions {
+    let security = fields
+        .get("securityContext")
+        .map(security::read)
+        .transpose();
+    // After a build step, the command starts in the root of what the step left.
+    let directory = build.filter(|build| build.command.is_none() && build.path != ".");
+    RuntimeOptions {
+        directory: directory.map(|build| build.path.clone()),
+        init_image: fields.within("initContainer").text("image"),
+        overrides_healthcheck: fields.get("health").is_some()
+            || fields.flag("grpcHealthEnabled") == Some(true),
+        security_error: security.as_ref().err().map(ToString::to_string),
+        security: security.ok().flatten().unwrap_or_default(),
+    }
+}
+
+fn lifecycle(fields: &Fields<'_>) -> Result<Lifecycle, ManifestError> {
+    Ok(Lifecycle {
+        pre_stop: run(fields, "preStop")?,
+        post_start: run(fields, "postStart")?,
+    })
+}
+
+fn texts(fields: &Fields<'_>, name: &str) -> Result<Vec<String>, ManifestError> {
+    let texts = fields.get(name).map(|node| values::texts(node, name));
+    Ok(texts.transpose()?.unwrap_or_default())
 }
 
 fn run(fields: &Fields<'_>, name: &str) -> Result<Option<Run>, ManifestError> {
@@ -135,9 +159,12 @@ fn build(node: &Node) -> Result<Build, ManifestError> {
         return Ok(Build { path, ..default });
     }
     let fields = Fields::of(node);
-    let args = match fields.get("args") {
-        Some(node) => values::texts(node, "args")?,
-        None => Vec::new(),
+    let args = texts(&fields, "args")?;
+    let path = match (fields.text("path"), fields.text("context")) {
+        (Some(path), Some(context)) if path != context => {
+            return Err(node.error("build has both path and context; choose one"));
+        }
+        (path, context) => path.or(context).unwrap_or(default.path),
     };
     let pair = |arg: String| match arg.split_once('=') {
         Some((name, value)) => (name.to_owned(), value.to_owned()),
@@ -145,9 +172,11 @@ fn build(node: &Node) -> Result<Build, ManifestError> {
         None => (arg.clone(), format!("${{{arg}}}")),
     };
     Ok(Build {
-        path: fields.text("path").unwrap_or(default.path),
+        path,
         manifest: fields.text("manifest").unwrap_or(default.manifest),
         args: args.into_iter().map(pair).collect(),
+        secrets: texts(&fields, "secrets")?.into_iter().collect(),
+        target: fields.text("target"),
         command: run(&fields, "command")?,
     })
 }

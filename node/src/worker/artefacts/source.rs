@@ -1,17 +1,16 @@
 //! Artefacts from the control nodes that hold them: fetched as archives, verified against their
 //! names, unpacked, and the archives dropped.
 
+use std::fs::File;
 use std::io;
-use std::path::{Path, PathBuf};
-
-use fleet_model::ids::Digest;
+use std::path::Path;
 
 use super::Source;
 use crate::blobs::{self, archive};
 use crate::trust::Trust;
 use crate::worker::assignment::Artefact;
 use crate::worker::hands::FetchError;
-use crate::worker::machine::chain;
+use crate::worker::machine::{blocking, chain};
 
 #[derive(Clone)]
 pub(crate) struct Holders {
@@ -23,6 +22,10 @@ impl Holders {
     /// Archives on their way are kept in `directory`, artefacts will be unpacked below `artefacts`.
     pub(crate) fn open(trust: &Trust, directory: &Path, artefacts: &Path) -> anyhow::Result<Self> {
         let archives = blobs::Store::open(directory, blobs::LARGEST)?;
+        // Left by an agent that was killed before it could unpack them.
+        for object in archives.list()? {
+            archives.remove(&object.digest)?;
+        }
         std::fs::create_dir_all(artefacts)?;
         archive::remove_leftovers(artefacts)?;
         Ok(Self {
@@ -30,34 +33,44 @@ impl Holders {
             archives,
         })
     }
-}
 
-impl Source for Holders {
-    async fn unpack(&self, artefact: &Artefact, directory: &Path) -> Result<(), FetchError> {
+    /// Fetches an object and returns it as an open file, whose space is freed when it is closed.
+    pub(super) async fn download(&self, artefact: &Artefact) -> Result<File, FetchError> {
+        let digest = &artefact.digest;
         let object = blobs::Object {
-            digest: artefact.digest.clone(),
+            digest: digest.clone(),
             size: artefact.size_bytes,
         };
         let holders: Vec<_> = artefact.holders.iter().map(ToString::to_string).collect();
         let fetched = self.client.fetch(&object, &holders, &self.archives).await;
-        fetched.map_err(|error| later("could not fetch the artefact", &error))?;
-        let (archives, directory) = (self.archives.clone(), directory.to_owned());
-        let unpacked =
-            tokio::task::spawn_blocking(move || unpack(&archives, &object.digest, directory));
-        match unpacked.await {
-            Ok(unpacked) => unpacked,
-            Err(panic) => std::panic::resume_unwind(panic.into_panic()),
+        fetched.map_err(|error| match error {
+            blobs::client::Error::Store(blobs::store::Error::Reserve(error)) => FetchError {
+                reason: format!("could not fetch a layer: {error}"),
+                hopeless: true,
+            },
+            error => later("could not fetch the artefact", &error),
+        })?;
+        let file = self
+            .archives
+            .open_unverified(digest)
+            .map_err(|error| later("could not open the fetched artefact", &error))?;
+        if let Err(error) = self.archives.remove(digest) {
+            tracing::warn!(%digest, %error, "could not remove a fetched archive");
         }
+        let missing = || io::Error::from(io::ErrorKind::NotFound);
+        file.ok_or_else(|| later("the fetched artefact is gone", &missing()))
     }
 }
 
-fn unpack(archives: &blobs::Store, digest: &Digest, directory: PathBuf) -> Result<(), FetchError> {
-    let file = archives
-        .open_unverified(digest)
-        .map_err(|error| later("could not open the fetched artefact", &error))?;
-    let missing = || io::Error::from(io::ErrorKind::NotFound);
-    let file = file.ok_or_else(|| later("the fetched artefact is gone", &missing()))?;
-    let unpacked = match archive::unpack(file, &directory, &archive::Limits::default()) {
+impl Source for Holders {
+    async fn unpack(&self, artefact: &Artefact, directory: &Path) -> Result<(), FetchError> {
+        let (file, directory) = (self.download(artefact).await?, directory.to_owned());
+        blocking(move || unpack(file, &directory)).await
+    }
+}
+
+fn unpack(file: File, directory: &Path) -> Result<(), FetchError> {
+    match archive::unpack(file, directory, &archive::Limits::default()) {
         Ok(_) | Err(archive::Error::Exists { .. }) => Ok(()),
         Err(
             error @ (archive::Error::NoSpace { .. }
@@ -69,11 +82,7 @@ fn unpack(archives: &blobs::Store, digest: &Digest, directory: PathBuf) -> Resul
             reason: format!("the artefact was refused: {}", chain(&error)),
             hopeless: true,
         }),
-    };
-    if let Err(error) = archives.remove(digest) {
-        tracing::warn!(%digest, %error, "could not remove an archive that was unpacked");
     }
-    unpacked
 }
 
 fn later(doing: &str, error: &(dyn std::error::Error + 'static)) -> FetchError {

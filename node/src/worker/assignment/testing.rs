@@ -21,7 +21,13 @@ pub(crate) fn assignment(id: u64) -> Assignment {
             size_bytes: 10,
             holders: vec!["127.0.0.1:7400".parse().unwrap()],
         },
-        command: Command::Line("./shop".into()),
+        command: Some(Command::Line("./shop".into())),
+        image: None,
+        init_image: None,
+        directory: String::new(),
+        init: true,
+        security: SecurityContext::default(),
+        manifest_port: Some(3000),
         variables: BTreeMap::from([("GREETING".to_owned(), "hello".to_owned())]),
         wants_port: true,
         health: HealthCheck {
@@ -45,6 +51,34 @@ pub(crate) fn assignment(id: u64) -> Assignment {
     }
 }
 
+pub(crate) fn container(id: u64) -> Assignment {
+    let plain = assignment(id);
+    let config = ImageConfig {
+        architecture: "amd64".into(),
+        layers: vec![plain.artefact.digest.clone()],
+        cmd: vec!["serve".into()],
+        ..ImageConfig::default()
+    };
+    let layers = vec![plain.artefact.clone()];
+    Assignment {
+        command: None,
+        image: Some(Arc::new(Image { config, layers })),
+        health: HealthCheck {
+            kind: CheckKind::Command {
+                argv: vec!["check".into()],
+                retries: 5,
+            },
+            ..plain.health
+        },
+        security: SecurityContext {
+            run_as_user: Some(0),
+            read_only_root: true,
+            ..SecurityContext::default()
+        },
+        ..plain
+    }
+}
+
 /// Asked every 10 ms from the start; three failures in a row end it.
 pub(crate) fn check(path: &str) -> RepeatedCheck {
     RepeatedCheck {
@@ -61,7 +95,7 @@ pub(crate) fn check(path: &str) -> RepeatedCheck {
 fn an_assignment_survives_the_ledger() {
     let mut all = vec![assignment(1)];
     all.push(Assignment {
-        command: Command::Words(vec!["a".into(), "b c".into()]),
+        command: Some(Command::Words(vec!["a".into(), "b c".into()])),
         desired: Desired::Stop,
         health: HealthCheck {
             kind: CheckKind::Tcp,
@@ -90,6 +124,7 @@ fn an_assignment_survives_the_ledger() {
         agent: true,
         ..assignment(4)
     });
+    all.push(container(5));
     for assignment in all {
         let wire = wire::Assignment::from(&assignment);
         assert_eq!(Assignment::try_from(wire).unwrap(), assignment);

@@ -5,7 +5,7 @@ use std::time::Duration;
 use fleet_proto::internal as wire;
 
 use super::{
-    Artefact, Assignment, CheckKind, Command, Desired, HealthCheck, Limits, RepeatedCheck,
+    Artefact, Assignment, CheckKind, Command, Desired, HealthCheck, Image, Limits, RepeatedCheck,
 };
 
 impl From<&Assignment> for wire::Assignment {
@@ -25,7 +25,13 @@ impl From<&Assignment> for wire::Assignment {
             incarnation: assignment.incarnation,
             desired: desired.into(),
             artefact: Some((&assignment.artefact).into()),
-            command: Some(command(&assignment.command)),
+            command: assignment.command.as_ref().map(command),
+            image: assignment.image.as_deref().map(Into::into),
+            init_image: assignment.init_image.as_deref().map(Into::into),
+            directory: assignment.directory.clone(),
+            init: assignment.init,
+            security: Some(crate::image::security_to_wire(&assignment.security)),
+            manifest_port: assignment.manifest_port.map_or(0, u32::from),
             variables: assignment.variables.clone(),
             wants_port: assignment.wants_port,
             health: Some((&assignment.health).into()),
@@ -40,6 +46,15 @@ impl From<&Assignment> for wire::Assignment {
             startup: assignment.startup.as_ref().map(Into::into),
             agent: assignment.agent,
             singleton: assignment.singleton,
+        }
+    }
+}
+
+impl From<&Image> for wire::AssignedImage {
+    fn from(image: &Image) -> Self {
+        Self {
+            config: image.config.to_json(),
+            layers: image.layers.iter().map(Into::into).collect(),
         }
     }
 }
@@ -74,12 +89,18 @@ impl From<&Command> for wire::command::Command {
 impl From<&HealthCheck> for wire::HealthCheck {
     fn from(check: &HealthCheck) -> Self {
         let (kind, path) = kind(&check.kind);
+        let (argv, retries) = match &check.kind {
+            CheckKind::Command { argv, retries } => (argv.clone(), *retries),
+            _ => Default::default(),
+        };
         Self {
             kind,
             path,
             interval_ms: millis(check.interval),
             timeout_ms: millis(check.timeout),
             start_deadline_ms: millis(check.start_deadline),
+            argv,
+            retries,
         }
     }
 }
@@ -105,6 +126,7 @@ fn kind(kind: &CheckKind) -> (i32, String) {
         CheckKind::Tcp => (wire::health_check::Kind::Tcp, ""),
         CheckKind::Http(path) => (wire::health_check::Kind::Http, path.as_str()),
         CheckKind::Grpc => (wire::health_check::Kind::Grpc, ""),
+        CheckKind::Command { .. } => (wire::health_check::Kind::Command, ""),
     };
     (kind.into(), path.to_owned())
 }

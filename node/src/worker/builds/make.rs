@@ -1,4 +1,6 @@
-//! One build, from its source to an archive.
+//! One build, from its source to its images and an archive.
+
+mod images;
 
 use std::{
     collections::BTreeMap,
@@ -10,7 +12,7 @@ use std::{
 };
 
 use super::{
-    Ended, Failure, Packed, RETRY, Shared, Stage, directory,
+    Ended, Failure, Made, Packed, RETRY, Shared, Stage, directory,
     log::{Copy, Follower},
     log_in,
     order::{BuildCommand, BuildOrder, Plan},
@@ -19,10 +21,9 @@ use crate::{
     blobs::{Object, archive, digest},
     worker::{
         artefacts::Source,
-        assignment,
-        machine::chain,
+        machine::{blocking, chain},
         runtime::{
-            Command, Limits,
+            self, Limits,
             workshop::{BuildKey, BuildStep, TREE, Workshop},
         },
         supervisor::Exit,
@@ -74,36 +75,35 @@ pub(super) async fn make<W: Workshop, S: Source>(shared: Arc<Shared<W, S>>, orde
 async fn attempt<W: Workshop, S: Source>(
     shared: &Shared<W, S>,
     order: &BuildOrder,
-) -> Result<Packed, Trouble> {
+) -> Result<Made, Trouble> {
     let key = &order.key;
     let plan = order
         .plan
         .as_ref()
         .map_err(|reason| failed(reason.clone()))?;
     let directory = directory(&shared.root, key);
+    if !plan.images.is_empty() {
+        let reserve = fleet_images::space::ensure(&shared.root, plan.source.size_bytes);
+        reserve.map_err(|error| failed(chain(&error)))?;
+    }
     prepare(shared, key, plan, &directory).await?;
     let log = log_in(&directory);
     let mut copy = blocking(move || Copy::create(&log))
         .await
         .map_err(|error| Trouble::Later(format!("its log cannot be written: {error}")))?;
-    for (number, command) in plan.commands.iter().enumerate() {
-        let exit;
-        (copy, exit) = step(shared, plan, key, (number, command), &directory, copy).await?;
-        if is_unseen(&exit) {
-            // Neither to be believed nor to be gone on with: all of it is begun anew.
-            let closed = shared.workshop.close(key).await;
-            closed.map_err(|error| Trouble::Later(chain(&error)))?;
-            return Err(Trouble::Later("nobody saw how its step ended".to_owned()));
-        }
-        if let Some(problem) = exit.problem() {
-            return Err(Trouble::Failed(Failure {
-                reason: format!("build step of {} {problem}", command.service),
-                last_lines: exit.last_lines,
-            }));
-        }
+    // Images come first: a builder runs as root and must not read links that a command has made.
+    let mut made = Made::default();
+    for number in 0..plan.images.len() {
+        copy = images::make(shared, plan, key, number, &mut made, copy).await?;
     }
-    let created = plan.created;
-    blocking(move || packed(&directory, created)).await
+    for (number, command) in (plan.images.len()..).zip(&plan.commands) {
+        copy = run_command(shared, plan, key, number, command, copy).await?;
+    }
+    if plan.images.is_empty() || !plan.commands.is_empty() {
+        let created = plan.created;
+        made.artefact = Some(blocking(move || packed(&directory, created)).await?);
+    }
+    Ok(made)
 }
 
 /// Sees to it that the source lies there as no step has touched it, or as the steps left it.
@@ -135,47 +135,72 @@ async fn prepare<W: Workshop, S: Source>(
         true => failed(error.reason),
         false => Trouble::Later(error.reason),
     })?;
+    if plan.commands.is_empty() {
+        return Ok(());
+    }
     let opened = shared.workshop.open(key, directory).await;
     opened.map_err(|error| Trouble::Later(chain(&error)))
 }
 
-async fn step<W: Workshop, S: Source>(
+async fn run_command<W: Workshop, S: Source>(
     shared: &Shared<W, S>,
     plan: &Plan,
     key: &BuildKey,
-    (number, command): (usize, &BuildCommand),
-    directory: &Path,
+    number: usize,
+    command: &BuildCommand,
     mut copy: Copy,
-) -> Result<(Copy, Exit), Trouble> {
-    let later = |error: io::Error| Trouble::Later(format!("its log: {error}"));
+) -> Result<Copy, Trouble> {
     copy.heading(&format!("{}: {}", command.service, command.command))
-        .map_err(later)?;
-    let follower = Follower::new(shared.workshop.log(key, number));
-    let step = BuildStep {
+        .map_err(log_failed)?;
+    let process = shared.workshop.run(BuildStep {
         key: key.clone(),
         number,
-        directory: directory.to_owned(),
+        directory: directory(&shared.root, key),
         path: command.path.clone(),
-        command: match &command.command {
-            assignment::Command::Line(line) => Command::Line(line.clone()),
-            assignment::Command::Words(words) => Command::Words(words.clone()),
-        },
+        command: command.command.clone().into(),
         env: environment(plan, key, command),
         limits: LIMITS,
-    };
-    let following = follower.follow(copy);
-    let exit = shared.workshop.run(step).await;
-    let copy = following.end().await;
-    let copy = copy.map_err(later)?;
-    match exit {
-        Ok(exit) => Ok((copy, exit.into())),
-        Err(error) if error.is_transient() => Err(Trouble::Later(chain(&error))),
-        Err(error) => Err(failed(format!(
-            "build step of {} could not be started: {}",
-            command.service,
-            chain(&error)
-        ))),
+    });
+    let name = format!("build step of {}", command.service);
+    let (copy, exit) = run(shared, key, number, &name, process, copy).await?;
+    match exit.problem() {
+        None => Ok(copy),
+        Some(problem) => Err(Trouble::Failed(Failure {
+            reason: format!("{name} {problem}"),
+            last_lines: exit.last_lines,
+        })),
     }
+}
+
+/// Waits for one process of a build, and copies its output to the log meanwhile.
+async fn run<W: Workshop, S: Source>(
+    shared: &Shared<W, S>,
+    key: &BuildKey,
+    number: usize,
+    name: &str,
+    process: impl Future<Output = Result<runtime::Exit, runtime::Error>>,
+    copy: Copy,
+) -> Result<(Copy, Exit), Trouble> {
+    let following = Follower::new(shared.workshop.log(key, number)).follow(copy);
+    let exit = process.await;
+    let copy = following.end().await.map_err(log_failed)?;
+    let exit = Exit::from(exit.map_err(|error| match error.is_transient() {
+        true => Trouble::Later(chain(&error)),
+        false => failed(format!("{name} could not be started: {}", chain(&error))),
+    })?);
+    if is_unseen(&exit) {
+        // Its result cannot be trusted, so the whole build starts again.
+        let closed = shared.workshop.close(key).await;
+        closed.map_err(|error| Trouble::Later(chain(&error)))?;
+        return Err(Trouble::Later(
+            "the exit status of its step is unknown".to_owned(),
+        ));
+    }
+    Ok((copy, exit))
+}
+
+fn log_failed(error: io::Error) -> Trouble {
+    Trouble::Later(format!("its log: {error}"))
 }
 
 /// Ended while no holder was there, as when the machine went down.
@@ -244,13 +269,4 @@ fn failed(reason: String) -> Trouble {
         reason,
         last_lines: Vec::new(),
     })
-}
-
-async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
-    match tokio::task::spawn_blocking(work).await {
-        Ok(done) => done,
-        Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
-        // Cancelled: the agent is ending.
-        Err(_) => std::future::pending().await,
-    }
 }

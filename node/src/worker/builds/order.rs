@@ -1,15 +1,16 @@
 //! What control wants built, in the worker's own words.
 
 use std::{
-    collections::BTreeMap,
-    path::{Component, Path, PathBuf},
+    collections::{BTreeMap, BTreeSet},
+    path::PathBuf,
 };
 
-use fleet_model::{ids::BuildId, manifest::interpolated};
+use fleet_builder::{Dockerfile, Registry, Source};
+use fleet_model::{ids::BuildId, image::source_path, manifest::interpolated};
 use fleet_proto::internal as wire;
 
 use crate::worker::{
-    assignment::{Artefact, Command, Unusable},
+    assignment::{Artefact, Command, Unusable, check_variables},
     runtime::workshop::BuildKey,
 };
 
@@ -28,6 +29,17 @@ pub(crate) struct Plan {
     pub(crate) commands: Vec<BuildCommand>,
     /// Date of every file that is made, in seconds since 1970.
     pub(crate) created: u64,
+    pub(crate) images: Vec<ImageOrder>,
+    pub(crate) registries: Vec<Registry>,
+    pub(crate) known_layers: BTreeSet<String>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct ImageOrder {
+    /// For messages: `web, worker`.
+    pub(crate) services: String,
+    /// Its paths are relative to the source.
+    pub(crate) source: Source,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -63,7 +75,11 @@ impl BuildOrder {
 fn plan(wire: wire::BuildOrder) -> Result<Plan, Unbuildable> {
     let source = wire.source.ok_or(Unusable::Missing("source"))?;
     let commands = wire.commands.into_iter().map(command);
+    let images = wire.images.into_iter().map(|of| image(&wire.app, of));
     Ok(Plan {
+        images: images.collect::<Result<_, _>>()?,
+        registries: wire.registries.into_iter().map(registry).collect(),
+        known_layers: wire.known_layers.into_iter().collect(),
         app: wire.app,
         source: source.try_into()?,
         commands: commands.collect::<Result<_, _>>()?,
@@ -71,18 +87,46 @@ fn plan(wire: wire::BuildOrder) -> Result<Plan, Unbuildable> {
     })
 }
 
+fn image(app: &str, wire: wire::ImageOrder) -> Result<ImageOrder, Unbuildable> {
+    let services = wire.services.join(", ");
+    let source = match wire.source.ok_or(Unusable::Missing("image source"))? {
+        wire::image_order::Source::Reference(reference) => Source::Registry { reference },
+        wire::image_order::Source::Dockerfile(dockerfile) => {
+            check_variables(&dockerfile.args)?;
+            Source::Dockerfile(Dockerfile {
+                context: inside(&dockerfile.context, &services)?,
+                file: inside(&dockerfile.file, &services)?,
+                args: dockerfile.args,
+                secrets: wire.secrets,
+                target: dockerfile.target,
+                no_cache: dockerfile.no_cache,
+                cache_key: format!("{app}/{}", wire.services.first().map_or("", String::as_str)),
+            })
+        }
+    };
+    Ok(ImageOrder { services, source })
+}
+
+fn registry(wire: wire::RegistryAccess) -> Registry {
+    Registry {
+        server: wire.server,
+        login: (!wire.username.is_empty()).then_some((wire.username, wire.password)),
+        mirrors: wire.mirrors,
+        insecure: wire.insecure,
+    }
+}
+
 fn command(wire: wire::BuildCommand) -> Result<BuildCommand, Unbuildable> {
     let command = wire.command.and_then(|command| command.command);
     let command = command.ok_or(Unusable::Missing("command"))?;
-    let outside = || Unbuildable::Path(wire.path.clone(), wire.service.clone());
-    let path = inside(Path::new(&wire.path)).ok_or_else(outside)?;
+    let path = inside(&wire.path, &wire.service)?;
     // Variables belong to releases: a build knows none, and is never told a secret.
     let filled = |value: String| interpolated(&value, |_| None);
     let arguments = wire.arguments.into_iter();
     let arguments: BTreeMap<_, _> = arguments
         .map(|(name, value)| (name, filled(value)))
         .collect();
-    crate::worker::assignment::check_variables(&arguments)?;
+    check_variables(&arguments)?;
     Ok(BuildCommand {
         service: wire.service,
         path,
@@ -91,17 +135,9 @@ fn command(wire: wire::BuildCommand) -> Result<BuildCommand, Unbuildable> {
     })
 }
 
-/// The same without `.`; `None` if it is absolute or holds `..`.
-fn inside(path: &Path) -> Option<PathBuf> {
-    let mut clean = PathBuf::new();
-    for part in path.components() {
-        match part {
-            Component::CurDir => {}
-            Component::Normal(part) => clean.push(part),
-            Component::ParentDir | Component::RootDir | Component::Prefix(_) => return None,
-        }
-    }
-    Some(clean)
+fn inside(path: &str, service: &str) -> Result<PathBuf, Unbuildable> {
+    let outside = || Unbuildable::Path(path.to_owned(), service.to_owned());
+    source_path(path).map(PathBuf::from).ok_or_else(outside)
 }
 
 #[cfg(test)]
@@ -133,6 +169,7 @@ mod tests {
             }),
             commands: vec![command],
             created_unix_ms: 1_500,
+            ..wire::BuildOrder::default()
         };
         BuildOrder::read(wire).unwrap()
     }
@@ -141,7 +178,7 @@ mod tests {
     fn a_path_stays_inside_the_source() {
         for (path, clean) in [(".", ""), ("./web/", "web"), ("a/./b", "a/b")] {
             let plan = order(path, &[]).plan.unwrap();
-            assert_eq!(plan.commands[0].path, Path::new(clean), "{path}");
+            assert_eq!(plan.commands[0].path, PathBuf::from(clean), "{path}");
             assert_eq!(plan.created, 1);
         }
         for path in ["..", "a/../..", "/etc"] {

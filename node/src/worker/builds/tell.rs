@@ -9,9 +9,10 @@ use std::{
 use fleet_proto::internal::{self as wire, build_ended::End, worker_report::Report as Saying};
 use tokio::{sync::mpsc, time::timeout};
 
-use super::{Builds, Ended, Packed, Stage, log};
+use super::{Builds, Ended, Made, Packed, Stage, log};
 use crate::{
     blobs::send,
+    image,
     trust::Trust,
     worker::{machine::chain, runtime::workshop::BuildKey},
 };
@@ -130,30 +131,59 @@ impl Teller<'_> {
     }
 
     async fn ended(&self, key: &BuildKey, ended: &Ended) -> Result<wire::BuildEnded, Trouble> {
-        let end = match &ended.end {
-            Ok(made) => End::Artefact(self.hand_over(made).await?),
-            Err(failure) => End::Failed(wire::BuildFailure {
-                reason: failure.reason.clone(),
-                last_lines: failure.last_lines.clone(),
-            }),
+        let failed = |reason, last_lines| wire::BuildEnded {
+            end: Some(End::Failed(wire::BuildFailure { reason, last_lines })),
+            ..wire::BuildEnded::default()
+        };
+        let result = match &ended.end {
+            Err(failure) => failed(failure.reason.clone(), failure.last_lines.clone()),
+            Ok(made) => match self.hand_over_all(made).await {
+                Ok(result) => result,
+                Err(error) if error.is_out_of_space() => failed(
+                    format!("its result could not be stored: {error}"),
+                    Vec::new(),
+                ),
+                Err(error) => return Err(Trouble::Later(chain(&error))),
+            },
         };
         let log = match &ended.log {
-            Some(log) => Some(self.hand_over(log).await?),
             None => None,
+            Some(log) => match self.hand_over(log).await {
+                Err(error) if !error.is_out_of_space() => {
+                    return Err(Trouble::Later(chain(&error)));
+                }
+                sent => sent.ok(),
+            },
         };
         Ok(wire::BuildEnded {
             build_id: key.build.to_string(),
             attempt: key.attempt,
-            end: Some(end),
             log,
+            ..result
+        })
+    }
+
+    async fn hand_over_all(&self, made: &Made) -> Result<wire::BuildEnded, send::Error> {
+        let mut layers = Vec::new();
+        for layer in &made.layers {
+            layers.push(self.hand_over(layer).await?);
+        }
+        let end = match &made.artefact {
+            Some(artefact) => End::Artefact(self.hand_over(artefact).await?),
+            None => End::OnlyImages(true),
+        };
+        Ok(wire::BuildEnded {
+            end: Some(end),
+            images: made.images.iter().map(image::to_wire).collect(),
+            layers,
+            ..wire::BuildEnded::default()
         })
     }
 
     /// Sees to it that the leader holds it.
-    async fn hand_over(&self, packed: &Packed) -> Result<wire::Object, Trouble> {
+    async fn hand_over(&self, packed: &Packed) -> Result<wire::Object, send::Error> {
         let Packed { object, file } = packed;
-        let sent = send::send(object, file, self.address, self.trust).await;
-        sent.map_err(|error| Trouble::Later(chain(&error)))?;
+        send::send(object, file, self.address, self.trust).await?;
         Ok(wire::Object {
             digest: object.digest.to_string(),
             size: object.size,

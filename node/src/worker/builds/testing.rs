@@ -91,6 +91,16 @@ impl Workshop for Bench {
         Ok(Self::exit(0, ""))
     }
 
+    async fn make_image(
+        &self,
+        _: &BuildKey,
+        _: usize,
+        _: &Path,
+        _: runtime::Limits,
+    ) -> Result<Exit, runtime::Error> {
+        panic!("images are tested with real builders, in the scenarios");
+    }
+
     fn log(&self, key: &BuildKey, number: usize) -> PathBuf {
         self.logs.join(format!("{key}.{number}"))
     }

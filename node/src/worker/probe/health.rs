@@ -60,11 +60,16 @@ impl Health {
     }
 
     /// Counts one check; `Err` holds why it failed.
-    pub(crate) fn observe(&mut self, result: Result<(), String>) {
+    pub(crate) fn observe(&mut self, result: Result<(), String>, kind: &CheckKind) {
+        let (failures, recoveries) = match kind {
+            // As in Docker.
+            CheckKind::Command { retries, .. } => (*retries, 1),
+            _ => (FAILURES, RECOVERIES),
+        };
         let (verdict, needed) = match (self.verdict, &result) {
             (Verdict::Starting, Ok(())) => (Verdict::Healthy, 1),
-            (Verdict::Healthy, Err(_)) => (Verdict::Unhealthy, FAILURES),
-            (Verdict::Unhealthy, Ok(())) => (Verdict::Healthy, RECOVERIES),
+            (Verdict::Healthy, Err(_)) => (Verdict::Unhealthy, failures),
+            (Verdict::Unhealthy, Ok(())) => (Verdict::Healthy, recoveries),
             (Verdict::Starting, Err(_))
             | (Verdict::Healthy, Ok(()))
             | (Verdict::Unhealthy, Err(_)) => (self.verdict, 0),
@@ -95,7 +100,7 @@ impl Health {
         match check.kind {
             CheckKind::Settle => SETTLE,
             // Most applications listen within a few hundred milliseconds.
-            CheckKind::Tcp | CheckKind::Http(_) | CheckKind::Grpc => Duration::from_millis(50),
+            _ => Duration::from_millis(50),
         }
     }
 }
@@ -109,11 +114,14 @@ mod tests {
     fn play(from: Verdict, checks: &str) -> String {
         let mut health = Health::resumed(from);
         let step = |check| {
-            health.observe(if check == '+' {
-                Ok(())
-            } else {
-                Err("no".to_owned())
-            });
+            health.observe(
+                if check == '+' {
+                    Ok(())
+                } else {
+                    Err("no".to_owned())
+                },
+                &CheckKind::Tcp,
+            );
             match health.verdict() {
                 Verdict::Starting => 's',
                 Verdict::Healthy => 'h',
@@ -141,11 +149,24 @@ mod tests {
     }
 
     #[test]
+    fn a_healthcheck_counts_as_in_docker() {
+        let kind = CheckKind::Command {
+            argv: Vec::new(),
+            retries: 1,
+        };
+        let mut health = Health::resumed(Verdict::Healthy);
+        health.observe(Err("no".to_owned()), &kind);
+        assert_eq!(health.verdict(), Verdict::Unhealthy);
+        health.observe(Ok(()), &kind);
+        assert_eq!(health.verdict(), Verdict::Healthy);
+    }
+
+    #[test]
     fn the_last_failure_is_kept_until_healthy() {
         let mut health = Health::starting();
-        health.observe(Err("connection refused".to_owned()));
+        health.observe(Err("connection refused".to_owned()), &CheckKind::Tcp);
         assert_eq!(health.last_failure(), Some("connection refused"));
-        health.observe(Ok(()));
+        health.observe(Ok(()), &CheckKind::Tcp);
         assert_eq!(health.last_failure(), None);
     }
 
@@ -159,7 +180,7 @@ mod tests {
         };
         let mut health = Health::starting();
         assert_eq!(health.next_after(&check), Some(STARTING_INTERVAL));
-        health.observe(Ok(()));
+        health.observe(Ok(()), &CheckKind::Tcp);
         assert_eq!(health.next_after(&check), Some(HealthCheck::INTERVAL));
         let quick = HealthCheck {
             interval: Duration::from_millis(100),

@@ -54,6 +54,9 @@ pub struct BuildStep {
 /// Where in the directory of a build its tree lies.
 pub const TREE: &str = "tree";
 
+/// The internal command of `fleetd` that runs a job of [`fleet_builder`].
+pub const BUILD_IMAGE: &str = "build-image";
+
 /// Runs build steps. Every call may be repeated after a lost answer.
 pub trait Workshop: Send + Sync + 'static {
     /// The attempts of which a step was ever started and that were not closed, from before this
@@ -70,6 +73,15 @@ pub trait Workshop: Send + Sync + 'static {
     /// Runs a step to its end. It is started once: asked again, this waits for the same one, or
     /// tells how it ended.
     fn run(&self, step: BuildStep) -> impl Future<Output = Result<Exit, Error>> + Send;
+
+    /// Like [`run`](Self::run), for a step that builds or pulls the image described in `job`.
+    fn make_image(
+        &self,
+        key: &BuildKey,
+        number: usize,
+        job: &Path,
+        limits: Limits,
+    ) -> impl Future<Output = Result<Exit, Error>> + Send;
 
     /// The directory with what a step has said so far: `current`, and what came before it in
     /// `previous`.

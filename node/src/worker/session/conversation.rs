@@ -173,6 +173,7 @@ async fn tell(
     let mut usage = session.usage.clone();
     // What was read before this session is as old as the silence before it.
     usage.mark_unchanged();
+    let mut capabilities = session.introduction.capabilities.clone();
     let mut heartbeat = interval(HEARTBEAT);
     // After a pause of the whole process one beat says all that several would.
     heartbeat.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -197,6 +198,10 @@ async fn tell(
                     room.send(report(Report::Usage(latest)));
                 }
                 continue;
+            }
+            Ok(()) = capabilities.changed() => {
+                let capabilities = capabilities.borrow_and_update().clone();
+                Report::Capabilities(wire::WorkerCapabilities { capabilities })
             }
             _ = heartbeat.tick() => {
                 let sequence = locked(beats).next(Boot::now());

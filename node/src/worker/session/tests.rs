@@ -191,7 +191,7 @@ impl Worker {
                 node_id: 4,
                 boot_id: "boot-1".to_owned(),
                 nonce: 99,
-                capabilities: Vec::new(),
+                capabilities: watch::channel(Vec::new()).1,
                 cpu_millicores: 2000,
                 memory_bytes: 1 << 30,
                 host: "127.0.0.1".to_owned(),

@@ -24,20 +24,26 @@ impl<H: Hands> Shell<H> {
     /// A port that no frontend of ours has and nobody else listens on. Chosen before the ledger is
     /// written, so that an adopted frontend is found where it listens.
     pub(super) fn choose_port(&mut self, id: FrontendId) {
-        let wanted = self
-            .book
-            .frontend(id)
-            .is_some_and(|frontend| frontend.assignment.wants_port && frontend.port.is_none());
-        if !wanted {
+        let frontend = self.book.frontend(id);
+        let wanting =
+            frontend.filter(|frontend| frontend.assignment.wants_port && frontend.port.is_none());
+        let Some(assignment) = wanting.map(|frontend| &frontend.assignment) else {
             return;
-        }
+        };
         let taken = self.book.ports_in_use();
         let candidates = self
             .premises
             .ports
             .from_key(id.0)
             .filter_map(|port| port.try_into().ok());
-        let mut free = candidates.filter(|port| !taken.contains(port));
+        // A container in the node's network listens on its manifest port there.
+        let own = assignment
+            .manifest_port
+            .filter(|_| assignment.agent && assignment.image.is_some());
+        let mut free = own
+            .into_iter()
+            .chain(candidates)
+            .filter(|port| !taken.contains(port));
         if let Some(port) = free.find(|port| self.hands.port_is_free(*port)) {
             self.book.give_port(id, port);
         }
@@ -51,13 +57,15 @@ impl<H: Hands> Shell<H> {
         match action {
             Action::End(_) => {}
             Action::Fetch => {
-                let artefact = assignment.artefact.clone();
-                self.spawn(id, async move |hands| match hands.fetch(&artefact).await {
-                    Ok(()) => Outcome::Fetched,
-                    Err(error) => Outcome::FetchFailed {
-                        reason: error.reason,
-                        hopeless: error.hopeless,
-                    },
+                let assignment = assignment.clone();
+                self.spawn(id, async move |hands| {
+                    match hands.fetch(&assignment).await {
+                        Ok(()) => Outcome::Fetched,
+                        Err(error) => Outcome::FetchFailed {
+                            reason: error.reason,
+                            hopeless: error.hopeless,
+                        },
+                    }
                 });
             }
             Action::Revive => self.spawn(id, async move |hands| match hands.revive(id).await {
@@ -102,7 +110,7 @@ impl<H: Hands> Shell<H> {
                 };
                 let address = frontend.observed(&self.premises.host).address;
                 self.spawn(id, async move |hands| {
-                    Outcome::Probed(which, hands.probe(&kind, patience, &address).await)
+                    Outcome::Probed(which, hands.probe(id, &kind, patience, &address).await)
                 });
             }
             Action::Stop(_) => {

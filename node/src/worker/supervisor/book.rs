@@ -243,12 +243,14 @@ impl Book {
         live.filter_map(|frontend| frontend.port).collect()
     }
 
-    /// Artefacts that some frontend runs from or may still be started from.
+    /// Artefacts and layers that some frontend runs from or may still be started from.
     pub(crate) fn artefacts_in_use(&self) -> BTreeSet<Digest> {
         let kept = self.frontends.values().filter(|frontend| {
             frontend.wanted() == Wanted::Run || frontend.stage().may_have_process()
         });
-        kept.map(|frontend| frontend.assignment.artefact.digest.clone())
+        kept.map(|frontend| &frontend.assignment)
+            .flat_map(|assignment| assignment.layers().chain([&assignment.artefact]))
+            .map(|artefact| artefact.digest.clone())
             .collect()
     }
 

@@ -23,6 +23,14 @@ impl Exit {
         (self.code, self.signal) == (None, None) && !self.out_of_memory && !self.tenure_over
     }
 
+    /// Whether its last output looks like a `bind` that the sandbox or another process prevented.
+    pub(crate) fn failed_to_bind(&self) -> bool {
+        let output = self.last_lines.join("\n").to_ascii_lowercase();
+        let has = |words: &[&str]| words.iter().any(|word| output.contains(word));
+        has(&["address already in use", "eaddrinuse"])
+            || has(&["permission denied", "eacces"]) && has(&["bind", "listen ", "listen:"])
+    }
+
     /// What happened, ready for a report: `exited with status 1`.
     pub(crate) fn sentence(&self) -> String {
         if self.tenure_over {

@@ -4,6 +4,8 @@
 //! first and alone; when it has passed, or where there is none, health decides whether requests may
 //! come, and liveness whether the frontend may go on living.
 
+use std::time::Duration;
+
 use tokio::time::Instant;
 
 use super::exit::Exit;
@@ -145,9 +147,11 @@ impl Running {
     ) -> Self {
         match which {
             Which::Health => {
-                self.health.observe(result);
+                self.health.observe(result, &assignment.health.kind);
                 self.probe = match self.health.next_after(&assignment.health) {
-                    Some(pause) => ProbeState::DueAt(now.instant + pause),
+                    Some(pause) => ProbeState::DueAt(
+                        now.instant + self.shortened(pause, assignment, now.instant),
+                    ),
                     None => ProbeState::Over,
                 };
             }
@@ -155,6 +159,14 @@ impl Running {
             Which::Liveness => self.liveness_probed(result, assignment, now.instant),
         }
         self
+    }
+
+    /// A container is still being created at its first check, so the next ones follow sooner.
+    fn shortened(&self, pause: Duration, assignment: &Assignment, now: Instant) -> Duration {
+        match assignment.image.is_some() && self.health.verdict() == Verdict::Starting {
+            true => pause.min(Duration::from_millis(50) + (now - self.up) / 8),
+            false => pause,
+        }
     }
 
     fn startup_probed(
@@ -258,6 +270,7 @@ fn too_late(health: &Health, check: &HealthCheck) -> String {
         CheckKind::Http(path) => format!("did not answer GET {path}"),
         CheckKind::Grpc => "did not serve by gRPC's health service".to_owned(),
         CheckKind::Tcp => "did not accept a connection".to_owned(),
+        CheckKind::Command { .. } => "did not pass HEALTHCHECK".to_owned(),
         CheckKind::Settle => "did not settle".to_owned(),
     };
     match health.last_failure() {

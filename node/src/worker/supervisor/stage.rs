@@ -182,7 +182,9 @@ impl Stage {
                 Stage::Running(Running::begin(pid, assignment, now))
             }
             (Stage::Starting { exited: Some(exit) }, Outcome::Started { .. })
-            | (Stage::Running(_), Outcome::Exited(exit)) => Stage::Ended(End::by_itself(exit)),
+            | (Stage::Running(_), Outcome::Exited(exit)) => {
+                Stage::Ended(End::by_itself(exit).with_port_hint(assignment))
+            }
             (Stage::Starting { .. }, Outcome::NotStarted { reason, exit }) => {
                 Stage::Ended(End::failed(reason, exit))
             }
@@ -336,6 +338,16 @@ impl End {
             asked: exit.tenure_over,
             ..Self::failed(exit.sentence(), Some(exit))
         }
+    }
+
+    /// Explains the likely cause when a plain process could not bind a port.
+    fn with_port_hint(mut self, assignment: &Assignment) -> Self {
+        let unbound = self.exit.as_ref().is_some_and(Exit::failed_to_bind);
+        if unbound && assignment.wants_port && assignment.image.is_none() {
+            self.reason
+                .push_str(" (it could not open its port: make it listen on $PORT)");
+        }
+        self
     }
 
     /// Told to stop after it had ended with the whole node.

@@ -85,11 +85,15 @@ async fn gather(context: &Context, state: &State) -> Result<Vec<Object>, Status>
         })
         .collect();
     objects.sort();
-    objects.dedup();
-    for object in &objects {
+    objects.dedup_by(|a, b| a.digest == b.digest);
+    for object in &mut objects {
         if !context.blobs.has(&object.digest) {
             let fetched = copies::fetch(context, state, &object.digest).await;
             fetched.map_err(|error| missing(object, &error))?;
+        }
+        // Copies of a layer can differ in size.
+        if let Ok(Some(size)) = context.blobs.size(&object.digest) {
+            object.size = size;
         }
     }
     Ok(objects)

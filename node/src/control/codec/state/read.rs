@@ -19,6 +19,7 @@ use fleet_model::{
     frontend::Frontend,
     ids::{EnvironmentKey, FrontendId, RequestId},
     node::Node,
+    registry::Registry,
     release::Release,
     rollout::Rollout,
     state::{Answered, Cluster},
@@ -218,6 +219,7 @@ fn from_header(header: StateHeader) -> Result<State, DecodeError> {
         balance,
         tls,
         accounts,
+        registries,
     } = header;
     if version != VERSION {
         return Err(DecodeError::Version {
@@ -245,6 +247,10 @@ fn from_header(header: StateHeader) -> Result<State, DecodeError> {
         .transpose()?
         .unwrap_or_default();
     state.tls = tls.map(Tls::from_stored).transpose()?.unwrap_or_default();
+    for registry in registries {
+        let registry = Registry::from_stored(registry)?;
+        state.registries.insert(registry.server.clone(), registry);
+    }
     for account in accounts {
         let account = Account::from_stored(account)?;
         state.accounts.insert(account.directory.clone(), account);

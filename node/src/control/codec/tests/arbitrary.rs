@@ -4,6 +4,7 @@ mod access;
 mod backups;
 mod builds;
 mod certificates;
+mod images;
 mod manifest;
 mod nodes;
 mod scaling;
@@ -88,9 +89,10 @@ fn app_command() -> impl Strategy<Value = Command> {
             node(),
             option::of(key()),
             option::of(text()),
+images::with_layers(),
         )
             .prop_map(
-                |(app, name, message, digit, size, manifest, holder, key, description)| {
+                |(app, name, message, digit, size, manifest, holder, key, description, (images, layers))| {
                     Command::CreateBuild(NewBuild {
                         app,
                         name,
@@ -101,6 +103,8 @@ fn app_command() -> impl Strategy<Value = Command> {
                         holder,
                         environment: key.map(|key| key.name),
                         description,
+                        images,
+                        layers,
                     })
                 }
             ),

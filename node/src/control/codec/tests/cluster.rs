@@ -50,6 +50,8 @@ pub(super) fn beginning() -> Vec<Command> {
         holder: NodeId(1),
         environment: None,
         description: None,
+        images: Vec::new(),
+        layers: Vec::new(),
     }));
     commands.push(Command::Load {
         environment: environment.clone(),

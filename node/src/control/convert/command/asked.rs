@@ -66,6 +66,8 @@ impl Stored for NewBuild {
             holder,
             environment,
             description,
+            images,
+            layers,
         } = self;
         stored::NewBuild {
             app: app.to_stored(),
@@ -77,6 +79,8 @@ impl Stored for NewBuild {
             holder: holder.0,
             environment: environment.as_ref().map(EnvironmentName::to_stored),
             description: description.clone(),
+            images: all_stored(images),
+            layers: all_stored(layers),
         }
     }
 
@@ -91,6 +95,8 @@ impl Stored for NewBuild {
             holder,
             environment,
             description,
+            images,
+            layers,
         } = wire;
         Ok(Self {
             app: AppName::from_stored(app)?,
@@ -102,6 +108,8 @@ impl Stored for NewBuild {
             holder: NodeId(holder),
             environment: optional(environment)?,
             description,
+            images: all(images)?,
+            layers: all(layers)?,
         })
     }
 }

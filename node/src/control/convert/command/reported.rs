@@ -3,11 +3,11 @@
 use fleet_model::{
     command::{BuildReport, Built, Report},
     frontend::{Exit, Phase},
-    ids::{BuildId, Digest, FrontendId, NodeId},
+    ids::{BuildId, FrontendId, NodeId},
 };
 use fleet_proto::stored::{self, build_report};
 
-use crate::control::convert::{DecodeError, Stored, optional, present};
+use crate::control::convert::{DecodeError, Stored, all, all_stored, optional, present};
 
 impl Stored for Report {
     type Wire = stored::Report;
@@ -61,14 +61,15 @@ impl Stored for BuildReport {
             attempt,
             holder,
             log,
+            images,
+            layers,
             end,
         } = self;
-        let kept = |digest: &Digest, size: u64| stored::Kept {
-            digest: digest.to_stored(),
-            size,
-        };
         let end = match end {
-            Built::Artefact { digest, size } => build_report::End::Artefact(kept(digest, *size)),
+            Built::Artefact { digest, size } => {
+                build_report::End::Artefact((digest.clone(), *size).to_stored())
+            }
+            Built::Images => build_report::End::OnlyImages(stored::Unit {}),
             Built::Failed { reason, output } => build_report::End::Failed(stored::BuildFailure {
                 reason: reason.clone(),
                 output: output.clone(),
@@ -79,7 +80,9 @@ impl Stored for BuildReport {
             node: node.0,
             attempt: *attempt,
             holder: holder.0,
-            log: log.as_ref().map(|(digest, size)| kept(digest, *size)),
+            log: log.as_ref().map(Stored::to_stored),
+            images: all_stored(images),
+            layers: all_stored(layers),
             end: Some(end),
         }
     }
@@ -91,13 +94,16 @@ impl Stored for BuildReport {
             attempt,
             holder,
             log,
+            images,
+            layers,
             end,
         } = wire;
         let end = match present(end, "report_build.end")? {
             build_report::End::Artefact(wire) => {
-                let (digest, size) = kept(wire)?;
+                let (digest, size) = Stored::from_stored(wire)?;
                 Built::Artefact { digest, size }
             }
+            build_report::End::OnlyImages(stored::Unit {}) => Built::Images,
             build_report::End::Failed(stored::BuildFailure { reason, output }) => {
                 Built::Failed { reason, output }
             }
@@ -107,12 +113,10 @@ impl Stored for BuildReport {
             node: NodeId(node),
             attempt,
             holder: NodeId(holder),
-            log: log.map(kept).transpose()?,
+            log: optional(log)?,
+            images: all(images)?,
+            layers: all(layers)?,
             end,
         })
     }
-}
-
-fn kept(wire: stored::Kept) -> Result<(Digest, u64), DecodeError> {
-    Ok((Digest::from_stored(wire.digest)?, wire.size))
 }

@@ -50,6 +50,7 @@ pub(super) fn service_to_stored(name: &ServiceName, service: &Service) -> stored
         node_selector,
         node_affinity,
         later,
+        runtime,
     } = service;
     let Lifecycle {
         pre_stop,
@@ -87,6 +88,7 @@ pub(super) fn service_to_stored(name: &ServiceName, service: &Service) -> stored
         node_selector: node_selector.clone(),
         node_affinity: all_stored(node_affinity),
         later: later.iter().cloned().collect(),
+        runtime: said(runtime),
     }
 }
 
@@ -139,6 +141,7 @@ pub(super) fn service_from_stored(
         node_selector,
         node_affinity,
         later,
+        runtime,
     } = wire;
     let service = Service {
         command: command.map(command_from_stored),
@@ -173,6 +176,7 @@ pub(super) fn service_from_stored(
         node_selector,
         node_affinity: all(node_affinity)?,
         later: later.into_iter().collect(),
+        runtime: optional(runtime)?.unwrap_or_default(),
     };
     Ok((ServiceName::from_stored(name)?, service))
 }
@@ -213,12 +217,16 @@ impl Stored for Build {
             path,
             manifest,
             args,
+            secrets,
+            target,
             command,
         } = self;
         stored::SourceBuild {
             path: path.clone(),
             manifest: manifest.clone(),
             args: args.clone(),
+            secrets: secrets.iter().cloned().collect(),
+            target: target.clone(),
             command: command.as_ref().map(Run::to_stored),
         }
     }
@@ -228,12 +236,16 @@ impl Stored for Build {
             path,
             manifest,
             args,
+            secrets,
+            target,
             command,
         } = wire;
         Ok(Self {
             path,
             manifest,
             args,
+            secrets: secrets.into_iter().collect(),
+            target,
             command: optional(command)?,
         })
     }

@@ -15,8 +15,8 @@ use super::{
 use crate::{
     holder::{self, ProcessSpec, Refusal},
     worker::runtime::{
-        Error, Exit,
-        workshop::{BuildKey, BuildStep, TREE, Workshop},
+        Error, Exit, Limits,
+        workshop::{BUILD_IMAGE, BuildKey, BuildStep, TREE, Workshop},
     },
 };
 
@@ -26,7 +26,24 @@ const OWN: &str = "own";
 /// A quarter of that of a frontend: a build takes what those who serve leave it.
 const CPU_WEIGHT: u32 = holder::Limits::CPU_WEIGHT / 4;
 
+/// Variables of the agent, in either case, that a builder needs to find programs and registries.
+const INHERITED: [&str; 8] = [
+    "PATH",
+    "HOME",
+    "DOCKER_HOST",
+    "HTTP_PROXY",
+    "HTTPS_PROXY",
+    "NO_PROXY",
+    "SSL_CERT_FILE",
+    "SSL_CERT_DIR",
+];
+
 impl ProcessRuntime {
+    async fn run_to_end(&self, plan: ProcessSpec) -> Result<Exit, Error> {
+        let process = self.to_its_end(plan).await.map_err(failed)?;
+        ended(&process).ok_or_else(|| Error::Unavailable("it has not ended".into()))
+    }
+
     fn step(&self, step: BuildStep) -> Result<ProcessSpec, Error> {
         let BuildStep {
             key,
@@ -75,9 +92,27 @@ impl Workshop for ProcessRuntime {
     }
 
     async fn run(&self, step: BuildStep) -> Result<Exit, Error> {
-        let plan = self.step(step)?;
-        let process = self.to_its_end(plan).await.map_err(failed)?;
-        ended(&process).ok_or_else(|| Error::Unavailable("it has not ended".into()))
+        self.run_to_end(self.step(step)?).await
+    }
+
+    async fn make_image(
+        &self,
+        key: &BuildKey,
+        number: usize,
+        job: &Path,
+        limits: Limits,
+    ) -> Result<Exit, Error> {
+        let argv = [&self.fleetd, Path::new(BUILD_IMAGE), job];
+        let argv = argv.map(|word| word.to_string_lossy().into_owned());
+        let mut process = ProcessSpec::new(build_step_id(key, number), argv.into());
+        let names = INHERITED
+            .iter()
+            .flat_map(|name| [(*name).to_owned(), name.to_ascii_lowercase()]);
+        process.env = names
+            .filter_map(|name| std::env::var(&name).ok().map(|value| (name, value)))
+            .collect();
+        process.limits = held_to(limits, Some(CPU_WEIGHT));
+        self.run_to_end(process).await
     }
 
     fn log(&self, key: &BuildKey, number: usize) -> PathBuf {

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use crate::clock::Boot;
 use crate::config::Range;
 use crate::worker::assignment::testing::assignment;
-use crate::worker::assignment::{Artefact, Assignment, CheckKind, HealthCheck};
+use crate::worker::assignment::{Assignment, CheckKind, HealthCheck};
 use crate::worker::hands::{FetchError, Hands, Sighting, Started};
 use crate::worker::launch::Launch;
 use crate::worker::ledger::Ledger;
@@ -83,7 +83,7 @@ impl Machine {
             let steps = self.steps.lock().unwrap();
             steps
                 .iter()
-                .any(|(s, launch)| (*s, launch.id) == (step, id))
+                .any(|(s, launch)| (*s, launch.assignment.id) == (step, id))
         };
         asked.wait_for(was_asked).await.unwrap();
     }
@@ -92,7 +92,7 @@ impl Machine {
         let steps = self.steps.lock().unwrap();
         let stepped = steps
             .iter()
-            .map(|(_, launch)| (launch.id, Found::OnlyStep { unseen: false }));
+            .map(|(_, launch)| (launch.assignment.id, Found::OnlyStep { unseen: false }));
         let running = self.running.lock().unwrap();
         let alive = running.iter().map(|(id, pid)| {
             (
@@ -126,7 +126,7 @@ impl Hands for FakeHands {
         sightings
     }
 
-    async fn fetch(&self, _: &Artefact) -> Result<(), FetchError> {
+    async fn fetch(&self, _: &Assignment) -> Result<(), FetchError> {
         Ok(())
     }
 
@@ -136,7 +136,7 @@ impl Hands for FakeHands {
         if let Some(stored) = ledger.and_then(|ledger| ledger.read().unwrap()) {
             let marked = stored.frontends.iter().any(|entry| {
                 entry.start_asked
-                    && entry.assignment.as_ref().unwrap().frontend_id == launch.id.0
+                    && entry.assignment.as_ref().unwrap().frontend_id == launch.assignment.id.0
                     && entry.port == launch.port.map_or(0, u32::from)
             });
             self.0.ledger_at_start.lock().unwrap().push(marked);
@@ -146,9 +146,17 @@ impl Hands for FakeHands {
             self.0.lost_starts.send_modify(lost);
             return std::future::pending().await;
         }
-        self.0.starts.lock().unwrap().push((launch.id, launch.port));
-        let pid = 1000 + u32::try_from(launch.id.0).unwrap();
-        self.0.running.lock().unwrap().insert(launch.id, pid);
+        self.0
+            .starts
+            .lock()
+            .unwrap()
+            .push((launch.assignment.id, launch.port));
+        let pid = 1000 + u32::try_from(launch.assignment.id.0).unwrap();
+        self.0
+            .running
+            .lock()
+            .unwrap()
+            .insert(launch.assignment.id, pid);
         Started::Running { pid }
     }
 
@@ -164,7 +172,13 @@ impl Hands for FakeHands {
         Ok(end(&ended).unwrap())
     }
 
-    async fn probe(&self, _: &CheckKind, _: Duration, address: &str) -> Result<(), String> {
+    async fn probe(
+        &self,
+        _: FrontendId,
+        _: &CheckKind,
+        _: Duration,
+        address: &str,
+    ) -> Result<(), String> {
         let starts = self.0.starts.lock().unwrap();
         let sick = self.0.sick.lock().unwrap();
         let asked = starts

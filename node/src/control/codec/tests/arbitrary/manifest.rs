@@ -14,7 +14,7 @@ use proptest::{
     sample::select,
 };
 
-use super::{service_name, text};
+use super::{images, service_name, text};
 
 pub(super) fn manifest() -> impl Strategy<Value = Manifest> {
     let names = || btree_set(text(), 0..3);
@@ -38,7 +38,7 @@ pub(super) fn manifest() -> impl Strategy<Value = Manifest> {
 
 /// Made in parts, since a tuple of strategies has an end.
 fn service() -> impl Strategy<Value = Service> {
-    let made = (option::of(run()), option::of(text()), option::of(build()));
+    let made = (option::of(run()), option::of(text()), option::of(build()), images::runtime());
     let asked = (
         option::of(port()),
         health(),
@@ -78,7 +78,7 @@ fn service() -> impl Strategy<Value = Service> {
     )
         .prop_map(
             |(made, asked, counted, flags, ended, texts, environment, placed)| {
-                let (command, image, build) = made;
+                let (command, image, build, runtime) = made;
                 let (port, health, liveness, startup) = asked;
                 let (scale, requests, limits, targets, deployment) = counted;
                 let [internal, singleton, agent, sticky, init] = flags;
@@ -114,6 +114,7 @@ fn service() -> impl Strategy<Value = Service> {
                     node_selector,
                     node_affinity,
                     later,
+runtime,
                 }
             },
         )
@@ -128,10 +129,11 @@ fn run() -> impl Strategy<Value = Run> {
 
 fn build() -> impl Strategy<Value = Build> {
     let args = btree_map(text(), text(), 0..3);
-    (text(), text(), args, option::of(run())).prop_map(|(path, manifest, args, command)| Build {
+    (text(), text(), args, option::of(run()), btree_set(text(), 0..3), option::of(text())).prop_map(|(path, manifest, args, command, secrets, target)| Build {
         path,
         manifest,
         args,
+secrets, target,
         command,
     })
 }

@@ -1,0 +1,72 @@
+//! The settings `container_ids` and `container_network`.
+
+use std::net::IpAddr;
+
+use super::{network::Network, range::Range};
+
+/// Ids in the user namespace of one container.
+const IDS_PER_CONTAINER: u32 = 1 << 16;
+
+/// For 4,096 containers, inside the range that systemd leaves to container managers.
+const IDS: Range = Range::new(0x4000_0000, 0x4fff_ffff);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Containers {
+    pub(super) configured_ids: Option<Range>,
+    /// `None`: a private range that no route of the machine covers.
+    pub network: Option<Network>,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum ContainersError {
+    #[error(
+        "container_ids {0:?} must be FIRST-LAST with at least 65536 ids, start at a multiple of \
+         65536 above 0, and end below 2147483648"
+    )]
+    Ids(String),
+    #[error("container_network {0:?} must be an IPv4 network of size /24 or larger")]
+    Network(String),
+}
+
+impl Containers {
+    pub(super) fn parse(
+        ids: Option<String>,
+        network: Option<String>,
+    ) -> Result<Self, ContainersError> {
+        let ids = ids.map(|text| {
+            text.parse()
+                .ok()
+                .filter(usable_ids)
+                .ok_or(ContainersError::Ids(text))
+        });
+        let network = network.map(|text| {
+            text.parse()
+                .ok()
+                .filter(usable_network)
+                .ok_or(ContainersError::Network(text))
+        });
+        Ok(Self {
+            configured_ids: ids.transpose()?,
+            network: network.transpose()?,
+        })
+    }
+
+    /// The host ids that users and groups of containers are mapped to.
+    pub fn ids(&self) -> Range {
+        self.configured_ids.unwrap_or(IDS)
+    }
+}
+
+fn usable_ids(ids: &Range) -> bool {
+    ids.first() > 0
+        && ids.first().is_multiple_of(IDS_PER_CONTAINER)
+        && ids.count() >= u64::from(IDS_PER_CONTAINER)
+        && i32::try_from(ids.last()).is_ok()
+}
+
+fn usable_network(network: &Network) -> bool {
+    match (network.first(), network.last()) {
+        (IpAddr::V4(first), IpAddr::V4(last)) => last.to_bits() - first.to_bits() >= 255,
+        _ => false,
+    }
+}

@@ -1,0 +1,83 @@
+//! Adds, changes and removes image registries.
+
+use std::sync::Arc;
+
+use super::{Code, Detail, Rejection};
+use crate::{
+    State,
+    event::Kind,
+    registry::{self, LONGEST_LOGIN, Login, MOST_MIRRORS, MOST_REGISTRIES, Registry},
+};
+
+/// Settings that are absent or empty stay as they are.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct RegistryChange {
+    pub server: String,
+    pub login: Option<Login>,
+    pub mirrors: Vec<String>,
+    pub insecure: Option<bool>,
+}
+
+pub(super) fn set(
+    state: &mut State,
+    change: RegistryChange,
+    actor: &Arc<str>,
+) -> Result<Detail, Rejection> {
+    let server = registry::server(&change.server)?;
+    let existing = state.registries.get(&server).cloned();
+    let limit = |message: String| Err(Rejection::new(Code::LimitReached, message));
+    if existing.is_none() && state.registries.len() >= MOST_REGISTRIES {
+        return limit(format!(
+            "a cluster has at most {MOST_REGISTRIES} registries"
+        ));
+    }
+    if change.mirrors.len() > MOST_MIRRORS {
+        return limit(format!("a registry has at most {MOST_MIRRORS} mirrors"));
+    }
+    let length = |login: &Login| login.username.len() + login.sealed_password.len();
+    if change.login.as_ref().map_or(0, length) > LONGEST_LOGIN {
+        return limit(format!("a login has at most {LONGEST_LOGIN} bytes"));
+    }
+    let mirrors = change.mirrors.iter().map(|mirror| registry::server(mirror));
+    let mirrors = mirrors.collect::<Result<Vec<_>, _>>()?;
+    let verb = if existing.is_some() {
+        "changed"
+    } else {
+        "added"
+    };
+    let old = existing.unwrap_or_default();
+    let registry = Registry {
+        server: server.clone(),
+        login: change.login.or(old.login),
+        mirrors: if mirrors.is_empty() {
+            old.mirrors
+        } else {
+            mirrors
+        },
+        insecure: change.insecure.unwrap_or(old.insecure),
+    };
+    state.registries.insert(server.clone(), registry);
+    let message = format!("registry {server} {verb}");
+    state.record(Kind::Cluster, actor, None, server, message);
+    Ok(Detail::Done)
+}
+
+pub(super) fn remove(
+    state: &mut State,
+    server: &str,
+    actor: &Arc<str>,
+) -> Result<Detail, Rejection> {
+    let server = registry::server(server)?;
+    if state.registries.remove(&server).is_none() {
+        let known = state.registries.keys().map(String::as_str);
+        return Err(Rejection::unknown(
+            Code::UnknownRegistry,
+            "registry",
+            &server,
+            known,
+        ));
+    }
+    let message = format!("registry {server} removed");
+    state.record(Kind::Cluster, actor, None, server, message);
+    Ok(Detail::Done)
+}

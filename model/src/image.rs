@@ -1,0 +1,123 @@
+//! Container images of a build: where each comes from, and which nodes can make and run it.
+
+mod select;
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+    sync::Arc,
+};
+
+pub use self::select::{BuildInput, BuildOptions, Selection, SourceTree, select, source_path};
+use crate::{
+    ids::{Digest, EnvironmentName, ServiceName},
+    node::Node,
+};
+
+/// The capability of a worker that can pull and run images.
+pub const CONTAINERS: &str = "containers";
+
+/// The capability of a worker that can build a Dockerfile.
+pub const BUILDER: &str = "image builder";
+
+/// One image of a build. Services with the same source share it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct BuildImage {
+    pub source: ImageSource,
+    /// The services that run it.
+    pub services: BTreeSet<ServiceName>,
+    /// The services that name it in `initContainer.image`.
+    pub init_steps: BTreeSet<ServiceName>,
+    /// `None` until a worker has built or pulled it.
+    pub image: Option<Image>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ImageSource {
+    Dockerfile(Dockerfile),
+    Registry {
+        reference: String,
+    },
+    /// The client uploaded its layers.
+    Upload {
+        name: String,
+    },
+}
+
+/// A Dockerfile with the inputs of its build.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Dockerfile {
+    /// Both paths are relative to the root of the source, as [`source_path`] returns them.
+    pub context: String,
+    pub file: String,
+    pub args: BTreeMap<String, String>,
+    /// Names of variables of `environment`. Their values are not stored with the build.
+    pub secrets: BTreeSet<String>,
+    pub environment: EnvironmentName,
+    /// The stage to build; `None` is the last one.
+    pub target: Option<String>,
+    pub no_cache: bool,
+}
+
+/// The immutable content of an image.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Image {
+    /// sha256 of its original configuration: Docker's image ID.
+    pub id: Digest,
+    /// The reference with the digest that its tag resolved to, if it was pulled.
+    pub pinned: Option<String>,
+    /// As in OCI: `amd64`.
+    pub architecture: String,
+    /// Digests of the uncompressed layers, lowest first.
+    pub layers: Vec<Digest>,
+    /// The OCI configuration without history, as JSON. The model does not read it.
+    pub config: Arc<str>,
+}
+
+impl Image {
+    /// Whether the processor of `node` can execute it.
+    #[must_use]
+    pub fn matches_architecture(&self, node: &Node) -> bool {
+        match node.architecture.as_str() {
+            "x86_64" => matches!(self.architecture.as_str(), "amd64" | "386"),
+            "aarch64" => self.architecture == "arm64",
+            other => self.architecture == other,
+        }
+    }
+
+    #[must_use]
+    pub fn runs_on(&self, node: &Node) -> bool {
+        node.supports(CONTAINERS) && self.matches_architecture(node)
+    }
+}
+
+impl ImageSource {
+    /// The capability that a worker needs to make the image.
+    #[must_use]
+    pub fn needs(&self) -> &'static str {
+        match self {
+            Self::Dockerfile(_) => BUILDER,
+            Self::Registry { .. } | Self::Upload { .. } => CONTAINERS,
+        }
+    }
+}
+
+impl fmt::Display for ImageSource {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Dockerfile(dockerfile) => &dockerfile.file,
+            Self::Registry { reference } => reference,
+            Self::Upload { name } => name,
+        })
+    }
+}
+
+impl BuildImage {
+    /// What runs it, for display: `web`, `web (init)`.
+    #[must_use]
+    pub fn users(&self) -> Vec<String> {
+        let services = self.services.iter().map(ToString::to_string);
+        let init_steps = self.init_steps.iter().map(|name| format!("{name} (init)"));
+        services.chain(init_steps).collect()
+    }
+}

@@ -1,0 +1,332 @@
+//! Decides for each service of a new build whether it runs an image, and which one.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{BUILDER, BuildImage, CONTAINERS, Dockerfile, Image, ImageSource};
+use crate::{
+    Rejection, State,
+    build::BuildStatus,
+    command::{Code, builds_newest_first},
+    ids::{EnvironmentKey, ServiceName},
+    manifest::{Build, Manifest, Service, interpolated, names_in},
+    node::{Node, Role},
+};
+
+/// The value of `build.manifest` for a plain process next to a Dockerfile.
+const NO_DOCKERFILE: &str = "none";
+
+/// Distinct images of one build. They are committed in one log entry.
+const MOST_IMAGES: usize = 64;
+
+/// The paths in a source archive, in the form that [`source_path`] returns.
+pub trait SourceTree {
+    fn is_file(&self, path: &str) -> bool;
+    fn is_directory(&self, path: &str) -> bool;
+}
+
+pub struct BuildInput<'a> {
+    /// Its variables fill in `${NAME}` and provide the build secrets.
+    pub environment: &'a EnvironmentKey,
+    pub manifest: &'a Manifest,
+    pub tree: &'a dyn SourceTree,
+    pub options: &'a BuildOptions,
+}
+
+/// What the command line adds to the manifest.
+#[derive(Clone, Debug, Default)]
+pub struct BuildOptions {
+    pub args: BTreeMap<String, String>,
+    pub no_cache: bool,
+    /// Used for all services without an `image` of their own.
+    pub source: Option<ImageSource>,
+    /// The content of an [`ImageSource::Upload`].
+    pub uploaded: Option<Image>,
+}
+
+#[derive(Debug, Default)]
+pub struct Selection {
+    pub images: Vec<BuildImage>,
+    /// All reasons why the build cannot be created.
+    pub problems: Vec<Rejection>,
+    pub notices: Vec<String>,
+}
+
+#[must_use]
+pub fn select(state: &State, input: &BuildInput<'_>) -> Selection {
+    let mut selector = Selector {
+        state,
+        input,
+        selection: Selection::default(),
+    };
+    for (name, service) in &input.manifest.services {
+        if let Err(mut problem) = selector.add(name, service) {
+            problem.message = format!("service {name}: {}", problem.message);
+            selector.selection.problems.push(problem);
+        }
+    }
+    selector.check_images();
+    selector.selection
+}
+
+/// A path relative to the root of the source, without `.` and `..`; the root itself is empty.
+/// `None` if the path leaves the source.
+#[must_use]
+pub fn source_path(path: &str) -> Option<String> {
+    if path.starts_with('/') {
+        return None;
+    }
+    let mut parts = Vec::new();
+    for part in path.split('/') {
+        match part {
+            "" | "." => {}
+            ".." => _ = parts.pop()?,
+            part => parts.push(part),
+        }
+    }
+    Some(parts.join("/"))
+}
+
+struct Selector<'a> {
+    state: &'a State,
+    input: &'a BuildInput<'a>,
+    selection: Selection,
+}
+
+impl Selector<'_> {
+    fn add(&mut self, name: &ServiceName, service: &Service) -> Result<(), Rejection> {
+        if let Some(reference) = &service.runtime.init_image {
+            let source = self.reference(reference)?;
+            self.image(source).init_steps.insert(name.clone());
+        }
+        let source = match (&service.image, &self.input.options.source) {
+            (Some(reference), _) => self.reference(reference)?,
+            (None, Some(source)) => source.clone(),
+            (None, None) => match self.dockerfile(name, service)? {
+                Some(dockerfile) => ImageSource::Dockerfile(dockerfile),
+                None => return Ok(()),
+            },
+        };
+        self.image(source).services.insert(name.clone());
+        match &service.runtime.security_error {
+            Some(error) => Err(invalid(error.clone(), "see docs/containers.md")),
+            None => Ok(()),
+        }
+    }
+
+    /// The image with this source, added if it is new.
+    fn image(&mut self, source: ImageSource) -> &mut BuildImage {
+        let images = &mut self.selection.images;
+        let found = images.iter().position(|image| image.source == source);
+        let position = found.unwrap_or_else(|| {
+            let uploaded = self.input.options.uploaded.clone();
+            images.push(BuildImage {
+                image: uploaded.filter(|_| matches!(source, ImageSource::Upload { .. })),
+                source,
+                services: BTreeSet::new(),
+                init_steps: BTreeSet::new(),
+            });
+            images.len() - 1
+        });
+        &mut images[position]
+    }
+
+    fn reference(&self, written: &str) -> Result<ImageSource, Rejection> {
+        self.require(names_in(written), &format!("image {written}"))?;
+        let reference = self.fill_in(written);
+        Ok(ImageSource::Registry { reference })
+    }
+
+    /// `None` for a plain process.
+    fn dockerfile(
+        &mut self,
+        name: &ServiceName,
+        service: &Service,
+    ) -> Result<Option<Dockerfile>, Rejection> {
+        let default = Build::default();
+        let build = service.build.as_ref().unwrap_or(&default);
+        let plain = |why: &str| match service.command {
+            Some(_) => Ok(None),
+            None => Err(
+                Rejection::new(Code::Unsupported, format!("it has no command, and {why}"))
+                    .hint("add a Dockerfile, or set `image` or `command` in the manifest"),
+            ),
+        };
+        // The directory of a step is not checked: an earlier step may create it.
+        if build.command.is_some() {
+            return plain("build.command makes it a plain process");
+        }
+        let context = self.context(build)?;
+        if build.manifest == NO_DOCKERFILE {
+            return plain("build.manifest is none");
+        }
+        let file = format!("./{context}/{}", self.fill_in(&build.manifest));
+        let file = source_path(&file).ok_or_else(|| outside("build.manifest", &build.manifest))?;
+        if !self.input.tree.is_file(&file) {
+            let missing = format!("the source has no file {file}");
+            return match build.manifest == default.manifest {
+                true => plain(&missing),
+                false => Err(invalid(missing, "build.manifest is relative to build.path")),
+            };
+        }
+        // An app that runs as plain processes does not change by an upgrade of fleet.
+        if service.build.is_none() && service.command.is_some() && self.was_plain(name) {
+            self.selection.notices.push(format!(
+                "service {name} stays a plain process, as in the last build; to use the \
+                 Dockerfile, add `build: .` to the service"
+            ));
+            return Ok(None);
+        }
+        self.require(build.secrets.iter().map(String::as_str), "build.secrets")?;
+        Ok(Some(Dockerfile {
+            context,
+            file,
+            args: self.args(build),
+            secrets: build.secrets.clone(),
+            environment: self.input.environment.name.clone(),
+            target: build.target.as_deref().map(|target| self.fill_in(target)),
+            no_cache: self.input.options.no_cache,
+        }))
+    }
+
+    fn context(&self, build: &Build) -> Result<String, Rejection> {
+        let path = source_path(&self.fill_in(&build.path));
+        let path = path.ok_or_else(|| outside("build.path", &build.path))?;
+        if path.is_empty() || self.input.tree.is_directory(&path) {
+            return Ok(path);
+        }
+        Err(invalid(
+            format!("the build directory {path} is not in the source"),
+            "correct `build` in the manifest, and check .gitignore and .dockerignore",
+        ))
+    }
+
+    fn args(&self, build: &Build) -> BTreeMap<String, String> {
+        let mut args = BTreeMap::new();
+        for (name, value) in &build.args {
+            // As in Docker, a name without a value and without a variable keeps the default of ARG.
+            if *value != format!("${{{name}}}") || self.variable(name).is_some() {
+                args.insert(name.clone(), self.fill_in(value));
+            }
+        }
+        args.extend(self.input.options.args.clone());
+        args
+    }
+
+    /// Whether the last complete build that has this service runs it without an image.
+    fn was_plain(&self, name: &ServiceName) -> bool {
+        let builds = builds_newest_first(self.state, &self.input.environment.app);
+        let last = builds.into_iter().find(|build| {
+            build.status == BuildStatus::Complete && build.manifest.services.contains_key(name)
+        });
+        last.is_some_and(|build| build.image_of(name).is_none())
+    }
+
+    fn variable(&self, name: &str) -> Option<&str> {
+        let environment = self.state.environments.get(self.input.environment)?;
+        environment.variables.get(name).map(|value| &**value)
+    }
+
+    fn fill_in(&self, text: &str) -> String {
+        interpolated(text, |name| self.variable(name))
+    }
+
+    fn require<'n>(&self, names: impl Iterator<Item = &'n str>, by: &str) -> Result<(), Rejection> {
+        let missing: Vec<_> = names.filter(|name| self.variable(name).is_none()).collect();
+        let Some(first) = missing.first() else {
+            return Ok(());
+        };
+        let EnvironmentKey { app, name } = self.input.environment;
+        let message = format!(
+            "{by} needs variables that are not set: {}",
+            missing.join(", ")
+        );
+        Err(Rejection::new(Code::MissingVariables, message)
+            .hint(format!("fleet env set {first}=VALUE -a {app} -e {name}")))
+    }
+
+    fn check_images(&mut self) {
+        let Selection {
+            images, problems, ..
+        } = &mut self.selection;
+        if images.len() > MOST_IMAGES {
+            let message = format!(
+                "the build has {} images; the limit is {MOST_IMAGES}",
+                images.len()
+            );
+            problems.push(invalid(
+                message,
+                "split the app, or share images between services",
+            ));
+        }
+        if let Some(given) = &self.input.options.source
+            && images.iter().all(|image| image.source != *given)
+        {
+            let message = format!("no service would run {given}: each has its own `image`");
+            problems.push(invalid(
+                message,
+                "remove `image` from a service, or omit --image",
+            ));
+        }
+        problems.extend(check_workers(self.state, images));
+    }
+}
+
+fn check_workers(state: &State, images: &[BuildImage]) -> Vec<Rejection> {
+    let workers: Vec<&Node> = state.nodes_with(Role::Worker).collect();
+    // A worker that has only just joined has not reported yet. The build waits for it.
+    if images.is_empty() || workers.iter().any(|node| node.facts.is_none()) {
+        return Vec::new();
+    }
+    let lacking = |capability: &str, action: &str, packages: &str| {
+        if workers.iter().any(|node| node.supports(capability)) {
+            return None;
+        }
+        let cause = workers.iter().find_map(|node| {
+            Some(format!(
+                " ({}: {})",
+                node.name,
+                node.capability(capability)?.detail
+            ))
+        });
+        let message = format!("no worker can {action}{}", cause.unwrap_or_default());
+        Some(Rejection::new(Code::Unsupported, message).hint(format!(
+            "on a worker, run fleetd as root and: apt-get install {packages}"
+        )))
+    };
+    let mut problems = Vec::new();
+    if images.iter().any(|image| image.source.needs() == BUILDER) {
+        problems.extend(lacking(
+            BUILDER,
+            "build a Dockerfile",
+            "buildah runc catatonit nftables",
+        ));
+    }
+    problems.extend(lacking(
+        CONTAINERS,
+        "run containers",
+        "runc catatonit nftables",
+    ));
+    for image in images.iter().filter_map(|image| image.image.as_ref()) {
+        if !workers.iter().any(|node| image.matches_architecture(node)) {
+            problems.push(invalid(
+                format!(
+                    "the image is for {}, and no worker has that architecture",
+                    image.architecture
+                ),
+                "build it for the workers: docker build --platform linux/ARCHITECTURE",
+            ));
+        }
+    }
+    problems
+}
+
+fn outside(key: &str, path: &str) -> Rejection {
+    invalid(
+        format!("{key} {path:?} leads out of the source"),
+        "move the manifest to a directory that contains everything the build needs",
+    )
+}
+
+fn invalid(message: String, hint: &str) -> Rejection {
+    Rejection::new(Code::InvalidValue, message).hint(hint)
+}

@@ -1,0 +1,224 @@
+//! Images: which services get one, which workers make and run it, and how layers are shared.
+
+use fleet_model::{
+    command::{RegistryChange, VariableChange},
+    image::{self, BUILDER, BuildInput, BuildOptions, CONTAINERS, Image, ImageSource, Selection, SourceTree},
+    node::{Capability, Facts},
+    registry::{self, Login},
+};
+
+use super::*;
+use crate::common::build_of;
+
+struct Files<'a>(&'a [&'a str]);
+
+impl SourceTree for Files<'_> {
+    fn is_file(&self, path: &str) -> bool {
+        self.0.contains(&path)
+    }
+
+    fn is_directory(&self, path: &str) -> bool {
+        self.0.iter().any(|file| file.starts_with(&format!("{path}/")))
+    }
+}
+
+impl Shop {
+    fn with(capabilities: [&[&str]; 3]) -> Self {
+        let mut shop = Self::new();
+        for (node, names) in (1..).zip(capabilities) {
+            shop.equip(node, names);
+        }
+        shop
+    }
+
+    fn equip(&mut self, node: u64, names: &[&str]) {
+        let capability = |name: &&str| Capability { name: (*name).to_owned(), enforced: true, detail: String::new() };
+        let facts = Facts { capabilities: names.iter().map(capability).collect(), ..Facts::default() };
+        self.commit(Command::RecordFacts { node: NodeId(node), facts });
+    }
+
+    fn select(&self, services: &[(&str, Service)], files: &[&str]) -> Selection {
+        let input = BuildInput {
+            environment: &environment("shop/prod"),
+            manifest: &manifest(services),
+            tree: &Files(files),
+            options: &BuildOptions::default(),
+        };
+        image::select(&self.checked.state, &input)
+    }
+
+    fn start(&mut self, name: &str, service: Service) {
+        let services = [("web", service)];
+        let Command::CreateBuild(new) = source(name, 1) else { unreachable!() };
+        self.now = self.now.plus(Millis(1));
+        self.commit(Command::CreateBuild(NewBuild {
+            images: self.select(&services, &["Dockerfile"]).images,
+            manifest: manifest(&services),
+            ..new
+        }));
+        self.copy(1);
+        self.settle();
+    }
+
+    fn finish(&mut self, name: &str, layers: &[u64], sent: &[u64]) {
+        let image = Image {
+            id: digest(99),
+            pinned: None,
+            architecture: "amd64".to_owned(),
+            layers: layers.iter().copied().map(digest).collect(),
+            config: "{}".into(),
+        };
+        self.commit(Command::ReportBuild(BuildReport {
+            images: vec![image],
+            layers: sent.iter().map(|layer| (digest(*layer), 5)).collect(),
+            ..self.report(name, Built::Images)
+        }));
+    }
+
+    fn copy(&mut self, object: u64) {
+        self.commit(Command::RecordCopy { digest: digest(object), node: NodeId(2) });
+    }
+}
+
+const BOTH: &[&str] = &[CONTAINERS, BUILDER];
+
+fn built(path: &str, file: &str) -> Service {
+    let build = manifest::Build { path: path.to_owned(), manifest: file.to_owned(), ..manifest::Build::default() };
+    Service { build: Some(build), ..web() }
+}
+
+fn pulled(reference: &str) -> Service {
+    Service { image: Some(reference.to_owned()), ..web() }
+}
+
+fn problems(selection: &Selection) -> Vec<&str> {
+    selection.problems.iter().map(|problem| problem.message.as_str()).collect()
+}
+
+#[test]
+fn services_with_the_same_source_share_an_image() {
+    let services = [
+        ("api", built("./api/", "../docker/api")),
+        ("db", pulled("postgres:16")),
+        ("job", built("./", "Dockerfile")),
+        ("plain", built(".", "none")),
+        ("script", built("api", "Dockerfile")),
+        ("web", web()),
+    ];
+    let selection = Shop::with([BOTH; 3]).select(&services, &["Dockerfile", "api/a", "docker/api"]);
+    assert_eq!(problems(&selection), [""; 0]);
+    let images = selection.images.iter().map(|of| format!("{}: {}", of.source, of.users().join(" ")));
+    assert_eq!(images.collect::<Vec<_>>(), ["docker/api: api", "postgres:16: db", "Dockerfile: job web"]);
+}
+
+#[test]
+fn all_problems_are_reported_together() {
+    let services = [
+        ("a", built("nowhere", "Dockerfile")),
+        ("b", built("..", "Dockerfile")),
+        ("c", built(".", "Dockerfile.typo")),
+        ("d", pulled("shop:${TAG}")),
+        ("e", Service::default()),
+        ("f", built("web", "Dockerfile")),
+    ];
+    let selection = Shop::with([&[CONTAINERS]; 3]).select(&services, &["web/Dockerfile"]);
+    let expected = [
+        "service a: the build directory nowhere is not in the source",
+        "service b: build.path \"..\" leads out of the source",
+        "service c: the source has no file Dockerfile.typo",
+        "service d: image shop:${TAG} needs variables that are not set: TAG",
+        "service e: it has no command, and the source has no file Dockerfile",
+        "no worker can build a Dockerfile",
+    ];
+    assert_eq!(problems(&selection), expected);
+}
+
+#[test]
+fn a_plain_process_stays_one_until_the_manifest_names_the_dockerfile() {
+    let mut shop = Shop::with([BOTH; 3]);
+    shop.commit(build_of("aaaa111", 1));
+    shop.copy(1);
+    let name = shop.build("aaaa111").manifest.services.keys().next().unwrap().as_str();
+    let unnamed = shop.select(&[(name, web())], &["Dockerfile"]);
+    assert_eq!((unnamed.images.len(), unnamed.notices.len()), (0, 1));
+    let named = shop.select(&[(name, built(".", "Dockerfile"))], &["Dockerfile"]);
+    assert_eq!((named.images.len(), named.notices.len()), (1, 0));
+}
+
+#[test]
+fn arguments_take_variables_and_unset_ones_are_omitted() {
+    let mut shop = Shop::with([BOTH; 3]);
+    shop.commit(Command::SetVariables {
+        environment: environment("shop/prod"),
+        change: VariableChange { set: [("SET".into(), "1".into())].into(), ..VariableChange::default() },
+    });
+    let mut service = built(".", "Dockerfile");
+    service.build.as_mut().unwrap().args = ["SET", "UNSET"].map(|name| (name.to_owned(), format!("${{{name}}}"))).into();
+    let selection = shop.select(&[("web", service)], &["Dockerfile"]);
+    let ImageSource::Dockerfile(dockerfile) = &selection.images[0].source else { panic!("{selection:?}") };
+    assert_eq!(dockerfile.args, [("SET".to_owned(), "1".to_owned())].into());
+}
+
+#[test]
+fn a_build_goes_to_a_builder_and_prefers_the_one_with_the_cache() {
+    let mut shop = Shop::with([&[], &[CONTAINERS], BOTH]);
+    shop.start("aaaa111", web());
+    assert_eq!(shop.runs_on("aaaa111").0, Some(NodeId(3)));
+    shop.finish("aaaa111", &[10], &[10]);
+    shop.start("bbbb222", pulled("nginx"));
+    assert_eq!(shop.runs_on("bbbb222").0, Some(NodeId(2)));
+    shop.equip(1, BOTH);
+    shop.start("cccc333", web());
+    assert_eq!(shop.runs_on("cccc333").0, Some(NodeId(3)));
+}
+
+#[test]
+fn layers_are_copied_once_and_kept_while_any_build_has_them() {
+    let mut shop = Shop::with([BOTH; 3]);
+    shop.start("aaaa111", web());
+    shop.finish("aaaa111", &[10, 11], &[10, 11]);
+    shop.copy(10);
+    assert_eq!(shop.build("aaaa111").status, BuildStatus::Running);
+    shop.copy(11);
+    shop.start("bbbb222", web());
+    shop.finish("bbbb222", &[10, 12], &[12]);
+    shop.copy(12);
+    assert_eq!(shop.build("bbbb222").status, BuildStatus::Complete);
+
+    shop.start("cccc333", web());
+    shop.commit(Command::DestroyBuild { app: app("shop"), reference: "aaaa111".to_owned() });
+    let kept = [10, 11, 12].map(|layer| copies::known(&shop.checked.state, &digest(layer)).is_some());
+    assert_eq!(kept, [true, false, true]);
+    shop.finish("cccc333", &[10, 11], &[]);
+    let status = &shop.build("cccc333").status;
+    assert!(matches!(status, BuildStatus::Failed { reason } if reason.contains("build again")));
+}
+
+#[test]
+fn containers_are_placed_only_on_nodes_that_run_them() {
+    for agent in [false, true] {
+        let mut shop = Shop::with([&[], BOTH, &[]]);
+        shop.start("aaaa111", Service { agent, ..web() });
+        shop.finish("aaaa111", &[10], &[10]);
+        shop.copy(10);
+        shop.commit(Command::Load { environment: environment("shop/prod"), reference: "aaaa111".to_owned() });
+        shop.settle();
+        let state = &shop.checked.state;
+        let desired: u32 = state.loaded.values().flat_map(|loaded| loaded.desired.values()).sum();
+        assert!(desired > 0);
+        assert_eq!(state.frontends_on(NodeId(2)).count(), desired as usize);
+    }
+}
+
+#[test]
+fn a_registry_has_one_name_and_keeps_the_settings_that_are_not_changed() {
+    let mut shop = Shop::new();
+    let login = Some(Login { username: "ci".to_owned(), sealed_password: [1].into() });
+    shop.commit(Command::SetRegistry(RegistryChange { server: "https://index.docker.io/v1/".to_owned(), login: login.clone(), ..RegistryChange::default() }));
+    shop.commit(Command::SetRegistry(RegistryChange { server: "Docker.io".to_owned(), mirrors: vec!["http://mirror:5000/".to_owned()], ..RegistryChange::default() }));
+    let stored = &shop.checked.state.registries["docker.io"];
+    assert_eq!((&stored.login, stored.mirrors[0].as_str()), (&login, "mirror:5000"));
+    for bad in ["", "-x", "a b", "a\"]", "a:0", "a:99999", "a..b", "https://me:se/cret@a"] {
+        assert!(!registry::server(bad).unwrap_err().message.contains("cret"));
+    }
+}

@@ -1,0 +1,173 @@
+//! The images of a build in the API: options, the check before the upload, and what is shown.
+
+use std::collections::BTreeSet;
+
+use fleet_model::{
+    Rejection, State,
+    build::Build,
+    command::Code,
+    ids::Digest,
+    image::{BuildImage, BuildInput, BuildOptions, ImageSource, Selection, SourceTree, select},
+    manifest::{Manifest, names_in},
+    plan::copies,
+};
+use fleet_proto::v1::{self, build_options};
+use tonic::Status;
+
+use super::MANIFEST_HINT;
+use crate::{
+    blobs::archive::Listing,
+    control::{
+        api::resolve,
+        refusal::{invalid, rejected},
+    },
+    image, manifest,
+};
+
+pub(super) fn options(wire: Option<v1::BuildOptions>) -> Result<BuildOptions, Status> {
+    let wire = wire.unwrap_or_default();
+    let (source, uploaded) = match wire.image {
+        None => (None, None),
+        Some(build_options::Image::Reference(reference)) => {
+            (Some(ImageSource::Registry { reference }), None)
+        }
+        Some(build_options::Image::Uploaded(v1::UploadedImage { name, config })) => {
+            let image = image::from_config(&config, None)
+                .map_err(|error| invalid(format!("{name}: {error}"), "export the image again"))?;
+            (Some(ImageSource::Upload { name }), Some(image))
+        }
+    };
+    Ok(BuildOptions {
+        args: wire.args,
+        no_cache: wire.no_cache,
+        source,
+        uploaded,
+    })
+}
+
+/// The layers of an uploaded image that no build has yet.
+pub(super) fn new_layers<'a>(state: &State, options: &'a BuildOptions) -> BTreeSet<&'a Digest> {
+    let stored = copies::layers(state);
+    let layers = options.uploaded.iter().flat_map(|image| &image.layers);
+    layers.filter(|layer| !stored.contains_key(layer)).collect()
+}
+
+/// The images of a new build, or its first problem.
+pub(super) fn accept(state: &State, input: &BuildInput<'_>) -> Result<Selection, Status> {
+    let mut selection = select_valid(state, input);
+    if let Some(problem) = selection.problems.first() {
+        return Err(rejected(problem));
+    }
+    // Building images can take minutes; the user may want to stop now.
+    if let Some(reason) = input
+        .manifest
+        .unsupported()
+        .filter(|_| !selection.images.is_empty())
+    {
+        selection
+            .notices
+            .push(format!("this build cannot be deployed: {reason}"));
+    }
+    Ok(selection)
+}
+
+pub(super) fn check(
+    state: &State,
+    asked: v1::CheckBuildRequest,
+) -> Result<v1::CheckBuildResponse, Status> {
+    let app = resolve::app(state, &asked.app)?;
+    let environment = &resolve::environment_or_default(state, app.as_str(), &asked.environment)?;
+    let options = &options(asked.options)?;
+    let mut listing = Listing::default();
+    for file in &asked.files {
+        listing.add_file(file.as_bytes());
+    }
+    for directory in &asked.directories {
+        listing.add_directory(directory.as_bytes());
+    }
+    let problems = match &manifest::parse(&asked.manifest) {
+        // The client cannot look up such paths. Create checks them in the archive.
+        Ok(manifest) if has_variable_paths(manifest) => Vec::new(),
+        Ok(manifest) => {
+            let tree: &dyn SourceTree = &listing;
+            select_valid(
+                state,
+                &BuildInput {
+                    environment,
+                    manifest,
+                    tree,
+                    options,
+                },
+            )
+            .problems
+        }
+        Err(error) => {
+            let message = format!("{}: {error}", asked.manifest_path);
+            vec![Rejection::new(Code::InvalidValue, message).hint(MANIFEST_HINT)]
+        }
+    };
+    let shown = |problem: Rejection| v1::BuildProblem {
+        message: problem.message,
+        hint: problem.hint.unwrap_or_default(),
+    };
+    Ok(v1::CheckBuildResponse {
+        problems: problems.into_iter().map(shown).collect(),
+        missing_layers: new_layers(state, options)
+            .into_iter()
+            .map(Digest::to_string)
+            .collect(),
+    })
+}
+
+fn has_variable_paths(manifest: &Manifest) -> bool {
+    let mut builds = manifest
+        .services
+        .values()
+        .flat_map(|service| &service.build);
+    builds.any(|build| {
+        names_in(&build.path)
+            .chain(names_in(&build.manifest))
+            .next()
+            .is_some()
+    })
+}
+
+/// Adds malformed references to the problems; the model does not know their grammar.
+fn select_valid(state: &State, input: &BuildInput<'_>) -> Selection {
+    let mut selection = select(state, input);
+    for image in &selection.images {
+        if let ImageSource::Registry { reference } = &image.source
+            && let Err(error) = fleet_images::check_reference(reference)
+        {
+            let message = format!("service {}: {error}", image.users().join(", "));
+            let problem = Rejection::new(Code::InvalidValue, message);
+            selection
+                .problems
+                .push(problem.hint("correct the name of the image"));
+        }
+    }
+    selection
+}
+
+pub(super) fn shown(build: &Build) -> Vec<v1::BuildImage> {
+    let one = |of: &BuildImage| {
+        let pending = v1::BuildImage {
+            services: of.users(),
+            source: of.source.to_string(),
+            ..v1::BuildImage::default()
+        };
+        let Some(image) = &of.image else {
+            return pending;
+        };
+        let layers = image.layers.iter().filter_map(|layer| build.layer(layer));
+        v1::BuildImage {
+            services: pending.services,
+            source: image.pinned.clone().unwrap_or(pending.source),
+            id: image.id.to_string(),
+            architecture: image.architecture.clone(),
+            layers: image.layers.len() as u32,
+            size: layers.map(|layer| layer.size).sum(),
+        }
+    };
+    build.images.iter().map(one).collect()
+}

@@ -1,0 +1,97 @@
+//! What this node supports. Missing programs are looked for again, so that installing one needs no
+//! restart.
+
+use std::{path::PathBuf, time::Duration};
+
+use fleet_model::image::{BUILDER, CONTAINERS};
+use fleet_proto::internal as wire;
+use tokio::sync::watch;
+
+use super::{machine::blocking, runtime::ContainerSettings};
+use crate::holder;
+
+/// Also the longest time for which the firewall rules of containers stay missing.
+const INTERVAL: Duration = Duration::from_secs(2);
+
+/// Probes now, and then regularly until all receivers are dropped.
+pub(super) async fn watch(
+    fixed: Vec<holder::Rung>,
+    settings: ContainerSettings,
+    scratch: PathBuf,
+) -> watch::Receiver<Vec<wire::Capability>> {
+    let mut prober = Prober {
+        fixed: fixed.into_iter().map(capability).collect(),
+        settings,
+        scratch,
+        containers: Err(String::new()),
+        builder: Err(String::new()),
+    };
+    let (first, mut prober) = blocking(move || (prober.probe(), prober)).await;
+    let (sender, receiver) = watch::channel(first);
+    tokio::spawn(async move {
+        while tokio::time::timeout(INTERVAL, sender.closed())
+            .await
+            .is_err()
+        {
+            let found;
+            (found, prober) = blocking(move || (prober.probe(), prober)).await;
+            if *sender.borrow() != found {
+                sender.send_replace(found);
+            }
+        }
+    });
+    receiver
+}
+
+struct Prober {
+    fixed: Vec<wire::Capability>,
+    settings: ContainerSettings,
+    scratch: PathBuf,
+    containers: Result<String, String>,
+    builder: Result<String, String>,
+}
+
+impl Prober {
+    fn probe(&mut self) -> Vec<wire::Capability> {
+        if self.containers.is_err() {
+            self.containers = fleet_container::probe(&self.settings.fleetd, &self.scratch);
+        }
+        if self.builder.is_err() {
+            self.builder = fleet_builder::detect();
+        }
+        let mut all = self.fixed.clone();
+        all.push(probed(CONTAINERS, self.containers.clone()));
+        if self.containers.is_ok() {
+            let network = fleet_container::network::maintain(&self.settings.network);
+            all.push(probed("container network", network));
+        }
+        all.push(probed(BUILDER, self.builder.clone()));
+        all
+    }
+}
+
+fn probed(name: &'static str, result: Result<String, String>) -> wire::Capability {
+    let (verdict, sentence) = match result {
+        Ok(detail) => (holder::Verdict::Enforced, detail),
+        Err(reason) => (holder::Verdict::Absent, reason),
+    };
+    capability(holder::Rung {
+        name,
+        verdict,
+        sentence,
+    })
+}
+
+fn capability(rung: holder::Rung) -> wire::Capability {
+    let verdict = match rung.verdict {
+        holder::Verdict::Enforced => wire::capability::Verdict::Enforced,
+        holder::Verdict::Advisory => wire::capability::Verdict::Advisory,
+        holder::Verdict::Absent => wire::capability::Verdict::Absent,
+    };
+    let name = rung.name.to_owned();
+    wire::Capability {
+        name,
+        verdict: verdict.into(),
+        sentence: rung.sentence,
+    }
+}

@@ -1,1 +1,69 @@
 //! Runs one container: root file system, OCI runtime and network.
+//!
+//! The worker describes a container in a [`Spec`], and the holder starts `fleetd keep` with it. That
+//! process, the keeper, lives as long as the container. See `docs/containers.md`.
+
+mod error;
+pub mod exec;
+mod keeper;
+pub mod network;
+mod probe;
+pub mod proxy;
+mod signal;
+mod spec;
+mod sys;
+
+use std::{
+    env,
+    io::{self, Write as _},
+    os::unix::process::ExitStatusExt as _,
+    process::{ExitCode, ExitStatus},
+};
+
+pub use self::{
+    error::Error,
+    keeper::recorded_status,
+    probe::probe,
+    signal::parse_signal,
+    spec::{IDS_PER_CONTAINER, Network, Port, Spec},
+};
+
+/// The subcommand of `fleetd` that runs a keeper. Further arguments only label the process.
+pub const KEEP: &str = "keep";
+
+/// Runs the subcommand in the program's arguments, if it belongs to this crate. The process must
+/// still be single-threaded.
+#[must_use]
+pub fn dispatch() -> Option<ExitCode> {
+    let mut args = env::args_os().skip(1);
+    let result = match args.next()?.to_str()? {
+        KEEP => Spec::from_environment().and_then(|spec| keeper::run(&spec)),
+        exec::SUBCOMMAND => exec::main(args),
+        probe::SUBCOMMAND => Spec::from_environment().and_then(|spec| keeper::dry_run(&spec)),
+        _ => return None,
+    };
+    Some(result.map_or_else(
+        |error| {
+            log(&error);
+            ExitCode::from(error.exit_code())
+        },
+        exit_like,
+    ))
+}
+
+/// Ends this process as another one ended, so that the holder reports the same status.
+fn exit_like(status: ExitStatus) -> ExitCode {
+    if let Some(signal) = status.signal() {
+        sys::die_of(signal);
+    }
+    let code = status.code().and_then(|code| u8::try_from(code).ok());
+    code.map_or(ExitCode::FAILURE, ExitCode::from)
+}
+
+/// Distinguishes the keeper's lines from the app's.
+const LOG_PREFIX: &str = "fleet: ";
+
+/// Adds a line to the frontend's log.
+fn log(message: impl std::fmt::Display) {
+    let _ = io::stderr().write_all(format!("{LOG_PREFIX}{message}\n").as_bytes());
+}

@@ -2,6 +2,13 @@
 
 #![allow(clippy::unwrap_used, clippy::print_stderr)]
 
+#[path = "runtime/containers.rs"]
+mod containers;
+#[path = "runtime/harness.rs"]
+mod harness;
+#[path = "runtime/lifecycle.rs"]
+mod lifecycle;
+
 use std::{
     fs,
     os::unix::fs::{MetadataExt as _, PermissionsExt as _},
@@ -12,7 +19,7 @@ use std::{
 use fleet_node::{
     holder::Client,
     worker::runtime::{
-        Command, Error, ExitStatus, FrontendKey, FrontendSpec, Limits, Runtime as _, Step,
+        Command, Error, ExitStatus, FrontendKey, FrontendSpec, Limits, Program, Runtime as _, Step,
         process::{ProcessRuntime, UIDS},
     },
 };
@@ -46,7 +53,7 @@ impl Node {
             .await
             .unwrap();
         let holder_pid = holder.ping().await.unwrap().pid;
-        let runtime = ProcessRuntime::new(holder.clone(), data_dir, UIDS)
+        let runtime = ProcessRuntime::new(holder.clone(), data_dir, UIDS, harness::settings())
             .await
             .unwrap();
         Self {
@@ -106,10 +113,14 @@ fn spec(id: u64, command: Command, code: PathBuf) -> FrontendSpec {
     };
     FrontendSpec {
         id: FrontendKey(id),
-        code,
-        command,
+        program: Program::Process {
+            directory: code.clone(),
+            code,
+            command,
+        },
         env,
         port: Some(port),
+        manifest_port: None,
         limits,
         termination_grace: Duration::from_secs(30),
         singleton: false,
@@ -188,9 +199,14 @@ async fn an_order_repeated_by_a_new_agent_starts_nothing() {
     let prepared = node.runtime.prepare(order()).await.unwrap();
     let first = node.runtime.start(prepared).await.unwrap();
 
-    let after = ProcessRuntime::new(node.holder.clone(), node.dir.path().join("node"), UIDS)
-        .await
-        .unwrap();
+    let after = ProcessRuntime::new(
+        node.holder.clone(),
+        node.dir.path().join("node"),
+        UIDS,
+        harness::settings(),
+    )
+    .await
+    .unwrap();
     assert_eq!(after.adopt().await.unwrap(), std::slice::from_ref(&first));
     let prepared = after.prepare(order()).await.unwrap();
     assert_eq!(after.start(prepared).await.unwrap(), first);

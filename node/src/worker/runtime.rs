@@ -9,10 +9,13 @@ pub mod workshop;
 
 use std::{
     collections::BTreeMap,
+    ops::Range,
     path::PathBuf,
     time::{Duration, SystemTime},
 };
 
+use fleet_images::ImageConfig;
+use fleet_model::manifest::SecurityContext;
 use tokio::sync::mpsc;
 
 use crate::clock::Boot;
@@ -30,7 +33,7 @@ impl std::fmt::Display for FrontendKey {
 /// What a frontend runs, as its manifest says it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Command {
-    /// One line, given to `/bin/sh`; see [`process`] for how.
+    /// One line: given to `/bin/sh` for a plain process, split into words for a container.
     Line(String),
     /// Program and arguments, executed as they are.
     Words(Vec<String>),
@@ -72,17 +75,58 @@ pub struct Limits {
     pub pids: Option<u32>,
 }
 
+/// What a frontend or one of its steps executes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Program {
+    Process {
+        /// The unpacked artefact, read-only to the frontend and shared by all of its release.
+        code: PathBuf,
+        /// The working directory: `code` or a directory below it.
+        directory: PathBuf,
+        command: Command,
+    },
+    Container(Box<Container>),
+}
+
+/// An image, and the manifest's settings for running it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Container {
+    /// Unpacked layers, lowest first. They have one parent directory and may repeat.
+    pub layers: Vec<PathBuf>,
+    pub config: ImageConfig,
+    /// Replaces CMD. For [`Step::PostStart`] and [`Step::PreStop`] it is the whole command.
+    pub command: Option<Command>,
+    /// PID 1 is an init process instead of the program.
+    pub init: bool,
+    /// The container shares the node's network and listens on the node's port itself.
+    pub host_network: bool,
+    pub security: SecurityContext,
+    pub hostname: String,
+    /// The advertised host of the node.
+    pub node_host: String,
+}
+
+/// The node's settings for all of its containers.
+#[derive(Clone, Debug)]
+pub struct ContainerSettings {
+    /// User and group ids of the host; each frontend gets 65,536 of them.
+    pub ids: Range<u32>,
+    pub network: fleet_container::network::Settings,
+    /// The executable that runs as the keeper.
+    pub fleetd: PathBuf,
+}
+
 /// Everything a runtime needs to run one frontend.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FrontendSpec {
     pub id: FrontendKey,
-    /// The unpacked artefact, read-only to the frontend and shared by all of its release.
-    pub code: PathBuf,
-    pub command: Command,
+    pub program: Program,
     /// Variables of the release and system variables, `PORT` among them.
     pub env: BTreeMap<String, String>,
-    /// The one port it may listen on.
+    /// Its port on the node.
     pub port: Option<u16>,
+    /// The port in the manifest. A container listens on it; a plain process may.
+    pub manifest_port: Option<u16>,
     pub limits: Limits,
     /// Between SIGTERM and SIGKILL when it is not [`Runtime::stop`] that ends it, but the end of the whole node.
     pub termination_grace: Duration,
@@ -204,6 +248,15 @@ pub trait Runtime: Send + Sync + 'static {
         step: Step,
         spec: FrontendSpec,
     ) -> impl Future<Output = Result<Exit, Error>> + Send;
+
+    /// Runs a health check command in the frontend's container and kills it after `timeout`. The
+    /// error describes why the check failed.
+    fn exec_check(
+        &self,
+        id: FrontendKey,
+        argv: &[String],
+        timeout: Duration,
+    ) -> impl Future<Output = Result<(), String>> + Send;
 
     /// Everything that runs or has ended and was not removed, from before this process began too. A
     /// frontend of which there is only a step is told as that.

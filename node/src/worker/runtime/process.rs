@@ -1,6 +1,6 @@
-//! Frontends as plain processes of the node, run by the holder.
+//! Frontends as processes of the holder: plain processes, or the keepers of [`containers`].
 //!
-//! What protects them from one another: a uid each (when fleetd is root), `no_new_privs`, no
+//! What protects plain processes from one another: a uid each (when fleetd is root), `no_new_privs`, no
 //! capabilities, Landlock, seccomp, and cgroup limits, as far as the machine has these; the
 //! capability ladder of `node describe` says which. They share the kernel, the network and `/usr`:
 //! this is for apps of one organisation, not for hostile tenants.
@@ -13,6 +13,7 @@
 //! `f-17.pre-stop`, each with a log of its own.
 
 mod command;
+mod containers;
 mod directories;
 mod names;
 mod rights;
@@ -22,20 +23,22 @@ use std::{
     collections::BTreeMap,
     ops::Range,
     path::{Path, PathBuf},
-    sync::{Mutex, PoisonError},
+    sync::{Arc, Mutex, PoisonError},
     time::Duration,
 };
 
+use fleet_container::exec;
 use tokio::sync::mpsc;
 
 use self::{
+    containers::Containers,
     directories::Directories,
     names::{build_key, frontend_key, owner, process_id, step_id},
     rights::{Owner, Uids},
 };
 use super::{
-    Error, Exit, ExitStatus, Exited, FrontendKey, FrontendSpec, Limits, Prepared, Running, Runtime,
-    Step, Usage,
+    ContainerSettings, Error, Exit, ExitStatus, Exited, FrontendKey, FrontendSpec, Limits,
+    Prepared, Program, Running, Runtime, Step, Usage,
 };
 use crate::clock::Boot;
 use crate::holder::{
@@ -60,17 +63,27 @@ const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin
 /// Exits that may wait to be read.
 const UNREAD_EXITS: usize = 1024;
 
+/// How often a hook checks whether its container has started.
+const CONTAINER_POLL: Duration = Duration::from_millis(50);
+
 /// Runs frontends as processes of a holder.
 pub struct ProcessRuntime {
     holder: Client,
     capabilities: Capabilities,
     directories: Directories,
     uids: Mutex<Uids>,
+    containers: Arc<Containers>,
+    fleetd: PathBuf,
 }
 
 impl ProcessRuntime {
     /// `data_dir` is that of the node; frontends get their directories in `worker/frontends` of it.
-    pub async fn new(holder: Client, data_dir: PathBuf, uids: Range<u32>) -> Result<Self, Error> {
+    pub async fn new(
+        holder: Client,
+        data_dir: PathBuf,
+        uids: Range<u32>,
+        containers: ContainerSettings,
+    ) -> Result<Self, Error> {
         let capabilities = holder.ping().await.map_err(unavailable)?.capabilities;
         let mut uids = Uids::new(uids);
         // A repeated order must find its frontend with the rights it was started with.
@@ -81,11 +94,12 @@ impl ProcessRuntime {
                 uids.keep(owner, user.uid);
             }
         }
-        let directories = Directories::new(data_dir);
         Ok(Self {
             holder,
             capabilities,
-            directories,
+            fleetd: containers.fleetd.clone(),
+            containers: Arc::new(Containers::open(&data_dir, containers)?),
+            directories: Directories::new(data_dir),
             uids: Mutex::new(uids),
         })
     }
@@ -113,7 +127,7 @@ impl ProcessRuntime {
         let list = self.holder.list().await.map_err(unavailable)?;
         let found = frontends(list).find(|(found, _)| *found == id);
         found
-            .map(|(id, process)| running(id, process))
+            .map(|(id, process)| running(id, process, &self.containers))
             .ok_or(Error::Unknown(id))
     }
 
@@ -169,18 +183,55 @@ impl ProcessRuntime {
         }
     }
 
-    fn specification(&self, name: ProcessId, spec: FrontendSpec) -> Result<ProcessSpec, Error> {
+    /// Waits until the frontend's container accepts commands, or has ended.
+    async fn container_started(&self, id: FrontendKey) -> Result<(), Error> {
+        let directory = self.containers.main(id);
+        while !exec::is_available(&directory) {
+            let frontend = self.find(id).await?;
+            if frontend.exit.is_some() {
+                break;
+            }
+            tokio::time::sleep(CONTAINER_POLL).await;
+        }
+        Ok(())
+    }
+
+    fn specification(&self, step: Option<Step>, spec: FrontendSpec) -> Result<ProcessSpec, Error> {
         let id = spec.id;
-        let user = self.user(&Owner::Frontend(id))?;
-        let own = self.directories.make(id, user, &spec.code)?;
-        let env = environment(spec.env, &own);
-        let mut process = ProcessSpec::new(name, command::argv(&spec.command, &env)?);
-        process.sandbox = rights::sandbox(&spec.code, &own, spec.port);
-        process.user = user;
+        let name = step.map_or_else(|| process_id(id), |step| step_id(id, step));
+        let mut process = match &spec.program {
+            Program::Process {
+                code,
+                directory,
+                command,
+            } => {
+                let user = self.user(&Owner::Frontend(id))?;
+                let own = self.directories.make(id, user, code)?;
+                let env = environment(spec.env, &own);
+                let mut process = ProcessSpec::new(name, command::argv(command, &env)?);
+                process.sandbox = rights::sandbox(code, &own, spec.port);
+                process.user = user;
+                process.env = env;
+                process.cwd.clone_from(directory);
+                let ports = spec.manifest_port.zip(spec.port);
+                process.port_redirect = ports
+                    .filter(|(from, to)| step.is_none() && from != to)
+                    .map(|(from, to)| holder::PortRedirect { from, to });
+                process
+            }
+            // Without a cgroup, a container would outlive a keeper that is killed.
+            Program::Container(_) if self.capabilities.cgroups == holder::Cgroups::None => {
+                let problem = &self.capabilities.cgroup_problem;
+                return Err(Error::Impossible(format!(
+                    "containers need cgroups, but {problem}"
+                )));
+            }
+            Program::Container(container) => {
+                self.containers.process(name, step, &spec, container)?
+            }
+        };
         process.limits = held_to(spec.limits, None);
         process.stop_grace = spec.termination_grace;
-        process.env = env;
-        process.cwd = spec.code;
         process.tenured = spec.singleton;
         Ok(process)
     }
@@ -192,14 +243,14 @@ impl Runtime for ProcessRuntime {
     async fn prepare(&self, spec: FrontendSpec) -> Result<Prepared<ProcessSpec>, Error> {
         let id = spec.id;
         // A few directories; the code was unpacked by others.
-        let plan = self.specification(process_id(id), spec)?;
+        let plan = self.specification(None, spec)?;
         Ok(Prepared { id, plan })
     }
 
     async fn start(&self, prepared: Prepared<ProcessSpec>) -> Result<Running, Error> {
         let id = prepared.id;
         match self.holder.start(prepared.plan).await {
-            Ok(process) => Ok(running(id, process)),
+            Ok(process) => Ok(running(id, process, &self.containers)),
             // An id is used once: whatever has it is this frontend, started by an earlier order.
             Err(error) if error.refusal() == Some(Refusal::Conflict) => self.find(id).await,
             Err(error) => Err(failed(id, error)),
@@ -208,10 +259,24 @@ impl Runtime for ProcessRuntime {
 
     async fn run_step(&self, step: Step, spec: FrontendSpec) -> Result<Exit, Error> {
         let id = spec.id;
-        let plan = self.specification(step_id(id, step), spec)?;
+        if step != Step::Init && matches!(spec.program, Program::Container(_)) {
+            self.container_started(id).await?;
+        }
+        let plan = self.specification(Some(step), spec)?;
         let process = self.to_its_end(plan).await;
         let process = process.map_err(|error| failed(id, error))?;
-        running(id, process).exit.ok_or(Error::Unknown(id))
+        running(id, process, &self.containers)
+            .exit
+            .ok_or(Error::Unknown(id))
+    }
+
+    async fn exec_check(
+        &self,
+        id: FrontendKey,
+        argv: &[String],
+        timeout: Duration,
+    ) -> Result<(), String> {
+        exec::check(&self.containers.main(id), argv, timeout).await
     }
 
     async fn adopt(&self) -> Result<Vec<Running>, Error> {
@@ -222,7 +287,9 @@ impl Runtime for ProcessRuntime {
             .partition::<Vec<_>, _>(|process| frontend_key(&process.id).is_some());
         for process in mains.into_iter().chain(others) {
             if let Some(id) = owner(&process.id) {
-                found.entry(id).or_insert_with(|| running(id, process));
+                found
+                    .entry(id)
+                    .or_insert_with(|| running(id, process, &self.containers));
             }
         }
         Ok(found.into_values().collect())
@@ -234,7 +301,9 @@ impl Runtime for ProcessRuntime {
             self.end_step(id, step).await?;
         }
         let process = process.map_err(|error| failed(id, error))?;
-        running(id, process).exit.ok_or(Error::Unknown(id))
+        running(id, process, &self.containers)
+            .exit
+            .ok_or(Error::Unknown(id))
     }
 
     async fn revive(&self, id: FrontendKey) -> Result<(), Error> {
@@ -245,7 +314,9 @@ impl Runtime for ProcessRuntime {
             forgotten.map_err(|error| failed(id, error))?;
         }
         let forgotten = self.holder.forget_exit(&process_id(id)).await;
-        forgotten.map_err(|error| failed(id, error))
+        forgotten.map_err(|error| failed(id, error))?;
+        // A writable layer is not synced, so it may be damaged.
+        self.containers.remove(id).await
     }
 
     async fn remove(&self, id: FrontendKey) -> Result<(), Error> {
@@ -260,6 +331,7 @@ impl Runtime for ProcessRuntime {
             .await
             .map_err(|error| failed(id, error))?;
         self.directories.remove(id).await?;
+        self.containers.remove(id).await?;
         self.give_back(Owner::Frontend(id)).await;
         Ok(())
     }
@@ -286,6 +358,7 @@ impl Runtime for ProcessRuntime {
     async fn exits(&self) -> Result<mpsc::Receiver<Exited>, Error> {
         let mut events = self.holder.events().await.map_err(unavailable)?;
         let (sender, receiver) = mpsc::channel(UNREAD_EXITS);
+        let containers = self.containers.clone();
         tokio::spawn(async move {
             while let Some(event) = events.recv().await {
                 let Some(id) = frontend_key(&event.process.id) else {
@@ -294,7 +367,7 @@ impl Runtime for ProcessRuntime {
                 if event.kind != EventKind::Exited {
                     continue;
                 }
-                let Some(exit) = running(id, event.process).exit else {
+                let Some(exit) = running(id, event.process, &containers).exit else {
                     continue;
                 };
                 if sender.send(Exited { id, exit }).await.is_err() {
@@ -344,12 +417,19 @@ fn frontends(list: Vec<ProcessInfo>) -> impl Iterator<Item = (FrontendKey, Proce
         .filter_map(|process| Some((frontend_key(&process.id)?, process)))
 }
 
-fn running(id: FrontendKey, process: ProcessInfo) -> Running {
+fn running(id: FrontendKey, process: ProcessInfo, containers: &Containers) -> Running {
+    let mut exit = ended(&process);
+    if let Some(exit) = &mut exit
+        && exit.status == ExitStatus::Unknown
+        && let Some(status) = containers.recorded_status(id, &process.id)
+    {
+        exit.status = status;
+    }
     Running {
         id,
         pid: process.pid,
         started_at: process.started_at,
-        exit: ended(&process),
+        exit,
         only_step: frontend_key(&process.id).is_none(),
     }
 }

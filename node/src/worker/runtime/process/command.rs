@@ -26,17 +26,13 @@ pub(super) fn argv(
     environment: &BTreeMap<String, String>,
 ) -> Result<Vec<String>, Error> {
     match command {
-        Command::Words(words) if words.first().is_none_or(String::is_empty) => {
-            Err(Error::Impossible("the command is empty".into()))
-        }
+        Command::Words(words) if words.first().is_none_or(String::is_empty) => Err(empty()),
         Command::Words(words) => {
             let value = |name: &str| environment.get(name).map(String::as_str);
             let words = words.iter().map(|word| interpolated(word, value));
             Ok(words.collect())
         }
-        Command::Line(line) if line.trim().is_empty() => {
-            Err(Error::Impossible("the command is empty".into()))
-        }
+        Command::Line(line) if line.trim().is_empty() => Err(empty()),
         Command::Line(line) => {
             let line = line.trim();
             let line = if is_plain(line) {
@@ -47,6 +43,26 @@ pub(super) fn argv(
             Ok(vec!["/bin/sh".into(), "-c".into(), line])
         }
     }
+}
+
+/// Program and arguments for a container, which may have no shell: a line is only split into words.
+pub(super) fn words(
+    command: &Command,
+    environment: &BTreeMap<String, String>,
+) -> Result<Vec<String>, Error> {
+    let Command::Line(line) = command else {
+        return argv(command, environment);
+    };
+    let words = shlex::split(line).ok_or_else(|| {
+        Error::Impossible(format!(
+            "the command {line:?} has an unclosed quote or ends with a backslash"
+        ))
+    })?;
+    argv(&Command::Words(words), environment)
+}
+
+pub(super) fn empty() -> Error {
+    Error::Impossible("the command is empty".into())
 }
 
 /// One program with arguments: no second command, no assignment, nothing built into the shell.

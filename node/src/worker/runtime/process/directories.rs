@@ -81,14 +81,7 @@ impl Directories {
     }
 
     pub(super) async fn remove(&self, id: FrontendKey) -> Result<(), Error> {
-        let home = self.frontends.join(id.to_string());
-        // It may hold as many files as the frontend liked.
-        match tokio::fs::remove_dir_all(&home).await {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                Err(failed("remove directory", &home)(error))
-            }
-            _ => Ok(()),
-        }
+        remove_tree(&self.frontends.join(id.to_string())).await
     }
 
     /// Checks that `user` can enter every directory down to `path`. Those inside the data directory
@@ -124,7 +117,17 @@ impl Directories {
     }
 }
 
-fn make_dir(dir: &Path) -> Result<(), Error> {
+/// Asynchronous, because a frontend may have written any number of files.
+pub(super) async fn remove_tree(dir: &Path) -> Result<(), Error> {
+    match tokio::fs::remove_dir_all(dir).await {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => {
+            Err(failed("remove directory", dir)(error))
+        }
+        _ => Ok(()),
+    }
+}
+
+pub(super) fn make_dir(dir: &Path) -> Result<(), Error> {
     let made = fs::DirBuilder::new()
         .recursive(true)
         .mode(0o700)
@@ -187,7 +190,7 @@ pub(super) fn give_away(tree: &Path, user: User) -> Result<(), Error> {
     Ok(())
 }
 
-fn failed(doing: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Error {
+pub(super) fn failed(doing: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Error {
     let path = path.to_owned();
     move |source| Error::Files {
         doing,

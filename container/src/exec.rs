@@ -1,0 +1,182 @@
+//! Runs a command in a running container, through its keeper's unix socket.
+//!
+//! The client sends one byte, the protocol version, with the descriptor for the command's output, and
+//! then the arguments as a line of JSON. The keeper replies with the wait status or an error. It kills
+//! the command if the client disconnects first. Keepers outlive upgrades, so clients must keep
+//! supporting every version.
+
+use std::{
+    ffi::OsString,
+    fs::{self, File},
+    io::{self, BufRead as _, BufReader, IoSlice, IoSliceMut, Write as _},
+    mem::MaybeUninit,
+    net::Shutdown,
+    os::{
+        fd::{AsFd as _, AsRawFd as _, BorrowedFd, OwnedFd},
+        unix::{fs::FileExt as _, net::UnixStream, process::ExitStatusExt as _},
+    },
+    path::{Path, PathBuf},
+    process::ExitStatus,
+    time::Duration,
+};
+
+use rustix::{
+    fs::{MemfdFlags, memfd_create},
+    net::{
+        RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer,
+        SendAncillaryMessage, SendFlags, recvmsg, sendmsg,
+    },
+};
+use tokio::{
+    io::{AsyncReadExt as _, AsyncWriteExt as _},
+    net::UnixListener,
+};
+
+use crate::{Error, error::Context as _, keeper};
+
+/// `fleetd keep-exec DIRECTORY PROGRAM [ARGUMENT]...` ends with the status of the command.
+pub const SUBCOMMAND: &str = "keep-exec";
+
+const VERSION: u8 = 1;
+const SOCKET: &str = "exec.sock";
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Bytes at the end of its output that a failed check reports.
+const REPORTED_OUTPUT: usize = 256;
+
+/// The wait status, or why the command did not start.
+pub(crate) type Reply = Result<i32, String>;
+
+/// Whether the container with this [directory](crate::Spec::directory) has been started.
+#[must_use]
+pub fn is_available(directory: &Path) -> bool {
+    directory.join(SOCKET).exists()
+}
+
+/// Runs a health check. The error describes why it failed.
+pub async fn check(directory: &Path, argv: &[String], timeout: Duration) -> Result<(), String> {
+    let output = memfd_create("health-check", MemfdFlags::CLOEXEC);
+    let output = File::from(output.map_err(|error| format!("cannot capture output: {error}"))?);
+    let status = tokio::time::timeout(timeout, run(directory, argv, output.as_fd()))
+        .await
+        .map_err(|_| format!("command timed out after {} s", timeout.as_secs_f32()))?
+        .map_err(|error| error.to_string())?;
+    let problem = match status.code() {
+        Some(0) => return Ok(()),
+        Some(code) => format!("command exited with code {code}"),
+        None => format!("command was killed by {status}"),
+    };
+    Err(match last_line(&output) {
+        Some(line) => format!("{problem}: {line}"),
+        None => problem,
+    })
+}
+
+fn last_line(output: &File) -> Option<String> {
+    let mut bytes = [0; REPORTED_OUTPUT];
+    let start = output
+        .metadata()
+        .ok()?
+        .len()
+        .saturating_sub(bytes.len() as u64);
+    let length = output.read_at(&mut bytes, start).ok()?;
+    let text = String::from_utf8_lossy(&bytes[..length]);
+    Some(text.trim().lines().last()?.replace(char::is_control, " "))
+}
+
+pub(crate) fn main(mut args: impl Iterator<Item = OsString>) -> Result<ExitStatus, Error> {
+    let directory = PathBuf::from(args.next().unwrap_or_default());
+    let argv: Vec<String> = args.map(|arg| arg.to_string_lossy().into()).collect();
+    keeper::event_loop()?.block_on(run(&directory, &argv, io::stdout().as_fd()))
+}
+
+async fn run(
+    directory: &Path,
+    argv: &[String],
+    output: BorrowedFd<'_>,
+) -> Result<ExitStatus, Error> {
+    use io::ErrorKind::{BrokenPipe, ConnectionRefused, ConnectionReset, NotFound, UnexpectedEof};
+    let reply = match call(directory, argv, output).await {
+        Err(error)
+            if [
+                NotFound,
+                ConnectionRefused,
+                ConnectionReset,
+                BrokenPipe,
+                UnexpectedEof,
+            ]
+            .contains(&error.kind()) =>
+        {
+            Err("the container is not running".into())
+        }
+        reply => reply.context("reach the container")?,
+    };
+    reply.map(ExitStatus::from_raw).map_err(Error::Runtime)
+}
+
+async fn call(directory: &Path, argv: &[String], output: BorrowedFd<'_>) -> io::Result<Reply> {
+    let directory = File::open(directory)?;
+    let mut stream = tokio::net::UnixStream::connect(short_path(&directory).join(SOCKET)).await?;
+    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
+    let descriptors = [output];
+    let mut control = SendAncillaryBuffer::new(&mut space);
+    control.push(SendAncillaryMessage::ScmRights(&descriptors));
+    sendmsg(
+        &stream,
+        &[IoSlice::new(&[VERSION])],
+        &mut control,
+        SendFlags::NOSIGNAL,
+    )?;
+    let line = serde_json::to_string(argv)? + "\n";
+    stream.write_all(line.as_bytes()).await?;
+    let mut reply = Vec::new();
+    stream.read_to_end(&mut reply).await?;
+    Ok(serde_json::from_slice(&reply)?)
+}
+
+/// The path of a unix socket is limited to 107 bytes; that of the data directory is not.
+fn short_path(directory: &File) -> PathBuf {
+    format!("/proc/self/fd/{}", directory.as_raw_fd()).into()
+}
+
+pub(crate) fn listen(directory: &Path) -> io::Result<UnixListener> {
+    let directory = File::open(directory)?;
+    let path = short_path(&directory).join(SOCKET);
+    // Clients connect as soon as the name exists.
+    let temporary = path.with_extension("new");
+    let listener = UnixListener::bind(&temporary)?;
+    fs::rename(temporary, path)?;
+    Ok(listener)
+}
+
+/// Reads the arguments and the output descriptor.
+pub(crate) fn receive(client: &UnixStream) -> io::Result<(Vec<String>, OwnedFd)> {
+    client.set_nonblocking(false)?;
+    client.set_read_timeout(Some(REQUEST_TIMEOUT))?;
+    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
+    let mut control = RecvAncillaryBuffer::new(&mut space);
+    let mut version = [0];
+    rustix::io::retry_on_intr(|| {
+        recvmsg(
+            client,
+            &mut [IoSliceMut::new(&mut version)],
+            &mut control,
+            RecvFlags::CMSG_CLOEXEC,
+        )
+    })?;
+    let output = match (version, control.drain().next()) {
+        ([VERSION], Some(RecvAncillaryMessage::ScmRights(mut descriptors))) => descriptors.next(),
+        _ => None,
+    };
+    let output = output.ok_or(io::ErrorKind::Unsupported)?;
+    let mut line = String::new();
+    BufReader::new(client).read_line(&mut line)?;
+    client.set_nonblocking(true)?;
+    Ok((serde_json::from_str(&line)?, output))
+}
+
+/// Errors are ignored: the client may have gone.
+pub(crate) fn reply(mut client: &UnixStream, reply: &Reply) {
+    let _ = client.write_all(&serde_json::to_vec(reply).unwrap_or_default());
+    let _ = client.shutdown(Shutdown::Both);
+}

@@ -1,0 +1,163 @@
+//! The keeper creates one container, is the parent of its PID 1, and ends with its status.
+//!
+//! It has no cleanup to miss when it is killed. Its mounts and the OCI runtime's state exist only in its
+//! mount namespace, and the container stays in its cgroup, which the holder kills and removes.
+
+mod config;
+pub(crate) mod init;
+mod mounts;
+pub(crate) mod oci_runtime;
+mod program;
+mod rootfs;
+mod security;
+mod supervise;
+mod user;
+
+use std::{
+    fs, io,
+    os::{
+        fd::{AsFd as _, BorrowedFd},
+        unix::process::ExitStatusExt as _,
+    },
+    path::Path,
+    process::ExitStatus,
+};
+
+use rustix::{
+    fs::{FileType, Mode},
+    process::{self, DumpableBehavior, Pid, WaitOptions},
+};
+
+use self::{mounts::Bundle, oci_runtime::OciRuntime, rootfs::Rootfs, user::User};
+use crate::{Error, Spec, error::Context as _, log, network, proxy::Proxy, sys};
+
+/// Holds the wait status in decimal.
+const STATUS_FILE: &str = "status";
+
+/// A container that the OCI runtime has created.
+struct Container<'a> {
+    spec: &'a Spec,
+    runtime: OciRuntime,
+    bundle: Bundle,
+    user: User,
+    /// Its PID 1, in the keeper's pid namespace.
+    pid: Pid,
+    has_init: bool,
+}
+
+pub(crate) fn run(spec: &Spec) -> Result<ExitStatus, Error> {
+    let container = Container::create(spec)?;
+    let proxy = container.connect()?;
+    let status = event_loop()?.block_on(supervise::run(&container))?;
+    // The disk may be full; the keeper's own exit status carries the same information.
+    let _ = fs::write(
+        spec.directory.join(STATUS_FILE),
+        status.into_raw().to_string(),
+    );
+    if let Some(proxy) = proxy {
+        proxy.finish();
+    }
+    Ok(status)
+}
+
+/// Creates the container and kills it without starting its program.
+pub(crate) fn dry_run(spec: &Spec) -> Result<ExitStatus, Error> {
+    let container = Container::create(spec)?;
+    sys::kill(container.pid, libc::SIGKILL);
+    process::waitpid(Some(container.pid), WaitOptions::empty())
+        .context("wait for the container")?;
+    Ok(ExitStatus::default())
+}
+
+/// How the container with this [directory](Spec::directory) ended, for when no holder saw it.
+#[must_use]
+pub fn recorded_status(directory: &Path) -> Option<ExitStatus> {
+    let text = fs::read_to_string(directory.join(STATUS_FILE)).ok()?;
+    text.parse().ok().map(ExitStatus::from_raw)
+}
+
+pub(crate) fn event_loop() -> Result<tokio::runtime::Runtime, Error> {
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build();
+    runtime.context("start the event loop")
+}
+
+impl<'a> Container<'a> {
+    fn create(spec: &'a Spec) -> Result<Self, Error> {
+        configure_process().context("configure the keeper")?;
+        let runtime = OciRuntime::find()?;
+        let bundle = Bundle::mount(spec)?;
+        let rootfs = Rootfs::open(&bundle.path(mounts::ROOTFS)).context("open the image")?;
+        let user = User::resolve(spec, &rootfs)?;
+        rootfs.create_directory(&config::working_dir(spec), spec.first_id)?;
+        let volumes = spec
+            .volumes
+            .iter()
+            .map(|path| rootfs.create_directory(path.as_ref(), spec.first_id));
+        let volumes = volumes.collect::<Result<Vec<_>, _>>()?;
+        program::check(spec, &rootfs)?;
+
+        bundle.write_etc("hostname", &format!("{}\n", spec.hostname))?;
+        bundle.write_etc("hosts", &network::hosts(&spec.hostname, None))?;
+        bundle.write_etc("resolv.conf", &network::resolv_conf(spec.network.is_none()))?;
+        let init = init::find().filter(|_| spec.init);
+        let config = config::container(spec, &bundle, &user, init.as_deref(), &volumes);
+        let pid = runtime.create(&bundle, &config)?;
+        Ok(Self {
+            spec,
+            runtime,
+            bundle,
+            user,
+            pid,
+            has_init: init.is_some(),
+        })
+    }
+
+    /// Sets up outbound and inbound traffic.
+    fn connect(&self) -> Result<Option<Proxy>, Error> {
+        let Some(own) = &self.spec.network else {
+            return Ok(None);
+        };
+        let pid = self.pid.as_raw_pid().cast_unsigned();
+        match network::attach(&own.settings, pid) {
+            Ok(address) => {
+                let hosts = network::hosts(&self.spec.hostname, Some(address));
+                self.bundle.write_etc("hosts", &hosts)?;
+            }
+            Err(error) => log(format!(
+                "warning: the container has no outbound network: {error}"
+            )),
+        }
+        let proxy = own.port.as_ref().map(|port| {
+            Proxy::start(
+                pid,
+                &port.node_host,
+                port.node_port,
+                port.inner_port,
+                &port.socket_dir,
+            )
+            .context(format!("forward port {} of the node", port.node_port))
+        });
+        proxy.transpose()
+    }
+}
+
+fn configure_process() -> io::Result<()> {
+    process::set_child_subreaper(Some(process::getpid()))?;
+    process::set_dumpable_behavior(DumpableBehavior::NotDumpable)?;
+    process::umask(Mode::from(0o022));
+    // The OOM killer should choose the program. This needs CAP_SYS_RESOURCE, which root may lack.
+    let _ = fs::write("/proc/self/oom_score_adj", "-999");
+    allow_reopening(io::stdout().as_fd())?;
+    allow_reopening(io::stderr().as_fd())
+}
+
+/// Lets every user of the container open `/dev/stdout` and `/dev/stderr`. The holder's FIFOs are in a
+/// directory that only root can enter.
+fn allow_reopening(output: BorrowedFd<'_>) -> io::Result<()> {
+    if FileType::from_raw_mode(rustix::fs::fstat(output)?.st_mode) == FileType::Fifo {
+        rustix::fs::fchmod(output, Mode::from(0o666))?;
+    }
+    Ok(())
+}

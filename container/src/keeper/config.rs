@@ -1,0 +1,154 @@
+//! `config.json` of the OCI runtime specification.
+
+use std::path::{Path, PathBuf};
+
+use serde_json::{Value, json};
+
+use super::{
+    mounts::{Bundle, CGROUPS, ROOTFS, SYSFS},
+    security,
+    user::User,
+};
+use crate::{IDS_PER_CONTAINER, Spec};
+
+/// `/dev` is a tmpfs, so the mount point leaves no trace in the image.
+const INIT: &str = "/dev/init";
+
+/// Mount point, type and options.
+const FILE_SYSTEMS: [(&str, &str, &str); 5] = [
+    ("/proc", "proc", "nosuid,noexec,nodev"),
+    ("/dev", "tmpfs", "nosuid,mode=755,size=64m"),
+    (
+        "/dev/pts",
+        "devpts",
+        "nosuid,noexec,newinstance,ptmxmode=0666,mode=0620,gid=5",
+    ),
+    (
+        "/dev/shm",
+        "tmpfs",
+        "nosuid,noexec,nodev,mode=1777,size=64m",
+    ),
+    ("/dev/mqueue", "mqueue", "nosuid,noexec,nodev"),
+];
+
+pub(super) fn working_dir(spec: &Spec) -> PathBuf {
+    Path::new("/").join(&spec.working_dir)
+}
+
+/// `volumes` has the keeper's path for each of [`Spec::volumes`].
+pub(super) fn container(
+    spec: &Spec,
+    bundle: &Bundle,
+    user: &User,
+    init: Option<&Path>,
+    volumes: &[PathBuf],
+) -> Value {
+    let mut argv = spec.argv.clone();
+    let mut mounts = mounts(spec, bundle, volumes);
+    if let Some(init) = init {
+        argv.splice(..0, [INIT.into(), "--".into()]);
+        mounts.push(bind(INIT, init, "ro,nosuid,nodev"));
+    }
+    let ids = json!([{"containerID": 0, "hostID": spec.first_id, "size": IDS_PER_CONTAINER}]);
+    let namespaces: Vec<_> = ["user", "mount", "pid", "ipc", "uts", "cgroup"]
+        .into_iter()
+        .chain(spec.network.as_ref().map(|_| "network"))
+        .map(|kind| json!({"type": kind}))
+        .collect();
+    let mut linux = json!({
+        "namespaces": namespaces,
+        "uidMappings": ids,
+        "gidMappings": ids,
+        "maskedPaths": security::MASKED_PATHS,
+        "readonlyPaths": security::READ_ONLY_PATHS,
+    });
+    if !spec.security.unconfined {
+        linux["seccomp"] = security::seccomp(&spec.security);
+    }
+    if spec.network.is_some() {
+        // As in Docker, every user may listen on port 80 and use ping.
+        linux["sysctl"] = json!({
+            "net.ipv4.ip_unprivileged_port_start": "0",
+            "net.ipv4.ping_group_range": format!("0 {}", IDS_PER_CONTAINER - 1),
+        });
+    }
+    json!({
+        "ociVersion": "1.0.2",
+        "root": {"path": ROOTFS, "readonly": spec.security.read_only_root},
+        "hostname": spec.hostname,
+        "process": process(spec, user, &argv),
+        "mounts": mounts,
+        "linux": linux,
+    })
+}
+
+/// The main process, a hook or a health check.
+pub(super) fn process(spec: &Spec, user: &User, argv: &[String]) -> Value {
+    let mut env = spec.env.clone();
+    env.entry("HOME".into())
+        .or_insert_with(|| user.home.clone());
+    let env: Vec<_> = env
+        .iter()
+        .map(|(name, value)| format!("{name}={value}"))
+        .collect();
+    let capabilities: Vec<_> = security::capabilities(&spec.security)
+        .iter()
+        .map(|name| format!("CAP_{name}"))
+        .collect();
+    json!({
+        "args": argv,
+        "env": env,
+        "cwd": working_dir(spec).to_string_lossy(),
+        "user": {"uid": user.uid, "gid": user.gid, "additionalGids": user.groups},
+        // For users other than root, exec clears all but the bounding set.
+        "capabilities": {
+            "bounding": capabilities,
+            "permitted": capabilities,
+            "effective": capabilities,
+        },
+        "noNewPrivileges": spec.security.no_new_privileges,
+        // It would otherwise inherit the keeper's protection.
+        "oomScoreAdj": 0,
+    })
+}
+
+fn mounts(spec: &Spec, bundle: &Bundle, volumes: &[PathBuf]) -> Vec<Value> {
+    const READ_ONLY: &str = "ro,nosuid,noexec,nodev";
+    let mut mounts = Vec::new();
+    let mut etc_options = "nosuid,nodev";
+    if spec.security.read_only_root {
+        etc_options = READ_ONLY;
+        // A mount of its own keeps a VOLUME writable.
+        let volumes = spec.volumes.iter().zip(volumes);
+        mounts.extend(volumes.map(|(target, source)| bind(target, source, "nodev")));
+    }
+    mounts.extend(FILE_SYSTEMS.map(|(target, kind, options)| mount(target, kind, options)));
+    mounts.push(match spec.network {
+        Some(_) => mount("/sys", "sysfs", READ_ONLY),
+        None => bind("/sys", &bundle.path(SYSFS), READ_ONLY),
+    });
+    mounts.push(mount(CGROUPS, "cgroup", READ_ONLY));
+    for name in ["hostname", "hosts", "resolv.conf"] {
+        mounts.push(bind(
+            &format!("/etc/{name}"),
+            &bundle.path(name),
+            etc_options,
+        ));
+    }
+    mounts
+}
+
+fn mount(target: &str, kind: &str, options: &str) -> Value {
+    json!({
+        "destination": Path::new("/").join(target).to_string_lossy(),
+        "type": kind,
+        "source": kind,
+        "options": options.split(',').collect::<Vec<_>>(),
+    })
+}
+
+fn bind(target: &str, source: &Path, options: &str) -> Value {
+    let mut mount = mount(target, "bind", &format!("bind,{options}"));
+    mount["source"] = source.to_string_lossy().into();
+    mount
+}

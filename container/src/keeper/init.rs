@@ -1,0 +1,58 @@
+//! PID 1 of a container with `init: true`.
+//!
+//! It is a statically linked program of the node, so it runs in every image. It is never `fleetd`, which
+//! a container must not be able to open.
+
+use std::{fs, os::unix::process::ExitStatusExt as _, path::PathBuf, process::ExitStatus};
+
+use rustix::process::{Pid, WaitId, WaitIdOptions, waitid};
+
+use super::oci_runtime::find_program;
+use crate::{signal::is_fatal, sys};
+
+/// All take `-- PROGRAM [ARGUMENT]...`.
+const PROGRAMS: [&str; 5] = [
+    "catatonit",
+    "tini-static",
+    "docker-init",
+    "/usr/libexec/catatonit/catatonit",
+    "/usr/libexec/docker/docker-init",
+];
+
+pub(crate) fn find() -> Option<PathBuf> {
+    PROGRAMS.into_iter().find_map(find_program)
+}
+
+/// An init exits with 128 + N when signal N killed the program.
+pub(super) fn program_status(init: ExitStatus) -> ExitStatus {
+    let signal = init.code().map(|code| code - 128);
+    signal
+        .filter(|signal| is_fatal(*signal))
+        .map_or(init, ExitStatus::from_raw)
+}
+
+/// Whether the kernel discards a signal that would end this child if it were not PID 1. That applies
+/// to a program without a handler on a node without an init, and to an init that is still starting.
+pub(super) fn discards(pid: Pid, signal: i32) -> bool {
+    if !is_fatal(signal) || expects(pid, signal) {
+        return false;
+    }
+    // A process in sigwait(3) shows the signals it waits for as unblocked, except while it is stopped.
+    sys::kill(pid, libc::SIGSTOP);
+    let options = WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
+    let _ = rustix::io::retry_on_intr(|| waitid(WaitId::Pid(pid), options));
+    let expected = expects(pid, signal);
+    sys::kill(pid, libc::SIGCONT);
+    !expected
+}
+
+/// Whether the process catches, blocks or ignores the signal.
+fn expects(pid: Pid, signal: i32) -> bool {
+    let status = fs::read(format!("/proc/{}/status", pid.as_raw_pid())).unwrap_or_default();
+    String::from_utf8_lossy(&status)
+        .lines()
+        .filter_map(|line| line.split_once(":\t"))
+        .filter(|(name, _)| ["SigCgt", "SigBlk", "SigIgn"].contains(name))
+        .filter_map(|(_, mask)| u64::from_str_radix(mask, 16).ok())
+        .any(|mask| mask & (1 << (signal - 1)) != 0)
+}

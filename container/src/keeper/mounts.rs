@@ -1,0 +1,179 @@
+//! The keeper's mount namespace, and the OCI bundle in it.
+
+use std::{
+    collections::BTreeSet,
+    ffi::CString,
+    fs::{self, File},
+    io,
+    os::unix::fs::{DirBuilderExt as _, chown, symlink},
+    path::{Path, PathBuf},
+};
+
+use rustix::{
+    fs::CWD,
+    io::Errno,
+    mount::{
+        MountFlags, MountPropagationFlags, MoveMountFlags, OpenTreeFlags, mount, mount_change,
+        move_mount, open_tree,
+    },
+};
+
+use crate::{Error, IDS_PER_CONTAINER, Spec, error::Context as _, sys};
+
+/// Empty on the host; each keeper mounts its own tmpfs here. The bundle cannot be in the data
+/// directory, because the OCI runtime opens it as the container's root user.
+const BUNDLE: &str = "/run/fleet-keeper";
+
+pub(super) const CGROUPS: &str = "/sys/fs/cgroup";
+pub(super) const ROOTFS: &str = "rootfs";
+pub(super) const SYSFS: &str = "sys";
+
+/// A directory in memory with the root file system, the configuration and the OCI runtime's state.
+pub(super) struct Bundle {
+    /// The host's id for the container's root.
+    owner: u32,
+}
+
+impl Bundle {
+    /// Moves the process to a new mount namespace and mounts the bundle there.
+    pub(super) fn mount(spec: &Spec) -> Result<Self, Error> {
+        enter_namespace().context("create a mount namespace")?;
+        create_writable_layer(spec).context(format!(
+            "create the writable layer in {}",
+            spec.directory.display()
+        ))?;
+        mount_layer_store(spec)?;
+        let options = link_layers(spec)?;
+        mount_new("overlay", ROOTFS, MountFlags::NODEV, &options)
+            .map_err(|cause| overlay_error(spec, cause))?;
+        protect_cgroups().context(format!("use the cgroups in {CGROUPS}"))?;
+        if spec.network.is_none() {
+            // A user namespace may mount sysfs only for its own network namespace.
+            mount_new("sysfs", SYSFS, MountFlags::empty(), "").context("mount sysfs")?;
+        }
+        Ok(Self {
+            owner: spec.first_id,
+        })
+    }
+
+    pub(super) fn path(&self, name: &str) -> PathBuf {
+        Path::new(BUNDLE).join(name)
+    }
+
+    /// Writes a file that is mounted into the container's `/etc`.
+    pub(super) fn write_etc(&self, name: &str, text: &str) -> Result<(), Error> {
+        let path = self.path(name);
+        fs::write(&path, text)
+            .and_then(|()| chown(&path, Some(self.owner), Some(self.owner)))
+            .context(format!("write /etc/{name}"))
+    }
+}
+
+/// Afterwards, relative paths are in the bundle.
+fn enter_namespace() -> io::Result<()> {
+    sys::unshare_mounts()?;
+    // The host's unmounts must still arrive, or the keeper would keep its file systems busy.
+    mount_change(
+        "/",
+        MountPropagationFlags::DOWNSTREAM | MountPropagationFlags::REC,
+    )?;
+    mount_new(
+        "tmpfs",
+        BUNDLE,
+        MountFlags::NOSUID | MountFlags::NODEV,
+        "mode=711,size=64m",
+    )?;
+    std::env::set_current_dir(BUNDLE)
+}
+
+fn mount_new(kind: &str, target: &str, flags: MountFlags, options: &str) -> io::Result<()> {
+    fs::create_dir_all(target)?;
+    Ok(mount(
+        kind,
+        target,
+        kind,
+        flags,
+        CString::new(options)?.as_c_str(),
+    )?)
+}
+
+/// With read-only cgroups, runc in rootless mode leaves the container in the keeper's cgroup. It would
+/// otherwise create one that the holder does not know; since version 1.2 it refuses to join one that has
+/// processes.
+fn protect_cgroups() -> io::Result<()> {
+    sys::set_read_only(&File::open(CGROUPS)?.into(), None)
+}
+
+fn create_writable_layer(spec: &Spec) -> io::Result<()> {
+    match fs::remove_dir_all(&spec.directory) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+        _ => {}
+    }
+    // The container can create set-user-id files, which no user of the host may reach.
+    fs::DirBuilder::new().mode(0o700).create(&spec.directory)?;
+    for name in ["upper", "work"] {
+        let path = spec.directory.join(name);
+        fs::create_dir(&path)?;
+        chown(&path, Some(spec.first_id), Some(spec.first_id))?;
+        symlink(path, name)?;
+    }
+    Ok(())
+}
+
+fn mount_layer_store(spec: &Spec) -> Result<(), Error> {
+    let ids = sys::user_namespace(spec.first_id, IDS_PER_CONTAINER).map_err(|cause| {
+        Error::Unsupported(format!(
+            "cannot create a user namespace: {cause}; check the sysctl user.max_user_namespaces"
+        ))
+    })?;
+    let mount = || {
+        let flags = OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC;
+        let store = open_tree(CWD, &spec.layer_store, flags)?;
+        sys::set_read_only(&store, Some(&ids))?;
+        fs::create_dir("layers")?;
+        Ok(move_mount(
+            store,
+            "",
+            CWD,
+            "layers",
+            MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH,
+        )?)
+    };
+    mount().map_err(|cause| overlay_error(spec, cause))
+}
+
+/// Returns the options of the overlay. They must fit in one page, so they name short links.
+fn link_layers(spec: &Spec) -> Result<String, Error> {
+    // overlayfs refuses a repeated layer. Its highest occurrence hides the others completely.
+    let mut seen = BTreeSet::new();
+    let mut links = Vec::new();
+    for layer in spec.layers.iter().rev().filter(|layer| seen.insert(*layer)) {
+        let link = links.len().to_string();
+        symlink(Path::new("layers").join(layer), &link)
+            .and_then(|()| fs::metadata(&link))
+            .context(format!("open layer {}", layer.display()))?;
+        links.push(link);
+    }
+    // The writable layer is never mounted twice, so it needs no sync. Without `volatile`, the end of
+    // each container would sync the whole file system of the data directory.
+    Ok(format!(
+        "lowerdir={},upperdir=upper,workdir=work,index=off,metacopy=off,volatile",
+        links.join(":")
+    ))
+}
+
+fn overlay_error(spec: &Spec, cause: io::Error) -> Error {
+    match Errno::from_io_error(&cause) {
+        Some(Errno::INVAL | Errno::NOSYS | Errno::NODEV | Errno::OPNOTSUPP) => {
+            Error::Unsupported(format!(
+                "overlayfs with idmapped layers is not available for {}: {cause}; containers need \
+             Linux 5.19 or later and a data directory on ext4, XFS or Btrfs",
+                spec.layer_store.display()
+            ))
+        }
+        _ => Error::Io {
+            action: "mount the image's layers".into(),
+            cause,
+        },
+    }
+}

@@ -1,0 +1,141 @@
+//! Calls runc or crun.
+
+use std::{
+    env, fs,
+    os::fd::OwnedFd,
+    path::{Path, PathBuf},
+    process::{Command, Stdio},
+};
+
+use rustix::process::Pid;
+use serde_json::Value;
+
+use super::mounts::{Bundle, CGROUPS};
+use crate::{Error, error::Context as _, spec::node_path};
+
+/// Each keeper has its own state directory, so the id need not be unique.
+const ID: &str = "fleet-container";
+const LOG: &str = "runtime.log";
+const PID_FILE: &str = "pid";
+
+pub(crate) struct OciRuntime {
+    program: PathBuf,
+    /// The option with which it leaves the container in the caller's cgroup.
+    inherit_cgroup: &'static str,
+}
+
+pub(super) fn find_program(name: &str) -> Option<PathBuf> {
+    env::split_paths(&node_path())
+        .map(|directory| directory.join(name))
+        .find(|path| path.is_absolute() && path.is_file())
+}
+
+impl OciRuntime {
+    pub(crate) fn find() -> Result<Self, Error> {
+        let has = |file| Path::new(CGROUPS).join(file).exists();
+        let unified = has("cgroup.controllers");
+        if !unified && !has("unified/cgroup.controllers") {
+            return Err(Error::Unsupported(format!(
+                "containers need cgroup v2, mounted at {CGROUPS} or {CGROUPS}/unified"
+            )));
+        }
+        let find = |name, inherit_cgroup| {
+            find_program(name).map(|program| Self {
+                program,
+                inherit_cgroup,
+            })
+        };
+        find("runc", "--rootless=true")
+            // crun refuses hybrid cgroups.
+            .or_else(|| find("crun", "--cgroup-manager=disabled").filter(|_| unified))
+            .ok_or_else(|| {
+                Error::Unsupported("runc is not installed: apt-get install runc catatonit".into())
+            })
+    }
+
+    /// For example `runc 1.1.5`.
+    pub(crate) fn version(&self) -> Result<String, Error> {
+        let output = Command::new(&self.program).arg("--version").output();
+        let output = output.context(format!("run {}", self.program.display()))?;
+        let text = String::from_utf8_lossy(&output.stdout);
+        Ok(text
+            .lines()
+            .next()
+            .unwrap_or_default()
+            .replace(" version", ""))
+    }
+
+    /// Returns the container's PID 1, which is a child of the keeper and shares its output.
+    pub(super) fn create(&self, bundle: &Bundle, config: &Value) -> Result<Pid, Error> {
+        fs::write(bundle.path("config.json"), config.to_string()).context("write config.json")?;
+        self.run(bundle, |command| {
+            command.args(["create", "--pid-file", PID_FILE])
+        })?;
+        read_pid(bundle)
+    }
+
+    pub(super) fn start(&self, bundle: &Bundle) -> Result<(), Error> {
+        self.run(bundle, |command| command.arg("start"))
+    }
+
+    /// Starts another process in the container. It is a child of the keeper and leads a process group.
+    pub(super) fn exec(
+        &self,
+        bundle: &Bundle,
+        process: &Value,
+        output: OwnedFd,
+    ) -> Result<Pid, Error> {
+        let file = bundle.path("process.json");
+        fs::write(&file, process.to_string()).context("write process.json")?;
+        let errors = output.try_clone().context("duplicate a descriptor")?;
+        self.run(bundle, |command| {
+            command.args(["exec", "--detach", "--pid-file", PID_FILE, "--process"]);
+            command.arg(file).stdout(output).stderr(errors)
+        })?;
+        read_pid(bundle)
+    }
+
+    fn run(
+        &self,
+        bundle: &Bundle,
+        configure: impl FnOnce(&mut Command) -> &mut Command,
+    ) -> Result<(), Error> {
+        let log = bundle.path(LOG);
+        fs::write(&log, "").context("clear the OCI runtime's log")?;
+        let mut command = Command::new(&self.program);
+        command
+            .env_clear()
+            .current_dir(bundle.path(""))
+            .stdin(Stdio::null());
+        command
+            .arg(self.inherit_cgroup)
+            .arg("--root")
+            .arg(bundle.path("state"));
+        command.args(["--log-format=json", "--log"]).arg(&log);
+        let program = self.program.display();
+        let status = configure(&mut command)
+            .arg(ID)
+            .status()
+            .context(format!("run {program}"))?;
+        if status.success() {
+            return Ok(());
+        }
+        let message = last_error(&log).unwrap_or_else(|| format!("{program} failed ({status})"));
+        Err(Error::Runtime(message))
+    }
+}
+
+fn last_error(log: &Path) -> Option<String> {
+    let log = fs::read_to_string(log).ok()?;
+    let mut entries = log
+        .lines()
+        .filter_map(|line| serde_json::from_str::<Value>(line).ok());
+    let error = entries.rfind(|entry| entry["level"] == "error")?;
+    Some(error["msg"].as_str()?.trim().to_owned())
+}
+
+fn read_pid(bundle: &Bundle) -> Result<Pid, Error> {
+    let text = fs::read_to_string(bundle.path(PID_FILE)).context("read the pid file")?;
+    let pid = text.trim().parse().ok().and_then(Pid::from_raw);
+    pid.ok_or_else(|| Error::Runtime(format!("the OCI runtime reported the pid {text:?}")))
+}

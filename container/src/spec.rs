@@ -1,0 +1,112 @@
+//! The keeper's input. It is passed in the environment, which only root can read and which the holder
+//! does not write to disk.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    env,
+    path::PathBuf,
+};
+
+use fleet_model::manifest::SecurityContext;
+use serde::{Deserialize, Serialize};
+
+use crate::{Error, error::Context as _, network};
+
+/// The size of a container's range of user and group ids.
+pub const IDS_PER_CONTAINER: u32 = 65_536;
+
+/// During an upgrade, an old agent can start a new keeper. An incompatible change of [`Spec`] needs a
+/// new version in this name.
+const SPEC_VARIABLE: &str = "FLEET_KEEPER_SPEC_V1";
+
+/// Prevents the app's variables, such as `LD_PRELOAD`, from affecting the keeper.
+const APP_PREFIX: &str = "FLEET_KEEPER_ENV_";
+
+/// One container.
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub struct Spec {
+    /// Holds the writable layer, the exec socket and the exit status. The keeper creates it; the caller
+    /// removes it.
+    pub directory: PathBuf,
+    /// The directory of all unpacked layers.
+    pub layer_store: PathBuf,
+    /// Names in `layer_store`, lowest first.
+    pub layers: Vec<PathBuf>,
+    /// The host's id for user 0 and group 0.
+    pub first_id: u32,
+    pub argv: Vec<String>,
+    /// Passed one by one, because the kernel limits a variable to 128 KiB.
+    #[serde(skip)]
+    pub env: BTreeMap<String, String>,
+    pub working_dir: String,
+    /// USER of the image: empty, `user` or `user:group`.
+    pub user: String,
+    pub volumes: Vec<String>,
+    /// Replaces SIGTERM.
+    pub stop_signal: Option<i32>,
+    pub init: bool,
+    pub hostname: String,
+    #[serde(with = "SecurityContextFields")]
+    pub security: SecurityContext,
+    /// `None` shares the node's network.
+    pub network: Option<Network>,
+}
+
+/// A network namespace for the container.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Network {
+    pub settings: network::Settings,
+    pub port: Option<Port>,
+}
+
+/// The arguments of the [port proxy](crate::proxy).
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Port {
+    pub node_host: String,
+    pub node_port: u16,
+    pub inner_port: u16,
+    pub socket_dir: PathBuf,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(remote = "SecurityContext")]
+struct SecurityContextFields {
+    run_as_non_root: bool,
+    run_as_user: Option<u32>,
+    run_as_group: Option<u32>,
+    read_only_root: bool,
+    no_new_privileges: bool,
+    add_capabilities: BTreeSet<String>,
+    drop_capabilities: BTreeSet<String>,
+    unconfined: bool,
+}
+
+impl Spec {
+    /// The whole environment of the keeper.
+    pub fn to_environment(&self) -> Result<BTreeMap<String, String>, Error> {
+        let json = serde_json::to_string(self).context("encode the container's settings")?;
+        let own = [(SPEC_VARIABLE.into(), json), ("PATH".into(), node_path())];
+        let app = self.env.iter();
+        let app = app.map(|(name, value)| (format!("{APP_PREFIX}{name}"), value.clone()));
+        Ok(app.chain(own).collect())
+    }
+
+    pub(crate) fn from_environment() -> Result<Self, Error> {
+        let json = env::var(SPEC_VARIABLE).map_err(|_| {
+            Error::Unsupported(
+                "the keeper must be started by a compatible agent; restart fleetd after an upgrade"
+                    .into(),
+            )
+        })?;
+        let spec = serde_json::from_str(&json).context("decode the container's settings")?;
+        let env = env::vars()
+            .filter_map(|(name, value)| Some((name.strip_prefix(APP_PREFIX)?.to_owned(), value)))
+            .collect();
+        Ok(Self { env, ..spec })
+    }
+}
+
+/// Where the keeper finds the node's programs.
+pub(crate) fn node_path() -> String {
+    env::var("PATH").unwrap_or_else(|_| "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin".into())
+}

@@ -1,0 +1,47 @@
+//! Chooses a builder and builds a Dockerfile with it.
+
+mod buildah;
+mod docker;
+mod inputs;
+mod lines;
+mod mounts;
+mod process;
+mod syntax;
+
+use crate::cache::Cache;
+use crate::error::Error;
+use crate::{Built, Dockerfile, Job, log};
+use inputs::Inputs;
+
+/// The builder of this machine with its version, or why there is none.
+pub fn detect() -> Result<String, String> {
+    require_root()?;
+    match buildah::version() {
+        Ok(version) => Ok(version.to_string()),
+        Err(reason) => docker::version().ok_or(reason),
+    }
+}
+
+fn require_root() -> Result<(), String> {
+    if rustix::process::geteuid().is_root() {
+        return Ok(());
+    }
+    Err("building images requires root; run fleetd as root".to_owned())
+}
+
+pub(crate) fn build(job: &Job, cache: &Cache, spec: &Dockerfile) -> Result<Built, Error> {
+    require_root().map_err(Error::NoBuilder)?;
+    let text = inputs::read_text(spec, &spec.file)?;
+    let for_buildah = buildah::version()
+        .map_err(Error::NoBuilder)
+        .and_then(|version| Ok((version, buildah::adapt(spec, &text, version)?)));
+    let native = matches!(&for_buildah, Ok((_, adapted)) if !adapted.emulated);
+    mounts::enter_namespace()?;
+    if !native && let Some(version) = docker::version() {
+        log(format_args!("Building with {version}"));
+        return docker::build(&Inputs::write(job, spec, text)?);
+    }
+    let (version, adapted) = for_buildah?;
+    log(format_args!("Building with {version}"));
+    buildah::build(&Inputs::write(job, spec, adapted.text)?, cache)
+}

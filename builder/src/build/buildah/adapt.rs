@@ -1,0 +1,222 @@
+//! Rewrites the Dockerfile syntax that the installed buildah lacks, or reports its line.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+use std::time::SystemTime;
+
+use sha2::{Digest as _, Sha256};
+
+use super::Version;
+use crate::build::inputs::display_name;
+use crate::build::syntax::{self, Instruction};
+use crate::error::Error;
+use crate::{Dockerfile, cache};
+
+/// Heredocs exist since 1.33, but some distributions removed them and early releases have bugs.
+const HEREDOCS: Version = Version(1, 39, 0);
+const LINK: Version = Version(1, 41, 0);
+/// Has secrets as variables, and notices changes in all kinds of bind mounts.
+const COMPLETE_MOUNTS: Version = Version(1, 44, 0);
+const FLAGS: [(&str, Version); 4] = [
+    ("--network", Version(1, 30, 0)),
+    ("--checksum", Version(1, 33, 0)),
+    ("--exclude", Version(1, 38, 0)),
+    ("--parents", Version(1, 40, 0)),
+];
+
+pub(crate) struct Adapted {
+    pub text: String,
+    /// An instruction was rewritten.
+    pub emulated: bool,
+}
+
+struct Adapter<'a> {
+    context: &'a Path,
+    version: Version,
+    stage: String,
+    /// By stage name. A relative path depends on the base image.
+    workdirs: BTreeMap<String, PathBuf>,
+}
+
+pub(crate) fn adapt(spec: &Dockerfile, text: &str, version: Version) -> Result<Adapted, Error> {
+    let mut adapter = Adapter {
+        context: &spec.context,
+        version,
+        stage: String::new(),
+        workdirs: BTreeMap::new(),
+    };
+    let mut lines: Vec<_> = text.lines().map(str::to_owned).collect();
+    let mut emulated = false;
+    for instruction in syntax::parse(text) {
+        adapter.track_workdir(&instruction);
+        let rewritten = adapter
+            .rewrite(&instruction)
+            .map_err(|problem| Error::Dockerfile {
+                file: display_name(spec, &spec.file),
+                line: instruction.lines.start + 1,
+                problem,
+            })?;
+        if let Some(rewritten) = rewritten {
+            let lines = &mut lines[instruction.lines];
+            lines.fill(String::new());
+            lines[0] = rewritten;
+            emulated = true;
+        }
+    }
+    Ok(Adapted {
+        text: lines.join("\n") + "\n",
+        emulated,
+    })
+}
+
+impl Adapter<'_> {
+    fn track_workdir(&mut self, instruction: &Instruction) {
+        if instruction.keyword == "FROM" {
+            let arguments = instruction.arguments.to_lowercase();
+            let mut words = arguments.split_whitespace();
+            let inherited = words
+                .next()
+                .and_then(|base| self.workdirs.get(base))
+                .cloned();
+            self.stage = words.nth(1).unwrap_or_default().to_owned();
+            self.workdirs
+                .insert(self.stage.clone(), inherited.unwrap_or_default());
+        } else if instruction.keyword == "WORKDIR" {
+            let workdir = self.workdirs.entry(self.stage.clone()).or_default();
+            workdir.push(instruction.arguments.trim_matches('"'));
+        }
+    }
+
+    /// `None`: the instruction stays as it is.
+    fn rewrite(&self, instruction: &Instruction) -> Result<Option<String>, String> {
+        if let Some(delimiter) = &instruction.missing_delimiter {
+            return Err(format!(
+                "the heredoc does not end; add a line with {delimiter}"
+            ));
+        }
+        let mut flags = Vec::new();
+        for flag in &instruction.flags {
+            let (name, value) = flag.split_once('=').unwrap_or((flag, ""));
+            let too_new = FLAGS
+                .iter()
+                .any(|(known, since)| name == *known && self.version < *since);
+            match (name, value) {
+                // The first changes only caching; the second is the default.
+                ("--link", _) if self.version < LINK => {}
+                ("--network", "host" | "default") if too_new => {}
+                ("--mount", _) if self.version < COMPLETE_MOUNTS => flags.push(self.mount(value)?),
+                _ if too_new || matches!(name, "--security" | "--keep-git-dir") => {
+                    let feature = format!("{} {name}", instruction.keyword);
+                    return Err(self.unsupported(&feature, "remove the option"));
+                }
+                // fleet does not use this interval.
+                ("--start-interval", _) => {}
+                _ => flags.push(flag.clone()),
+            }
+        }
+        let mut rest = vec![instruction.arguments.clone()];
+        rest.extend_from_slice(&instruction.heredoc_lines);
+        let rest = if rest.len() > 1 && self.version < HEREDOCS {
+            self.inline_heredocs(&instruction.keyword, &rest)?
+        } else if flags != instruction.flags {
+            rest.join("\n")
+        } else {
+            return Ok(None);
+        };
+        flags.push(rest);
+        Ok(Some(format!("{} {}", instruction.keyword, flags.join(" "))))
+    }
+
+    /// Turns the arguments of `RUN` and the heredoc lines after them into a one-line shell command.
+    fn inline_heredocs(&self, keyword: &str, lines: &[String]) -> Result<String, String> {
+        let script = match lines {
+            [opener, body @ .., _] if syntax::split_word(opener).1.is_empty() => body.join("\n"),
+            _ => lines.join("\n"),
+        };
+        if keyword != "RUN" || script.starts_with("#!") {
+            let feature = format!("this heredoc in {keyword}");
+            return Err(self.unsupported(&feature, "move the text to a file"));
+        }
+        let escaped = script
+            .replace('\\', r"\\")
+            .replace('\n', r"\n")
+            .replace('\'', r"'\''");
+        Ok(format!(r#"eval "$(printf %b '{escaped}')""#))
+    }
+
+    fn mount(&self, value: &str) -> Result<String, String> {
+        let (mut kind, mut source, mut from_stage) = (None, "", false);
+        let mut options = Vec::new();
+        for option in value.split(',') {
+            let (name, value) = option.split_once('=').unwrap_or((option, ""));
+            let mut option = option.to_owned();
+            match name {
+                "type" => kind = Some(value),
+                "source" | "src" => source = value,
+                "from" => from_stage = true,
+                "required" if value.is_empty() => option += "=true",
+                "env" => {
+                    return Err(self.unsupported("a secret with env=", "read it from /run/secrets"));
+                }
+                "target" | "dst" | "destination" if !value.starts_with(['/', '$', '"', '\'']) => {
+                    let workdir = self
+                        .workdirs
+                        .get(&self.stage)
+                        .filter(|path| path.is_absolute());
+                    let workdir = workdir.ok_or_else(|| {
+                        self.unsupported("a relative mount target", "use an absolute path")
+                    })?;
+                    option = format!("{name}={}", workdir.join(value).display());
+                }
+                _ => {}
+            }
+            options.push(option);
+        }
+        if kind.is_none() {
+            options.insert(0, "type=bind".to_owned());
+        }
+        if matches!(kind, None | Some("bind")) {
+            // buildah reuses a step although the mounted files changed. It ignores this option,
+            // but the text of the instruction is part of the cache key.
+            let mut hash = Sha256::new();
+            if from_stage || self.hash_source(source, &mut hash).is_err() {
+                hash.update(format!("{:?}", SystemTime::now()));
+            }
+            options.push(format!("consistency={:.16x}", hash.finalize()));
+        }
+        Ok(format!("--mount={}", options.join(",")))
+    }
+
+    fn hash_source(&self, source: &str, hash: &mut Sha256) -> io::Result<()> {
+        let context = self.context.canonicalize()?;
+        let mut pending = vec![
+            context
+                .join(source.trim_start_matches('/'))
+                .canonicalize()?,
+        ];
+        while let Some(path) = pending.pop() {
+            let name = path.strip_prefix(&context).map_err(io::Error::other)?;
+            let metadata = path.symlink_metadata()?;
+            hash.update(format!(
+                "{:?}",
+                (name, metadata.mode(), fs::read_link(&path).ok())
+            ));
+            if metadata.is_dir() {
+                pending.extend(cache::list(&path)?);
+            } else if metadata.is_file() {
+                io::copy(&mut File::open(&path)?, hash)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn unsupported(&self, feature: &str, remedy: &str) -> String {
+        format!(
+            "{} does not support {feature}; {remedy}, or run a Docker engine on the worker",
+            self.version
+        )
+    }
+}

@@ -1,0 +1,77 @@
+//! Copies the configuration and the new layers of an image out of buildah's storage.
+
+use std::fs::{self, File};
+use std::io;
+use std::path::{Path, PathBuf};
+
+use oci_spec::image::{Descriptor, ImageIndex, ImageManifest};
+
+use super::storage::Storage;
+use crate::build::inputs::Inputs;
+use crate::build::process;
+use crate::error::{At as _, Error};
+use crate::{Built, cache, log, output};
+
+pub(super) fn export(inputs: &Inputs, storage: &Storage, tag: &str) -> Result<Built, Error> {
+    let job = inputs.job;
+    // The configuration in the OCI layout lacks HEALTHCHECK.
+    let json = storage.capture(&["inspect", "--type=image", "--format={{.Config}}", tag])?;
+    let config = output::parse_config(json.as_bytes())?;
+    let missing = output::missing_layers(job, &config);
+    log(format_args!(
+        "Exporting {} of {} layers",
+        missing.len(),
+        config.layers.len()
+    ));
+    let mut built = Built {
+        config: json.into_bytes(),
+        pinned: None,
+        new_layers: Vec::new(),
+    };
+    if missing.is_empty() {
+        return Ok(built);
+    }
+
+    let layout = job.output.join("layout");
+    let blobs = layout.join("blobs/sha256");
+    fs::create_dir_all(&blobs).at(&blobs)?;
+    // buildah does not read a layer if the destination has a file of that name.
+    for id in config
+        .layers
+        .iter()
+        .filter(|id| job.known_layers.contains(id.as_str()))
+    {
+        File::create(blobs.join(id.as_str())).at(&blobs)?;
+    }
+    // `--disable-compression` has no effect on an OCI layout.
+    let mut push = storage.command(&[
+        "push",
+        "--quiet",
+        "--compression-level=0",
+        tag,
+        "oci:layout",
+    ]);
+    push.current_dir(&job.output);
+    process::stream("buildah", push, inputs, |_| ())?;
+
+    let files = layer_files(&layout, &blobs).at(&layout)?;
+    for (position, id) in missing {
+        let file = files
+            .get(position)
+            .ok_or(io::ErrorKind::NotFound)
+            .at(&layout)?;
+        built
+            .new_layers
+            .push(output::encode_layer(&job.output, &id, file)?);
+        cache::remove(file).at(file)?;
+    }
+    Ok(built)
+}
+
+fn layer_files(layout: &Path, blobs: &Path) -> io::Result<Vec<PathBuf>> {
+    let file = |blob: &Descriptor| blobs.join(blob.digest().digest());
+    let index = ImageIndex::from_file(layout.join("index.json")).map_err(io::Error::other)?;
+    let entry = index.manifests().first().ok_or(io::ErrorKind::NotFound)?;
+    let manifest = ImageManifest::from_file(file(entry)).map_err(io::Error::other)?;
+    Ok(manifest.layers().iter().map(file).collect())
+}

@@ -1,0 +1,33 @@
+//! The cluster's registry settings in the format of containers-registries.conf(5).
+
+use std::collections::BTreeSet;
+
+use crate::build::inputs::Inputs;
+use crate::job::is_loopback;
+
+pub(super) const FILE: &str = "registries.conf";
+
+pub(super) fn configuration(inputs: &Inputs) -> String {
+    let job = inputs.job;
+    // The format has no pattern for 127.0.0.0/8, so every loopback address in the input is listed.
+    let loopback = (inputs.spec.args.values().chain([&inputs.text]))
+        .flat_map(|text| text.split(|c: char| !c.is_ascii_alphanumeric() && !".:".contains(c)))
+        .map(|word| word.trim_end_matches(':'))
+        .filter(|word| is_loopback(word));
+    let configured = job
+        .registries
+        .iter()
+        .map(|registry| registry.server.as_str());
+    let table = |name: &str, server: &str| {
+        let insecure = job.registry(server).insecure;
+        format!("[[{name}]]\nlocation = {server:?}\ninsecure = {insecure}\n")
+    };
+    let mut text = "unqualified-search-registries = [\"docker.io\"]\n".to_owned();
+    for server in configured.chain(loopback).collect::<BTreeSet<_>>() {
+        text += &table("registry", server);
+        for mirror in &job.registry(server).mirrors {
+            text += &table("registry.mirror", mirror);
+        }
+    }
+    text
+}

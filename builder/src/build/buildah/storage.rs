@@ -1,0 +1,184 @@
+//! buildah's storage for one app, in an entry of the cache.
+//!
+//! Apps do not share storage: secrets are not part of a step's cache key, and cache mounts are
+//! named only by their path.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
+
+use super::registries;
+use crate::build::inputs::Inputs;
+use crate::build::mounts::NoSync;
+use crate::build::process;
+use crate::cache;
+use crate::error::{At as _, Error};
+
+/// Holds the boot id at creation. buildah does not sync layers, so they can be damaged after a boot.
+const BOOT: &str = "boot";
+/// Exists while there may be working containers.
+const DIRTY: &str = "dirty";
+/// Bounds what pruning does not reach: cache mounts and base images that are no longer used.
+const MAX_AGE: Duration = Duration::from_hours(30 * 24);
+const BUILDS_PER_PRUNE: u32 = 10;
+/// buildah syncs files in these directories many times in each step, also in a cached one.
+const METADATA: [&str; 4] = [
+    "run",
+    "root/overlay-containers",
+    "root/overlay-images",
+    "root/overlay-layers",
+];
+
+pub(super) struct Storage<'a> {
+    inputs: &'a Inputs<'a>,
+    path: PathBuf,
+    mounts: Vec<NoSync>,
+}
+
+impl<'a> Storage<'a> {
+    /// Also cleans up after killed builds of any app.
+    pub(super) fn open(inputs: &'a Inputs, path: PathBuf) -> Result<Self, Error> {
+        let at = |path| Self {
+            inputs,
+            path,
+            mounts: Vec::new(),
+        };
+        let boot_id = read(Path::new("/proc/sys/kernel/random/boot_id"));
+        for storage in cache::list(&inputs.job.cache)
+            .at(&inputs.job.cache)?
+            .into_iter()
+            .map(at)
+        {
+            if storage.is_expired(&boot_id) {
+                storage.discard()?;
+            } else if storage.path.join(DIRTY).exists() {
+                storage.recover()?;
+            }
+        }
+        for name in ["tmp", "used"] {
+            fs::create_dir_all(path.join(name)).at(&path)?;
+        }
+        if !path.join(BOOT).exists() {
+            fs::write(path.join(BOOT), boot_id).at(&path)?;
+        }
+        fs::write(path.join(DIRTY), "").at(&path)?;
+        let scratch = path.join("no-sync");
+        cache::remove(&scratch).at(&scratch)?;
+        // Without these mounts the build is only slower.
+        let mount = |name| NoSync::mount(&path.join(name), &scratch.join(name)).ok();
+        let mounts = METADATA.iter().filter_map(mount).collect();
+        Ok(Self {
+            inputs,
+            path,
+            mounts,
+        })
+    }
+
+    fn is_expired(&self, boot_id: &str) -> bool {
+        let file = self.path.join(BOOT);
+        let created = file.metadata().and_then(|metadata| metadata.modified());
+        created.is_ok_and(|time| {
+            read(&file) != boot_id || time.elapsed().is_ok_and(|age| age > MAX_AGE)
+        })
+    }
+
+    pub(super) fn command(&self, arguments: &[&str]) -> Command {
+        let inputs = &self.inputs.directory;
+        // Killing the first process of a PID namespace kills all others in it.
+        let mut command = Command::new("unshare");
+        command.args(["--pid", "--kill-child", "--mount-proc", "buildah"]);
+        command.env("TMPDIR", self.path.join("tmp"));
+        command.arg("--root").arg(self.path.join("root"));
+        command.arg("--runroot").arg(self.path.join("run"));
+        // No device cgroup guards the device nodes in layers, hence `nodev`. The option also
+        // replaces the `metacopy=on` of some distributions, with which a commit scans all layers.
+        command.args([
+            "--storage-driver=overlay",
+            "--storage-opt=overlay.mountopt=nodev",
+        ]);
+        command.arg("--cgroup-manager=cgroupfs");
+        command
+            .arg("--registries-conf")
+            .arg(inputs.join(registries::FILE));
+        // The machine's aliases would send some short names to other registries than docker.io.
+        command
+            .arg("--registries-conf-dir")
+            .arg(inputs.join("none"));
+        command
+            .arg("--short-name-alias-conf")
+            .arg(inputs.join("aliases"));
+        command.args(arguments);
+        command
+    }
+
+    pub(super) fn capture(&self, arguments: &[&str]) -> Result<String, Error> {
+        process::capture("buildah", self.command(arguments))
+    }
+
+    /// Removes what an interrupted build left, or the whole storage if it is damaged.
+    pub(super) fn recover(mut self) -> Result<(), Error> {
+        self.mounts.clear();
+        self.remove_leftovers().or_else(|_| self.discard())
+    }
+
+    fn remove_leftovers(&self) -> Result<(), Error> {
+        // This directory records mounts of a namespace that no longer exists.
+        cache::remove(&self.path.join("run")).at(&self.path)?;
+        for path in cache::list(&self.path.join("tmp")).at(&self.path)? {
+            let name = path.file_name().unwrap_or_default().to_string_lossy();
+            // These hold the contents of `RUN --mount=type=cache`.
+            if !name.starts_with("buildah-cache") {
+                cache::remove(&path).at(&path)?;
+            }
+        }
+        self.capture(&["rm", "--all"])?;
+        // `rm` skips a half-created container, and the listing fails on a half-written image.
+        if !self
+            .capture(&["containers", "--all", "--quiet"])?
+            .is_empty()
+        {
+            return Err(std::io::ErrorKind::DirectoryNotEmpty).at(&self.path);
+        }
+        self.capture(&["images", "--quiet"])?;
+        cache::remove(&self.path.join(DIRTY)).at(&self.path)
+    }
+
+    pub(super) fn discard(mut self) -> Result<(), Error> {
+        self.mounts.clear();
+        cache::discard(&self.path).at(&self.path)
+    }
+
+    /// Records the `images` that the latest build of `service` used, and prunes periodically.
+    pub(super) fn finish(self, service: &str, images: &[String]) -> Result<(), Error> {
+        fs::write(self.path.join("used").join(service), images.join("\n")).at(&self.path)?;
+        let counter = self.path.join("builds");
+        let builds = (read(&counter).parse().unwrap_or(0) + 1) % BUILDS_PER_PRUNE;
+        fs::write(&counter, builds.to_string()).at(&counter)?;
+        if builds == 0 {
+            self.prune()?;
+        }
+        cache::remove(&self.path.join(DIRTY)).at(&self.path)
+    }
+
+    /// `rmi --prune` would also remove the earlier stages of current multi-stage builds.
+    fn prune(&self) -> Result<(), Error> {
+        let files = cache::list(&self.path.join("used")).at(&self.path)?;
+        let used: Vec<_> = files.iter().map(|file| read(file)).collect();
+        let is_used = |id: &str| {
+            used.iter()
+                .flat_map(|ids| ids.lines())
+                .any(|used| id.starts_with(used))
+        };
+        let dangling = self.capture(&["images", "--quiet", "--filter=dangling=true"])?;
+        let unused: Vec<_> = dangling.lines().filter(|id| !is_used(id)).collect();
+        if !unused.is_empty() {
+            self.capture(&[&["rmi"], &unused[..]].concat())?;
+        }
+        Ok(())
+    }
+}
+
+fn read(path: &Path) -> String {
+    fs::read_to_string(path).unwrap_or_default()
+}

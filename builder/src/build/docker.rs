@@ -1,0 +1,61 @@
+//! Builds with a running Docker engine.
+
+use std::process::Command;
+
+use fleet_images::archive::Archive;
+
+use super::inputs::Inputs;
+use super::process;
+use crate::error::{At as _, Error};
+use crate::{Built, cache, output, sha256};
+
+pub(super) fn version() -> Option<String> {
+    process::probe(
+        "docker",
+        &["version", "--format=Docker {{.Server.Version}}"],
+    )
+}
+
+pub(super) fn build(inputs: &Inputs) -> Result<Built, Error> {
+    let job = inputs.job;
+    let docker = |arguments: &[&str]| {
+        let mut command = Command::new("docker");
+        command
+            .env("DOCKER_BUILDKIT", "1")
+            .env("DOCKER_CONFIG", &inputs.directory)
+            .args(arguments);
+        command
+    };
+    // Several nodes can share an engine, and each runs one job at a time.
+    let tag = format!(
+        "fleet-build:{:.16}",
+        sha256(job.cache.as_os_str().as_encoded_bytes())
+    );
+    let remove_image = || drop(process::capture("docker", docker(&["rmi", &tag])));
+    // A killed job may have left its image. BuildKit keeps its cache without it.
+    remove_image();
+    let mut build = docker(&["build", "--progress=plain"]);
+    build.args(inputs.spec.no_cache.then_some("--pull"));
+    inputs.add_arguments(&mut build, &tag);
+    process::stream("docker", build, inputs, |_| ())?;
+
+    let path = job.output.join("image.tar");
+    let mut save = docker(&["save", &tag, "--output"]);
+    save.arg(&path);
+    let saved = process::stream("docker", save, inputs, |_| ());
+    remove_image();
+    saved?;
+
+    let archive = Archive::open(&path)?;
+    let config = archive.raw_config().to_vec();
+    let new_layers = output::missing_layers(job, &output::parse_config(&config)?)
+        .iter()
+        .map(|(_, id)| output::write_layer(&job.output, id, |blob| archive.encode_layer(id, blob)))
+        .collect::<Result<_, _>>()?;
+    cache::remove(&path).at(&path)?;
+    Ok(Built {
+        config,
+        pinned: None,
+        new_layers,
+    })
+}

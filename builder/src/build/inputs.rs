@@ -1,0 +1,141 @@
+//! The files and options that buildah and Docker both take.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use serde_json::json;
+
+use super::mounts;
+use crate::error::{At as _, Error};
+use crate::{Dockerfile, Job};
+
+const MAX_TEXT: u64 = 1 << 20;
+pub(super) const LOGINS: &str = "config.json";
+pub(super) const IGNORE_FILE: &str = "Dockerfile.dockerignore";
+
+pub(super) struct Inputs<'a> {
+    pub job: &'a Job,
+    pub spec: &'a Dockerfile,
+    pub text: String,
+    /// In memory and visible only to the job, because it holds secrets and passwords.
+    pub directory: PathBuf,
+}
+
+impl<'a> Inputs<'a> {
+    pub(super) fn write(job: &'a Job, spec: &'a Dockerfile, text: String) -> Result<Self, Error> {
+        spec.args
+            .keys()
+            .chain(spec.secrets.keys())
+            .try_for_each(|name| check_name(name))?;
+        let directory = job.output.join("inputs");
+        mounts::tmpfs(&directory)?;
+        let inputs = Self {
+            job,
+            spec,
+            text,
+            directory,
+        };
+        inputs.add_file("Dockerfile", &inputs.text)?;
+        inputs.add_file(IGNORE_FILE, &ignore_rules(spec)?)?;
+        inputs.add_file(LOGINS, &logins(job))?;
+        for (name, value) in &spec.secrets {
+            inputs.add_file(&format!("secret-{name}"), value)?;
+        }
+        Ok(inputs)
+    }
+
+    pub(super) fn add_file(&self, name: &str, content: &str) -> Result<(), Error> {
+        let path = self.directory.join(name);
+        fs::write(&path, content).at(path)
+    }
+
+    /// Completes a `build` command.
+    pub(super) fn add_arguments(&self, command: &mut Command, tag: &str) {
+        command.args(["--network=host", "--tag", tag, "--file"]);
+        command.arg(self.directory.join("Dockerfile"));
+        for (name, value) in &self.spec.args {
+            command.arg(format!("--build-arg={name}={value}"));
+        }
+        let directory = self.directory.display();
+        for name in self.spec.secrets.keys() {
+            command.arg(format!("--secret=id={name},src={directory}/secret-{name}"));
+        }
+        command.args(
+            self.spec
+                .target
+                .iter()
+                .map(|stage| format!("--target={stage}")),
+        );
+        command.args(self.spec.no_cache.then_some("--no-cache"));
+        command.arg(&self.spec.context);
+    }
+}
+
+fn check_name(name: &str) -> Result<(), Error> {
+    let allowed = |c: char| c.is_ascii_alphanumeric() || "_-.".contains(c);
+    if (1..=200).contains(&name.len()) && name.chars().all(allowed) {
+        return Ok(());
+    }
+    Err(Error::InvalidInput(format!(
+        "{name:?} is not a valid name for a build argument or secret; use 1 to 200 letters, digits, '_', '-' and '.'"
+    )))
+}
+
+/// The path of a file as the user knows it.
+pub(super) fn display_name(spec: &Dockerfile, path: &Path) -> String {
+    let shared = spec
+        .context
+        .ancestors()
+        .find_map(|base| path.strip_prefix(base).ok());
+    shared.unwrap_or(path).display().to_string()
+}
+
+/// Reads a file, without its byte order mark and with LF line ends.
+pub(super) fn read_text(spec: &Dockerfile, path: &Path) -> Result<String, Error> {
+    let invalid = |problem| Error::InvalidInput(format!("{} {problem}", display_name(spec, path)));
+    if !path.is_file() {
+        return Err(invalid(
+            "is missing or not a file; check `build` in the manifest",
+        ));
+    }
+    if path.metadata().at(path)?.len() > MAX_TEXT {
+        return Err(invalid("is larger than 1 MiB; shorten it"));
+    }
+    let bytes = fs::read(path).at(path)?;
+    if bytes.contains(&0) {
+        return Err(invalid("is binary or UTF-16; save it as UTF-8"));
+    }
+    let text = String::from_utf8_lossy(&bytes);
+    Ok(text.trim_start_matches('\u{feff}').replace("\r\n", "\n"))
+}
+
+fn ignore_rules(spec: &Dockerfile) -> Result<String, Error> {
+    let candidates = [
+        spec.file.with_added_extension("dockerignore"),
+        spec.context.join(".dockerignore"),
+    ];
+    match candidates.iter().find(|path| path.is_file()) {
+        // Docker trims each pattern; buildah does not.
+        Some(path) => Ok(read_text(spec, path)?
+            .lines()
+            .flat_map(|line| [line.trim(), "\n"])
+            .collect()),
+        None => Ok(String::new()),
+    }
+}
+
+/// The logins in the format of Docker's `config.json`.
+fn logins(job: &Job) -> String {
+    let entries = job.registries.iter().filter_map(|registry| {
+        let (user, password) = registry.login.as_ref()?;
+        let key = match registry.server.as_str() {
+            "docker.io" => "https://index.docker.io/v1/",
+            other => other,
+        };
+        let auth = BASE64_STANDARD.encode(format!("{user}:{password}"));
+        Some((key.to_owned(), json!({ "auth": auth })))
+    });
+    json!({ "auths": entries.collect::<serde_json::Map<_, _>>() }).to_string()
+}

@@ -1,0 +1,99 @@
+//! Why a job fails. Users read these messages.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Error {
+    #[error("cannot pull {image}: {cause}")]
+    Pull { image: String, cause: Box<Error> },
+    #[error("{0}; write it as [HOST/]NAME[:TAG][@sha256:DIGEST]")]
+    Reference(#[from] oci_spec::distribution::ParseError),
+    #[error(
+        "the rate limit of {server} is reached{details}; try again later, log in with `fleet \
+         registries add {server} --username USER`, or use a mirror with `fleet registries add \
+         {server} --mirror HOST`"
+    )]
+    RateLimited { server: String, details: String },
+    #[error(
+        "{server} refused the login of {user}; enter a valid password with `fleet registries add \
+         {server} --username {user}`"
+    )]
+    LoginRefused { server: String, user: String },
+    #[error(
+        "{server} denied access: the image is private or does not exist; check the name, or log \
+         in as a user with access: `fleet registries add {server} --username USER`"
+    )]
+    Denied { server: String },
+    #[error("{server} does not have this image; check the name and the tag")]
+    NotFound { server: String },
+    #[error(
+        "cannot reach {server}: {cause}; check the name and the network of this node, or use a \
+         mirror with `fleet registries add {server} --mirror HOST`"
+    )]
+    Unreachable { server: String, cause: String },
+    #[error(
+        "TLS with {server} failed: {cause}; install its CA certificate on the workers, or allow \
+         plain HTTP and unverified certificates with `fleet registries add {server} --insecure`"
+    )]
+    Tls { server: String, cause: String },
+    #[error("{server} sent an invalid response: {cause}; check the registry and the image in it")]
+    InvalidResponse { server: String, cause: String },
+    #[error(
+        "the image is for {found}, but this node runs linux/{}; use an image for that platform",
+        fleet_images::host_architecture()
+    )]
+    Platform { found: String },
+    #[error("{0}")]
+    NoBuilder(String),
+    #[error("{0}")]
+    InvalidInput(String),
+    #[error("{file}, line {line}: {problem}")]
+    Dockerfile {
+        file: String,
+        line: usize,
+        problem: String,
+    },
+    #[error("{program} failed: {message}")]
+    Program {
+        program: &'static str,
+        message: String,
+    },
+    #[error("{0}; the build cache was removed, build again")]
+    DamagedCache(Box<Error>),
+    #[error("disk is full: cannot write {0}; free some space on this node")]
+    DiskFull(PathBuf),
+    #[error("{path}: {cause}")]
+    Io { path: PathBuf, cause: io::Error },
+    #[error(transparent)]
+    Config(#[from] fleet_images::ConfigError),
+    #[error(transparent)]
+    Image(#[from] fleet_images::Error),
+}
+
+impl Error {
+    pub(crate) fn is_disk_full(&self) -> bool {
+        match self {
+            Self::DiskFull(_) => true,
+            Self::Image(error) => error.is_disk_full(),
+            _ => false,
+        }
+    }
+}
+
+/// Adds the path to an I/O error.
+pub(crate) trait At<T> {
+    fn at(self, path: impl AsRef<Path>) -> Result<T, Error>;
+}
+
+impl<T, E: Into<io::Error>> At<T> for Result<T, E> {
+    fn at(self, path: impl AsRef<Path>) -> Result<T, Error> {
+        self.map_err(|cause| {
+            let (path, cause) = (path.as_ref().to_owned(), cause.into());
+            match cause.kind() {
+                io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => Error::DiskFull(path),
+                _ => Error::Io { path, cause },
+            }
+        })
+    }
+}

@@ -1,0 +1,89 @@
+//! The input of one build or pull.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::net::IpAddr;
+use std::path::PathBuf;
+
+use serde::{Deserialize, Serialize};
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Job {
+    pub source: Source,
+    pub registries: Vec<Registry>,
+    /// The diffIDs (hex digits) that the cluster has. They are neither downloaded nor exported.
+    pub known_layers: BTreeSet<String>,
+    /// Kept between jobs; created if it is missing.
+    pub cache: PathBuf,
+    /// An empty private directory, which the caller removes.
+    pub output: PathBuf,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Source {
+    Registry { reference: String },
+    Dockerfile(Dockerfile),
+}
+
+/// Both paths are absolute.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Dockerfile {
+    pub context: PathBuf,
+    pub file: PathBuf,
+    pub args: BTreeMap<String, String>,
+    pub secrets: BTreeMap<String, String>,
+    pub target: Option<String>,
+    pub no_cache: bool,
+    /// `app/service`. The services of one app share a cache.
+    pub cache_key: String,
+}
+
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Registry {
+    /// `docker.io` or `host:5000`.
+    pub server: String,
+    /// User name and password.
+    pub login: Option<(String, String)>,
+    pub mirrors: Vec<String>,
+    /// Allows plain HTTP and unverified certificates.
+    pub insecure: bool,
+}
+
+impl Job {
+    /// The settings for `server`, which need not be configured.
+    pub(crate) fn registry(&self, server: &str) -> Registry {
+        let mut configured = self.registries.iter();
+        let found = configured.find(|registry| registry.server.eq_ignore_ascii_case(server));
+        let mut registry = found.cloned().unwrap_or_default();
+        registry.server = server.to_owned();
+        registry.insecure |= is_loopback(server);
+        registry
+    }
+}
+
+pub(crate) fn is_loopback(server: &str) -> bool {
+    let host = match server.strip_prefix('[') {
+        Some(rest) => rest.split(']').next(),
+        None => server.split(':').next(),
+    };
+    host.is_some_and(|host| {
+        host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
+    })
+}
+
+impl fmt::Debug for Dockerfile {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Dockerfile")
+            .field("file", &self.file)
+            .field("cache_key", &self.cache_key)
+            .finish_non_exhaustive()
+    }
+}
+
+impl fmt::Debug for Registry {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Registry")
+            .field("server", &self.server)
+            .finish_non_exhaustive()
+    }
+}

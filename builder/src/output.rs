@@ -1,0 +1,136 @@
+//! The output directory of a job: new layer blobs and the result file.
+
+use std::collections::BTreeSet;
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+
+use fleet_images::{ImageConfig, host_architecture, layer, space};
+use fleet_model::ids::Digest;
+use serde::{Deserialize, Serialize};
+
+use crate::Job;
+use crate::error::{At as _, Error};
+
+const RESULT: &str = "result.json";
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Built {
+    /// The image configuration as JSON.
+    pub config: Vec<u8>,
+    /// `name:tag@sha256:...` of a pulled image.
+    pub pinned: Option<String>,
+    /// The blobs of the layers that are not in [`Job::known_layers`].
+    pub new_layers: Vec<(Digest, PathBuf)>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Record {
+    config: String,
+    pinned: Option<String>,
+    new_layers: Vec<String>,
+}
+
+/// The image or the error message of a job. `None`: the job did not finish.
+pub fn result(output: &Path) -> io::Result<Option<Result<Built, String>>> {
+    let json = match fs::read(output.join(RESULT)) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+        other => other?,
+    };
+    let record: Record = match serde_json::from_slice(&json)? {
+        Ok(record) => record,
+        Err(message) => return Ok(Some(Err(message))),
+    };
+    let layers = record.new_layers.iter();
+    let layers = layers.map(|hex| Some((Digest::parse(hex)?, output.join(hex))));
+    Ok(Some(Ok(Built {
+        new_layers: layers
+            .collect::<Option<_>>()
+            .ok_or(io::ErrorKind::InvalidData)?,
+        config: record.config.into_bytes(),
+        pinned: record.pinned,
+    })))
+}
+
+pub(crate) fn write_result(output: &Path, outcome: &Result<Built, Error>) -> Result<(), Error> {
+    let record = outcome.as_ref().map(|built| Record {
+        config: String::from_utf8_lossy(&built.config).into_owned(),
+        pinned: built.pinned.clone(),
+        new_layers: built
+            .new_layers
+            .iter()
+            .map(|(id, _)| id.to_string())
+            .collect(),
+    });
+    let temporary = output.join("result.tmp");
+    let json = serde_json::to_vec(&record.map_err(Error::to_string)).at(&temporary)?;
+    fs::write(&temporary, json).at(&temporary)?;
+    fs::rename(&temporary, output.join(RESULT)).at(&temporary)
+}
+
+/// Parses an image configuration and checks that this node can run the image.
+pub(crate) fn parse_config(json: &[u8]) -> Result<ImageConfig, Error> {
+    let config = ImageConfig::parse(json)?;
+    if config.architecture != host_architecture() {
+        let found = format!("linux/{}", config.architecture);
+        return Err(Error::Platform { found });
+    }
+    Ok(config)
+}
+
+/// The layers that the cluster lacks, each once, with their position in the image.
+pub(crate) fn missing_layers(job: &Job, config: &ImageConfig) -> Vec<(usize, Digest)> {
+    let mut seen = BTreeSet::new();
+    let layers = config.layers.iter().cloned().enumerate();
+    layers
+        .filter(|(_, id)| !job.known_layers.contains(id.as_str()) && seen.insert(id.clone()))
+        .collect()
+}
+
+/// Converts the tar file `source`, which may be compressed, to a verified layer blob.
+pub(crate) fn encode_layer(
+    output: &Path,
+    id: &Digest,
+    source: &Path,
+) -> Result<(Digest, PathBuf), Error> {
+    let input = File::open(source).at(source)?;
+    write_layer(output, id, |blob| layer::encode(input, id, blob))
+}
+
+pub(crate) fn write_layer(
+    output: &Path,
+    id: &Digest,
+    encode: impl FnOnce(&mut dyn Write) -> Result<u64, fleet_images::Error>,
+) -> Result<(Digest, PathBuf), Error> {
+    let path = output.join(id.as_str());
+    let mut blob = BlobWriter {
+        file: File::create(&path).at(&path)?,
+        directory: output,
+        refused: None,
+    };
+    match encode(&mut blob) {
+        Ok(_) => Ok((id.clone(), path)),
+        Err(error) => Err(blob.refused.unwrap_or(error).into()),
+    }
+}
+
+/// Stops at the disk reserve, because the size of a blob is not known in advance.
+struct BlobWriter<'a> {
+    file: File,
+    directory: &'a Path,
+    refused: Option<fleet_images::Error>,
+}
+
+impl Write for BlobWriter<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if let Err(error) = space::ensure(self.directory, bytes.len() as u64) {
+            self.refused = Some(error);
+            return Err(io::ErrorKind::StorageFull.into());
+        }
+        self.file.write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.file.flush()
+    }
+}

@@ -1,0 +1,160 @@
+use fleet_images::ImageConfig;
+
+use crate::harness::{BASE, Node, assert_error};
+use crate::registry::Image;
+
+#[test]
+fn a_change_exports_one_layer_without_reading_the_others() {
+    let Some(mut node) = Node::new() else { return };
+    let text =
+        format!("\u{feff}{BASE}RUN echo old \\\n >/old\nCOPY app /\nHEALTHCHECK CMD [\"check\"]\n")
+            .replace('\n', "\r\n");
+    node.sh("mkdir context/app; touch context/app/ignored context/app/code");
+    node.write("context/.dockerignore", "\u{feff}app/ignored \r\n");
+    let first = node.build(&text).unwrap();
+    assert_eq!(
+        ImageConfig::parse(&first.config)
+            .unwrap()
+            .healthcheck
+            .unwrap()
+            .argv,
+        ["check"]
+    );
+    node.store(&first);
+    assert_eq!(
+        node.sh("cat layers/*/old; find layers -name ignored"),
+        "old"
+    );
+
+    // Reading this layer now fails.
+    node.sh("rm cache/*/root/overlay/*/diff/old");
+    node.write("context/app/code", "new");
+    let second = node.build(&text).unwrap();
+    node.store(&second);
+    assert_eq!(node.sh("cat layers/*/*"), "new");
+
+    node.job.known_layers.clear();
+    assert_error(node.build(&text), &["the build cache was removed"]);
+    assert_eq!(node.build(&text).unwrap().new_layers.len(), 3);
+}
+
+#[test]
+fn arguments_and_secrets_reach_the_target_stage() {
+    let Some(mut node) = Node::new() else { return };
+    node.spec.args.insert("TEXT".into(), "a, \"b\" $(c)".into());
+    node.spec
+        .secrets
+        .insert("TOKEN".into(), "s3cr3t-value".into());
+    node.spec.target = Some("first".into());
+    let built = node.build(
+        "FROM scratch AS first\nCOPY sh /bin/sh\nARG TEXT\n\
+         RUN --mount=type=secret,id=TOKEN,required echo \"$TEXT\" >/text; echo is $(cat /run/secrets/TOKEN)\n\
+         FROM first\nRUN false\n",
+    );
+    node.store(&built.unwrap());
+    assert_eq!(node.sh("cat layers/*/text"), node.spec.args["TEXT"]);
+    assert!(node.log().contains("is ***"));
+    assert_eq!(node.sh("grep -rl s3cr3t-value ."), "./job.json");
+}
+
+#[test]
+fn base_images_use_logins_and_mirrors() {
+    let Some(mut node) = Node::new() else { return };
+    let image = Image::new();
+    let _registry = image.start_docker_registry(&node);
+    let direct = "FROM 127.0.0.2:5000/library/app:1\n";
+    assert_error(node.build(direct), &["add 127.0.0.2:5000 --username"]);
+    assert!(node.log().contains("authentication required"));
+    node.configure("127.0.0.2:5000", Some("right"), &[]);
+    node.configure("docker.io", None, &["127.0.0.2:5000"]);
+    let built = node.build("FROM app:1\nRUN touch /new\n").unwrap();
+    assert_eq!(format!("sha256:{}", built.new_layers[0].0), image.layer);
+    assert_eq!(node.build(direct).unwrap().new_layers.len(), 1);
+}
+
+#[test]
+fn newer_syntax_works() {
+    let Some(mut node) = Node::new() else { return };
+    let built = node.build(
+        r#"FROM scratch
+copy --link sh /bin/sh
+RUN <<EOF
+# It's a comment.
+printf '%s\n' "one \
+two" >/a
+EOF
+RUN cat <<-'END' >/b && echo $((1 << 2)) " <<NO" >/c
+	$HOME
+	END
+HEALTHCHECK --start-interval=1s CMD true
+"#,
+    );
+    node.store(&built.unwrap());
+    assert_eq!(
+        node.sh("cat layers/*/a layers/*/b layers/*/c"),
+        "one two\n$HOME\n4  <<NO"
+    );
+}
+
+#[test]
+fn a_step_runs_again_only_if_its_mounted_files_changed() {
+    let Some(mut node) = Node::new() else { return };
+    let text = format!(
+        "{BASE}WORKDIR /app\nRUN --mount=type=cache,target=/cache --mount=source=lock,target=lock \
+         cat lock >>/cache/all; cp /cache/all /all\n"
+    );
+    for content in ["a", "a", "b"] {
+        node.write("context/lock", content);
+        let built = node.build(&text).unwrap();
+        node.store(&built);
+    }
+    assert_eq!(node.sh("cat layers/*/all"), "ab");
+}
+
+#[test]
+fn mistakes_are_reported_with_their_place() {
+    let Some(mut node) = Node::new() else { return };
+    for (text, expected) in [
+        ("RUN exit 7", ["RUN exit 7", "status 7"]),
+        ("COPY absent /", ["COPY absent", "no such file"]),
+        ("\nRUN <<EOF\ntrue", ["Dockerfile, line 4", "does not end"]),
+        ("RUN --security=sandbox true", ["line 3", "Docker engine"]),
+        ("\0", ["Dockerfile", "UTF-8"]),
+    ] {
+        assert_error(node.build(&format!("{BASE}{text}")), &expected);
+    }
+    node.spec.secrets.insert("a,b".into(), String::new());
+    assert_error(node.build(BASE), &["\"a,b\" is not a valid name"]);
+}
+
+#[test]
+fn pruning_keeps_all_stages_of_the_latest_build() {
+    let Some(mut node) = Node::new() else { return };
+    let text = format!("{BASE}FROM scratch\nCOPY --from=0 /bin/sh /\nCOPY code /\n");
+    for content in ["old", "new"] {
+        node.write("context/code", content);
+        node.build(&text).unwrap();
+        node.sh("printf 9 | tee cache/*/builds");
+    }
+    assert_eq!(node.sh("cat cache/*/root/overlay/*/diff/code"), "new");
+    node.build(&text).unwrap();
+    assert_eq!(node.log().matches("Using cache").count(), 3);
+}
+
+#[test]
+fn the_cache_is_not_used_on_request_by_other_apps_or_after_a_boot() {
+    let Some(mut node) = Node::new() else { return };
+    let is_cached = |node: &mut Node| {
+        node.build(BASE).unwrap();
+        node.log().contains("Using cache")
+    };
+    assert!(!is_cached(&mut node));
+    node.spec.cache_key = "shop/worker".into();
+    assert!(is_cached(&mut node));
+    node.spec.cache_key = "blog/web".into();
+    assert!(!is_cached(&mut node));
+    node.sh("echo earlier | tee cache/*/boot");
+    assert!(!is_cached(&mut node));
+    node.spec.no_cache = true;
+    assert!(!is_cached(&mut node));
+}

@@ -1,0 +1,80 @@
+use std::fs;
+use std::path::Path;
+
+use crate::harness::{BASE, Node, assert_error, wait_for};
+
+#[test]
+fn a_killed_build_leaves_nothing_and_the_next_one_works() {
+    let Some(mut node) = Node::new() else { return };
+    let root = node.sh("findmnt -nft cgroup2 -o TARGET || true");
+    let cgroup = Path::new(&root).join(format!("fleet-builder-test-{}", std::process::id()));
+    if root.is_empty() || fs::create_dir(&cgroup).is_err() {
+        return eprintln!("SKIPPED: no writable cgroup v2 hierarchy");
+    }
+    node.cgroup = Some(cgroup.clone());
+    node.spec
+        .secrets
+        .insert("TOKEN".into(), "s3cr3t-value".into());
+    let members = || fs::read_to_string(cgroup.join("cgroup.procs")).unwrap();
+    let text = format!("{BASE}RUN --mount=type=secret,id=TOKEN echo step $((6*7)); sleep 600\n");
+    for moment in ["STEP 1", "STEP 2", "STEP 3", "step 42"] {
+        let job = node.start_build(&text);
+        wait_for(moment, || node.log().contains(moment));
+        if moment == "step 42" {
+            let read = |pid: &str, file| {
+                fs::read_to_string(format!("/proc/{pid}/{file}")).unwrap_or_default()
+            };
+            let own = read(&job.0.id().to_string(), "cgroup");
+            wait_for("the step in the job's cgroups", || {
+                members()
+                    .lines()
+                    .any(|pid| read(pid, "cmdline").contains("sleep") && read(pid, "cgroup") == own)
+            });
+            assert!(
+                !members()
+                    .lines()
+                    .any(|pid| read(pid, "cmdline").contains("s3cr3t"))
+            );
+        }
+        wait_for("the processes to end", || {
+            fs::write(cgroup.join("cgroup.kill"), "1").unwrap();
+            members().is_empty()
+        });
+        assert_eq!(fleet_builder::result(&node.job.output).unwrap(), None);
+        assert_eq!(node.sh("grep -cF \"$PWD\" /proc/self/mounts"), "1");
+    }
+    node.build(BASE).unwrap();
+    assert!(node.log().contains("Using cache"));
+    assert_eq!(
+        node.sh("cat cache/*/root/overlay-containers/containers.json; ls cache/*/tmp"),
+        "[]"
+    );
+    assert_eq!(node.sh("grep -rl s3cr3t-value ."), "./job.json");
+}
+
+#[test]
+fn a_build_stops_at_the_disk_reserve_and_frees_its_space() {
+    let Some(mut node) = Node::new() else { return };
+    let text = format!("{BASE}RUN dd if=/dev/zero of=/big bs=1M count=90; sleep 600\n");
+    assert_error(node.build(&text), &["disk is full"]);
+    assert_eq!(node.sh("find cache -name big"), "");
+    node.build(BASE).unwrap();
+}
+
+#[test]
+fn the_cache_is_pruned_by_age_and_by_disk_pressure() {
+    let Some(node) = Node::new() else { return };
+    node.sh("for days in 1 2 3 15; do
+        mkdir -p cache/$days; fallocate -l 5M cache/$days/file; touch -d \"-$days days\" cache/$days
+    done");
+    // Another test's child process can hold the lock of the previous call until it executes.
+    let prune_to = |expected| {
+        wait_for(expected, || {
+            fleet_builder::prune(&node.job.cache).unwrap();
+            node.sh("ls -m cache") == expected
+        })
+    };
+    prune_to("1, 2, 3");
+    node.sh("fallocate -l 70M filler");
+    prune_to("1");
+}

@@ -1,0 +1,194 @@
+//! A node with its own disk and a network that has only loopback.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command};
+use std::time::{Duration, Instant};
+
+use fleet_builder::{Built, Dockerfile, Job, Registry, Source};
+use rustix::thread::UnshareFlags;
+
+pub(crate) const BASE: &str = "FROM scratch\nCOPY sh /bin/sh\n";
+
+pub(crate) struct Node {
+    directory: tempfile::TempDir,
+    pub job: Job,
+    pub spec: Dockerfile,
+    /// Jobs run in this cgroup.
+    pub cgroup: Option<PathBuf>,
+}
+
+/// Killed when dropped.
+pub(crate) struct Process(pub Child);
+
+impl Node {
+    /// Moves the test's thread to new namespaces, so that tests can use the same ports.
+    pub(crate) fn new() -> Option<Self> {
+        for program in ["buildah", "runc", "busybox", "docker-registry", "skopeo"] {
+            if !Path::new("/bin").join(program).exists() {
+                eprintln!("SKIPPED: {program} is not installed");
+                return None;
+            }
+        }
+        #[expect(deprecated, reason = "only unsharing the descriptor table is unsound")]
+        if let Err(error) = rustix::thread::unshare(UnshareFlags::NEWNET | UnshareFlags::NEWNS) {
+            eprintln!("SKIPPED: creating namespaces requires root: {error}");
+            return None;
+        }
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path();
+        let job = Job {
+            source: Source::Registry {
+                reference: String::new(),
+            },
+            registries: Vec::new(),
+            known_layers: [].into(),
+            cache: path.join("cache"),
+            output: path.join("output"),
+        };
+        let spec = Dockerfile {
+            context: path.join("context"),
+            file: path.join("context/Dockerfile"),
+            args: BTreeMap::new(),
+            secrets: BTreeMap::new(),
+            target: None,
+            no_cache: false,
+            cache_key: "shop/web".into(),
+        };
+        let node = Self {
+            directory,
+            job,
+            spec,
+            cgroup: None,
+        };
+        node.sh(
+            "mount --make-rprivate / && mount --make-shared -t tmpfs -o size=100M disk \"$PWD\"",
+        );
+        node.sh("busybox ip link set lo up && mkdir context && cp /bin/busybox context/sh");
+        Some(node)
+    }
+
+    pub(crate) fn path(&self, name: &str) -> PathBuf {
+        self.directory.path().join(name)
+    }
+
+    pub(crate) fn write(&self, name: &str, content: impl AsRef<[u8]>) {
+        fs::write(self.path(name), content).unwrap();
+    }
+
+    #[track_caller]
+    pub(crate) fn sh(&self, script: &str) -> String {
+        let output = Command::new("sh")
+            .args(["-ec", script])
+            .current_dir(&self.directory)
+            .output()
+            .unwrap();
+        assert!(output.status.success(), "{script}: {output:?}");
+        String::from_utf8(output.stdout).unwrap().trim().to_owned()
+    }
+
+    pub(crate) fn configure(&mut self, server: &str, password: Option<&str>, mirrors: &[&str]) {
+        self.job.registries.retain(|other| other.server != server);
+        self.job.registries.push(Registry {
+            server: server.into(),
+            login: password.map(|password| ("ann".into(), password.into())),
+            mirrors: mirrors.iter().map(ToString::to_string).collect(),
+            insecure: false,
+        });
+    }
+
+    fn start(&mut self, source: Source) -> Process {
+        self.job.source = source;
+        self.sh("rm -rf output && mkdir output");
+        self.write("job.json", serde_json::to_vec(&self.job).unwrap());
+        let members = self
+            .cgroup
+            .as_ref()
+            .map_or("/dev/null".into(), |path| path.join("cgroup.procs"));
+        let child = Command::new("sh")
+            .args([
+                "-ec",
+                r#"echo 0 >"$1"; exec "$0" --ignored --quiet --nocapture job_process"#,
+            ])
+            .args([std::env::current_exe().unwrap(), members])
+            .env_clear()
+            .env("PATH", "/usr/sbin:/usr/bin:/sbin:/bin")
+            .env(
+                "DOCKER_HOST",
+                format!("unix://{}", self.path("no-engine").display()),
+            )
+            .env("FLEET_TEST_JOB", self.path("job.json"))
+            .stdout(File::create(self.path("log")).unwrap())
+            .spawn();
+        Process(child.unwrap())
+    }
+
+    fn finish(&self, mut process: Process) -> Result<Built, String> {
+        wait_for("the job to end", || process.0.try_wait().unwrap().is_some());
+        eprintln!("{}", self.log());
+        fleet_builder::result(&self.job.output).unwrap().unwrap()
+    }
+
+    pub(crate) fn pull(&mut self, reference: &str) -> Result<Built, String> {
+        let process = self.start(Source::Registry {
+            reference: reference.into(),
+        });
+        self.finish(process)
+    }
+
+    pub(crate) fn start_build(&mut self, dockerfile: &str) -> Process {
+        self.write("context/Dockerfile", dockerfile);
+        self.start(Source::Dockerfile(self.spec.clone()))
+    }
+
+    pub(crate) fn build(&mut self, dockerfile: &str) -> Result<Built, String> {
+        let process = self.start_build(dockerfile);
+        self.finish(process)
+    }
+
+    pub(crate) fn log(&self) -> String {
+        String::from_utf8_lossy(&fs::read(self.path("log")).unwrap()).into_owned()
+    }
+
+    /// Unpacks the new layers below `layers` and makes them known to the cluster.
+    pub(crate) fn store(&mut self, built: &Built) {
+        self.sh("rm -rf layers && mkdir layers");
+        for (id, blob) in &built.new_layers {
+            let directory = self.path("layers").join(id.as_str());
+            fleet_images::layer::unpack(File::open(blob).unwrap(), id, &directory).unwrap();
+            self.job.known_layers.insert(id.to_string());
+        }
+    }
+}
+
+impl Drop for Node {
+    fn drop(&mut self) {
+        if let Some(cgroup) = &self.cgroup {
+            let _ = fs::write(cgroup.join("cgroup.kill"), "1");
+            wait_for("an empty cgroup", || fs::remove_dir(cgroup).is_ok());
+        }
+        let _ = rustix::mount::unmount(self.directory.path(), rustix::mount::UnmountFlags::DETACH);
+    }
+}
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+pub(crate) fn wait_for(what: &str, mut condition: impl FnMut() -> bool) {
+    let deadline = Instant::now() + Duration::from_secs(120);
+    while !condition() {
+        assert!(Instant::now() < deadline, "timed out waiting for {what}");
+        std::thread::sleep(Duration::from_millis(20));
+    }
+}
+
+#[track_caller]
+pub(crate) fn assert_error(outcome: Result<Built, String>, parts: &[&str]) {
+    let message = outcome.map(drop).unwrap_err();
+    assert!(parts.iter().all(|part| message.contains(part)), "{message}");
+}

@@ -1,0 +1,100 @@
+//! Keeps the firewall and forwarding in the state that the machine's containers need.
+
+use std::fs::File;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::Path;
+use std::sync::{Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use super::forwarding::Forwarding;
+use super::ruleset::{self, Ruleset};
+use super::{Error, iptables, nftables};
+
+/// Serializes the keepers and agents of all nodes on the machine.
+const LOCK: &str = "/run/fleet-network.lock";
+/// How often to retry after an error, and to check iptables-legacy, which has no change counter.
+const RECHECK: Duration = Duration::from_secs(10);
+/// The kernel removes a veth pair shortly after the last process of its namespace has exited.
+const TEARDOWN: Duration = Duration::from_secs(1);
+
+static LAST_RUN: Mutex<Option<Run>> = Mutex::new(None);
+
+struct Run {
+    /// Read before the run, so a change during the run causes another one.
+    state: State,
+    time: Instant,
+    result: Result<(), String>,
+}
+
+#[derive(PartialEq, Eq)]
+struct State {
+    forwarding: Forwarding,
+    generation: u32,
+    has_legacy: bool,
+}
+
+/// Adds what is missing if the machine has containers, and removes everything otherwise.
+pub(super) fn reconcile() -> Result<(), Error> {
+    let _lock = lock().map_err(Error::io(format!("lock {LOCK}")))?;
+    let forwarding = Forwarding::read()?;
+    let ruleset = Ruleset::read()?;
+    let needed = forwarding.has_containers;
+    // In this order, forwarding is never enabled without the table that restricts it.
+    if needed {
+        nftables::ensure_table(&ruleset, &forwarding.restricted)?;
+        forwarding.enable()?;
+    } else {
+        forwarding.disable()?;
+        nftables::remove_table(&ruleset)?;
+    }
+    nftables::set_exceptions(&ruleset, needed).and(iptables::set_exceptions(needed))
+}
+
+pub(super) fn reconcile_if_changed() -> Result<(), String> {
+    let forwarding = Forwarding::read().map_err(|error| error.to_string())?;
+    if !forwarding.has_containers && !forwarding.is_modified() {
+        return Ok(());
+    }
+    let state = State {
+        forwarding,
+        generation: ruleset::generation().map_err(|e| format!("cannot query nftables: {e}"))?,
+        has_legacy: iptables::is_in_use(),
+    };
+    let mut last = LAST_RUN.lock().unwrap_or_else(PoisonError::into_inner);
+    if let Some(run) = last.as_ref().filter(|run| run.state == state) {
+        let expires = state.has_legacy || run.result.is_err();
+        if !expires || run.time.elapsed() < RECHECK {
+            return run.result.clone();
+        }
+    }
+    let result = reconcile().map_err(|error| error.to_string());
+    // Forwarding has no counter: if this run enabled it, the same state later is a new change.
+    let is_stable = Forwarding::read().is_ok_and(|now| now == state.forwarding);
+    *last = is_stable.then(|| Run {
+        state,
+        time: Instant::now(),
+        result: result.clone(),
+    });
+    result
+}
+
+pub(super) fn remove_if_unused() -> Result<(), Error> {
+    if !rustix::process::geteuid().is_root() || !Path::new(LOCK).exists() {
+        return Ok(());
+    }
+    let start = Instant::now();
+    while Forwarding::read()?.has_containers {
+        if start.elapsed() > TEARDOWN {
+            return Ok(());
+        }
+        std::thread::sleep(TEARDOWN / 20);
+    }
+    reconcile()
+}
+
+fn lock() -> std::io::Result<File> {
+    let mut options = File::options();
+    let file = options.create(true).append(true).mode(0o600).open(LOCK)?;
+    file.lock()?;
+    Ok(file)
+}

@@ -1,0 +1,69 @@
+//! The network from which containers get their addresses.
+
+use std::net::{IpAddr, Ipv4Addr};
+
+use fleet_model::network::Network;
+
+use super::routes::Route;
+use super::{Error, INTERFACE_PREFIX};
+
+const DEFAULT: &str = "10.231.0.0/16";
+/// The last one, reserved for benchmarks, is for machines that route all private networks.
+const ALTERNATIVES: [&str; 3] = ["172.29.224.0/20", "192.168.224.0/20", "198.19.0.0/16"];
+
+/// Returns the configured range, or the first default that no route overlaps.
+pub(super) fn select(configured: Option<&str>, routes: &[Route]) -> Result<Network, Error> {
+    let check = |text| {
+        let range = parse(text)?;
+        let conflicts = |route: &&Route| {
+            // Shorter prefixes are default routes, which VPNs split into halves. An operator may
+            // also take the range out of a larger network behind a gateway.
+            let may_cover =
+                route.prefix_length < 8 || (configured.is_some() && route.gateway.is_some());
+            let overlaps = range.covers(&route.destination)
+                || (route.destination.covers(&range) && !may_cover);
+            overlaps && !route.interface.starts_with(INTERFACE_PREFIX)
+        };
+        match routes.iter().find(conflicts) {
+            None => Ok(range),
+            Some(route) => Err(Error::RangeInUse {
+                range,
+                route: route.destination,
+                interface: route.interface.clone(),
+            }),
+        }
+    };
+    let alternative = || ALTERNATIVES.into_iter().find_map(|text| check(text).ok());
+    match configured {
+        Some(text) => check(text),
+        None => check(DEFAULT).or_else(|error| alternative().ok_or(error)),
+    }
+}
+
+/// Every /31 of the range as (gateway, container address), starting at an offset given by `seed`.
+pub(super) fn pairs(range: Network, seed: u32) -> impl Iterator<Item = (Ipv4Addr, Ipv4Addr)> {
+    let (first, count) = extent(range);
+    (0..count).map(move |index| {
+        let gateway = first.to_bits() + 2 * (seed.wrapping_add(index) % count);
+        (gateway.into(), (gateway + 1).into())
+    })
+}
+
+fn parse(text: &str) -> Result<Network, Error> {
+    let usable = |range: &Network| {
+        let (first, pairs) = extent(*range);
+        matches!(first.octets()[0], 1..=126 | 128..=223) && (2..=1 << 23).contains(&pairs)
+    };
+    let range = text.trim().parse().ok().filter(usable);
+    range.ok_or_else(|| Error::InvalidRange(text.to_owned()))
+}
+
+/// The first address and the number of IPv4 address pairs.
+fn extent(range: Network) -> (Ipv4Addr, u32) {
+    match (range.first(), range.last()) {
+        (IpAddr::V4(first), IpAddr::V4(last)) => {
+            (first, (last.to_bits() - first.to_bits()).div_ceil(2))
+        }
+        _ => (Ipv4Addr::UNSPECIFIED, 0),
+    }
+}

@@ -1,0 +1,58 @@
+//! Passes connections to the ingress of the same node, so its requests bypass the proxy.
+//!
+//! The client connects to a unix socket named after the node port and sends nothing. The reply is
+//! one byte, the protocol version, with a connected TCP socket as `SCM_RIGHTS`. If the program does
+//! not accept, the proxy closes without a reply. The client is `ingress/src/handoff.rs`.
+
+use std::fs::{self, DirBuilder, File, Permissions};
+use std::io::{self, IoSlice};
+use std::mem::MaybeUninit;
+use std::os::fd::{AsFd, AsRawFd};
+use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
+use std::path::{Path, PathBuf};
+
+use rustix::net::{SendAncillaryBuffer, SendAncillaryMessage, SendFlags, sendmsg};
+use tokio::net::{TcpStream, UnixListener, UnixStream};
+
+const VERSION: u8 = 1;
+
+pub(super) struct Handoff {
+    listener: UnixListener,
+    path: PathBuf,
+}
+
+impl Handoff {
+    pub(super) fn bind(directory: &Path, node_port: u16) -> io::Result<Self> {
+        let mut builder = DirBuilder::new();
+        builder.recursive(true).mode(0o700).create(directory)?;
+        let path = directory.join(node_port.to_string());
+        // A killed keeper leaves its socket file behind.
+        let _ = fs::remove_file(&path);
+        // A socket address holds 108 bytes, and the directory's path may be longer.
+        let directory = File::open(directory)?;
+        let short_path = format!("/proc/self/fd/{}/{node_port}", directory.as_raw_fd());
+        let listener = UnixListener::bind(short_path)?;
+        fs::set_permissions(&path, Permissions::from_mode(0o600))?;
+        Ok(Self { listener, path })
+    }
+
+    pub(super) async fn accept(&self) -> io::Result<UnixStream> {
+        Ok(self.listener.accept().await?.0)
+    }
+}
+
+impl Drop for Handoff {
+    fn drop(&mut self) {
+        let _ = fs::remove_file(&self.path);
+    }
+}
+
+/// One byte always fits into a new socket. After an error the client falls back to the node port.
+pub(super) fn send(client: &UnixStream, connection: &TcpStream) {
+    let descriptors = [connection.as_fd()];
+    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
+    let mut control = SendAncillaryBuffer::new(&mut space);
+    control.push(SendAncillaryMessage::ScmRights(&descriptors));
+    let data = [IoSlice::new(&[VERSION])];
+    let _ = sendmsg(client, &data, &mut control, SendFlags::NOSIGNAL);
+}

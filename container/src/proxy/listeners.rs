@@ -1,0 +1,54 @@
+//! Lists the listening TCP sockets of a network namespace. See sock_diag(7).
+//!
+//! Test connections would appear in the program's log, and reading `/proc/net/tcp` takes
+//! milliseconds because it walks the connection table of the whole machine.
+
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+
+use crate::network::netlink::{Socket, attribute, field};
+
+const SOCK_DIAG_BY_FAMILY: u16 = 20;
+const TCPF_LISTEN: u32 = 1 << 10;
+const INET_DIAG_SKV6ONLY: u16 = 11;
+/// Size of `struct inet_diag_req_v2`.
+const REQUEST_SIZE: usize = 56;
+/// Size of `struct inet_diag_msg`, and the offsets of two of its fields.
+const REPLY_SIZE: usize = 72;
+const LOCAL_PORT: usize = 4;
+const LOCAL_ADDRESS: usize = 8;
+
+pub(super) struct Listeners(Socket);
+
+impl Listeners {
+    /// For the namespace of the calling thread.
+    pub(super) fn open() -> io::Result<Self> {
+        Socket::open(rustix::net::netlink::SOCK_DIAG).map(Self)
+    }
+
+    /// A dual-stack socket is listed with its IPv4 address.
+    pub(super) fn list(&self) -> io::Result<Vec<SocketAddr>> {
+        let mut addresses = Vec::new();
+        for family in [libc::AF_INET, libc::AF_INET6] {
+            let mut request = [0; REQUEST_SIZE];
+            request[..2].copy_from_slice(&[family as u8, libc::IPPROTO_TCP as u8]);
+            request[4..8].copy_from_slice(&TCPF_LISTEN.to_ne_bytes());
+            let Self(socket) = self;
+            for reply in socket.query(SOCK_DIAG_BY_FAMILY, libc::NLM_F_DUMP, &request)? {
+                addresses.push(local_address(family, &reply)?);
+            }
+        }
+        Ok(addresses)
+    }
+}
+
+fn local_address(family: i32, reply: &[u8]) -> io::Result<SocketAddr> {
+    let mut address = match family {
+        libc::AF_INET => IpAddr::from(field::<4>(reply, LOCAL_ADDRESS)?),
+        _ => IpAddr::from(field::<16>(reply, LOCAL_ADDRESS)?).to_canonical(),
+    };
+    if address.is_unspecified() && attribute(reply, REPLY_SIZE, INET_DIAG_SKV6ONLY) == Some(&[0]) {
+        address = Ipv4Addr::UNSPECIFIED.into();
+    }
+    Ok((address, u16::from_be_bytes(field(reply, LOCAL_PORT)?)).into())
+}

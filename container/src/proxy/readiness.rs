@@ -1,0 +1,113 @@
+//! Tracks whether the program listens on its port, and on which address.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
+use std::time::{Duration, Instant};
+
+use super::listeners::Listeners;
+use crate::network::routes;
+
+const SHORTEST_INTERVAL: Duration = Duration::from_millis(5);
+const LONGEST_INTERVAL: Duration = Duration::from_millis(250);
+const READY_INTERVAL: Duration = Duration::from_secs(1);
+/// A program may open a debug or metrics port shortly before its main port.
+const WRONG_PORT_GRACE: Duration = Duration::from_secs(3);
+const MAX_REPORTED_PORTS: usize = 8;
+
+pub(super) struct Readiness {
+    listeners: Listeners,
+    port: u16,
+    /// The address that the program has bound, and the one to connect to.
+    bound: Option<IpAddr>,
+    target: Option<SocketAddr>,
+    changed: Instant,
+    other_ports_since: Option<Instant>,
+    /// False after the warning, and after the program has listened on the right port.
+    may_warn: bool,
+}
+
+impl Readiness {
+    pub(super) fn new(port: u16) -> io::Result<Self> {
+        let listeners = Listeners::open()?;
+        listeners.list()?;
+        Ok(Self {
+            listeners,
+            port,
+            bound: None,
+            target: None,
+            changed: Instant::now(),
+            other_ports_since: None,
+            may_warn: true,
+        })
+    }
+
+    pub(super) fn target(&self) -> Option<SocketAddr> {
+        self.target
+    }
+
+    /// The time until the next check. It adds about 5 % to the program's start time.
+    pub(super) fn interval(&self) -> Duration {
+        match self.target {
+            Some(_) => READY_INTERVAL,
+            None => (self.changed.elapsed() / 20).clamp(SHORTEST_INTERVAL, LONGEST_INTERVAL),
+        }
+    }
+
+    pub(super) fn check(&mut self) -> io::Result<()> {
+        let listeners = self.listeners.list()?;
+        let bound = listeners
+            .iter()
+            .filter(|listener| listener.port() == self.port)
+            .map(SocketAddr::ip)
+            .min_by_key(|address| (address.is_loopback(), *address));
+        if bound != self.bound {
+            let address = bound.map(connect_address).transpose()?;
+            self.target = address.map(|address| (address, self.port).into());
+            self.bound = bound;
+            self.changed = Instant::now();
+            self.may_warn = false;
+        }
+        if listeners.is_empty() {
+            self.other_ports_since = None;
+        } else if self.may_warn {
+            self.warn_of_other_ports(&listeners);
+        }
+        Ok(())
+    }
+
+    fn warn_of_other_ports(&mut self, listeners: &[SocketAddr]) {
+        let since = self.other_ports_since.get_or_insert_with(Instant::now);
+        if since.elapsed() < WRONG_PORT_GRACE {
+            return;
+        }
+        self.may_warn = false;
+        let ports: BTreeSet<u16> = listeners.iter().map(SocketAddr::port).collect();
+        let ports = ports.iter().take(MAX_REPORTED_PORTS);
+        let ports: Vec<String> = ports.map(u16::to_string).collect();
+        super::log(&format!(
+            "the program listens on port {}, but the manifest has port {}; \
+             change `port` in the manifest or listen on $PORT",
+            ports.join(" and "),
+            self.port
+        ));
+    }
+}
+
+/// Prefers the container's own address for a wildcard, because it becomes the client address too.
+/// Programs such as PostgreSQL and Redis can be set to skip authentication for loopback clients.
+fn connect_address(bound: IpAddr) -> io::Result<IpAddr> {
+    if !bound.is_unspecified() {
+        return Ok(bound);
+    }
+    if bound.is_ipv6() {
+        return Ok(Ipv6Addr::LOCALHOST.into());
+    }
+    let Some(gateway) = routes::list()?.iter().find_map(|route| route.gateway) else {
+        return Ok(Ipv4Addr::LOCALHOST.into());
+    };
+    // Connecting a UDP socket selects the source address and sends nothing.
+    let socket = UdpSocket::bind((bound, 0))?;
+    socket.connect((gateway, 1))?;
+    Ok(socket.local_addr()?.ip())
+}

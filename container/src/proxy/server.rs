@@ -1,0 +1,126 @@
+//! The proxy's event loop.
+
+use std::io;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::io::AsyncReadExt;
+use tokio::net::{TcpStream, UnixStream};
+use tokio::sync::{Notify, oneshot, watch};
+use tokio::time::{sleep, timeout};
+
+use super::handoff::{self, Handoff};
+use super::node_port::NodePort;
+use super::readiness::Readiness;
+use super::relay::Relay;
+
+/// How long clients may take to receive the output of a program that has exited.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
+/// Connecting takes time only while the program's backlog is full.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
+/// Errors such as a lack of descriptors persist, and would otherwise cause a busy loop.
+const ERROR_PAUSE: Duration = Duration::from_millis(50);
+
+pub(super) struct Server {
+    port: NodePort,
+    handoff: Handoff,
+    readiness: Readiness,
+    connect_failed: Arc<Notify>,
+    /// Each relay holds a receiver until it has sent all output of the program.
+    unflushed: watch::Sender<()>,
+}
+
+impl Server {
+    pub(super) fn new(port: NodePort, handoff: Handoff, readiness: Readiness) -> Self {
+        Self {
+            port,
+            handoff,
+            readiness,
+            connect_failed: Arc::default(),
+            unflushed: watch::Sender::new(()),
+        }
+    }
+
+    pub(super) async fn run(mut self, stop: oneshot::Receiver<()>) {
+        tokio::select! {
+            _ = stop => {}
+            () = self.serve() => {}
+        }
+        self.port.close();
+        drop(self.handoff);
+        let _ = timeout(FLUSH_TIMEOUT, self.unflushed.closed()).await;
+    }
+
+    async fn serve(&mut self) {
+        let mut next_check = pin!(sleep(Duration::ZERO));
+        let mut last_error = None;
+        loop {
+            let result = tokio::select! {
+                client = self.port.accept() => client.map(|client| self.relay(client)),
+                client = self.handoff.accept() => client.map(|client| self.hand_off(client)),
+                () = self.connect_failed.notified() => {
+                    next_check.set(sleep(Duration::ZERO));
+                    Ok(())
+                }
+                () = &mut next_check => {
+                    let result = self.check();
+                    next_check.set(sleep(self.readiness.interval()));
+                    result
+                }
+            };
+            if let Err(error) = result {
+                if last_error.replace(error.kind()) != Some(error.kind()) {
+                    super::log(&format!("cannot accept on the node's port: {error}"));
+                }
+                sleep(ERROR_PAUSE).await;
+            }
+        }
+    }
+
+    fn check(&mut self) -> io::Result<()> {
+        self.readiness.check()?;
+        match self.readiness.target() {
+            Some(_) => self.port.open()?,
+            None => self.port.close(),
+        }
+        Ok(())
+    }
+
+    fn relay(&self, client: TcpStream) {
+        let (connect, unflushed) = (self.connect(), self.unflushed.subscribe());
+        tokio::spawn(async move {
+            match connect.await {
+                Some(program) => Relay::new(client, program, unflushed).await,
+                None => drop(client.set_zero_linger()),
+            }
+        });
+    }
+
+    fn hand_off(&self, mut client: UnixStream) {
+        let connect = self.connect();
+        tokio::spawn(async move {
+            tokio::select! {
+                biased;
+                program = connect => if let Some(program) = program {
+                    handoff::send(&client, &program);
+                },
+                // The client sends nothing, so it has given up.
+                _ = client.read_u8() => {}
+            }
+        });
+    }
+
+    /// Boxed, so an established connection does not keep the memory.
+    fn connect(&self) -> impl Future<Output = Option<TcpStream>> + use<> {
+        let (target, failed) = (self.readiness.target(), Arc::clone(&self.connect_failed));
+        Box::pin(async move {
+            let Ok(Ok(stream)) = timeout(CONNECT_TIMEOUT, TcpStream::connect(target?)).await else {
+                failed.notify_one();
+                return None;
+            };
+            stream.set_nodelay(true).ok()?;
+            Some(stream)
+        })
+    }
+}

@@ -1,0 +1,8 @@
+//! Container networking, tested in network namespaces that have no connection to the machine.
+#![cfg(test)]
+
+mod addresses;
+mod firewall;
+mod harness;
+mod names;
+mod proxy;

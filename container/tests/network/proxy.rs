@@ -1,0 +1,264 @@
+//! The port proxy.
+
+use std::io::{self, ErrorKind, IoSliceMut, Read, Write};
+use std::mem::MaybeUninit;
+use std::net::{Shutdown, TcpListener, TcpStream};
+use std::os::unix::net::UnixStream;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+use std::{env, fs, thread};
+
+use fleet_container::network::attach;
+use fleet_container::proxy::Proxy;
+use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, recvmsg, sockopt};
+
+use crate::harness::{AUTOMATIC, DEADLINE, Namespace, isolated, stderr, wait_until};
+
+const NODE: &str = "127.0.0.2";
+const NODE_PORT: u16 = 20000;
+const PORT: u16 = 3000;
+
+#[test]
+fn the_node_port_is_open_only_while_the_program_listens_on_any_address() {
+    isolated(|| {
+        let container = Namespace::new();
+        let own = &*attach(&AUTOMATIC, container.pid()).unwrap().to_string();
+        let _proxy = start(&container, NODE).unwrap();
+        for (address, v6only, client_address) in [
+            ("127.0.0.1", 0, "127.0.0.1"),
+            ("::1", 0, "::1"),
+            ("::ffff:127.0.0.1", 0, "127.0.0.1"),
+            ("0.0.0.0", 0, own),
+            ("::", 0, own),
+            ("::", 1, "::1"),
+            (own, 0, own),
+        ] {
+            assert!(is_refused(NODE));
+            container.sh(&format!("echo {v6only} >/proc/sys/net/ipv6/bindv6only"));
+            let listener = listen(&container, address, PORT);
+            let (client, program) = connect(NODE, &listener);
+            let seen = program.peer_addr().unwrap().ip().to_canonical();
+            assert_eq!(seen.to_string(), client_address, "{address}");
+
+            drop(listener);
+            wait_until("the node port closes", || !node_port_listens());
+            assert_connected(&client, &program);
+        }
+    });
+}
+
+#[test]
+fn the_node_port_is_bound_to_the_advertised_address_if_that_is_local() {
+    isolated(|| {
+        let container = Namespace::new();
+        let listener = listen(&container, "0.0.0.0", PORT);
+        for (host, open, closed) in [
+            (NODE, NODE, Some("127.0.0.3")),
+            ("::1", "::1", Some(NODE)),
+            ("localhost", "127.0.0.1", Some(NODE)),
+            ("192.0.2.9", NODE, None),
+            ("node.test", "::1", None),
+        ] {
+            let proxy = start(&container, host).unwrap();
+            drop(connect(open, &listener));
+            assert!(closed.is_none_or(is_refused), "{host}");
+            let error = start(&container, host).err().unwrap();
+            assert_eq!(error.kind(), ErrorKind::AddrInUse);
+            proxy.finish();
+        }
+    });
+}
+
+#[test]
+fn half_closes_are_passed_on() {
+    in_both_directions(|mut first, mut second, _| {
+        first.write_all(b"request").unwrap();
+        first.shutdown(Shutdown::Write).unwrap();
+        assert_eq!(io::read_to_string(&second).unwrap(), "request");
+        second.write_all(b"response").unwrap();
+        drop(second);
+        assert_eq!(io::read_to_string(&first).unwrap(), "response");
+    });
+}
+
+#[test]
+fn resets_are_passed_on_after_the_data_before_them() {
+    for_idle_and_uploading_peers(|mut first, mut second| {
+        first.write_all(b"rejected").unwrap();
+        sockopt::set_socket_linger(&first, Some(Duration::ZERO)).unwrap();
+        drop(first);
+        let mut received = Vec::new();
+        let error = second.read_to_end(&mut received).unwrap_err();
+        assert_eq!(error.kind(), ErrorKind::ConnectionReset);
+        assert_eq!(received, b"rejected");
+    });
+}
+
+#[test]
+fn a_slow_receiver_blocks_its_sender_and_no_other_connection() {
+    in_both_directions(|sender, receiver, listener| {
+        let sent = fill(&sender);
+        let (client, program) = connect(NODE, listener);
+        assert_connected(&client, &program);
+        drop(sender);
+        assert!(io::read_to_string(receiver).unwrap() == sent);
+    });
+}
+
+#[test]
+fn finishing_delivers_the_last_output_or_resets() {
+    isolated(|| {
+        let container = Namespace::new();
+        let proxy = start(&container, NODE).unwrap();
+        let listener = listen(&container, "0.0.0.0", PORT);
+        let (stalled, program) = connect(NODE, &listener);
+        fill(&program);
+        let (client, mut program) = connect(NODE, &listener);
+
+        let finishing = thread::spawn(|| proxy.finish());
+        wait_until("the node port closes", || !node_port_listens());
+        program.write_all(b"last").unwrap();
+        drop(program);
+        assert_eq!(io::read_to_string(client).unwrap(), "last");
+        finishing.join().unwrap();
+        let error = io::read_to_string(stalled).err().unwrap();
+        assert_eq!(error.kind(), ErrorKind::ConnectionReset);
+    });
+}
+
+#[test]
+fn a_connection_from_the_unix_socket_does_not_depend_on_the_proxy() {
+    isolated(|| {
+        fs::create_dir(socket_dir()).unwrap();
+        env::set_current_dir(socket_dir()).unwrap();
+        fs::write(NODE_PORT.to_string(), "stale").unwrap();
+        let container = Namespace::new();
+        let proxy = start(&container, NODE).unwrap();
+        assert!(request_connection().is_none());
+
+        let listener = listen(&container, "::1", PORT);
+        wait_until("the node port opens", node_port_listens);
+        let client = request_connection().unwrap();
+        proxy.finish();
+        client.set_nonblocking(false).unwrap();
+        assert_connected(&client, &listener.accept().unwrap().0);
+        assert_eq!(fs::read_dir(".").unwrap().count(), 0);
+    });
+}
+
+#[test]
+fn a_program_on_another_port_is_reported_once() {
+    isolated(|| {
+        let container = Namespace::new();
+        let _proxy = start(&container, NODE).unwrap();
+        let _wrong = ["127.0.0.1", "::1"].map(|address| listen(&container, address, 8080));
+        wait_until("the proxy warns", || !stderr().is_empty());
+        assert!(is_refused(NODE));
+        connect(NODE, &listen(&container, "0.0.0.0", PORT));
+        assert_eq!(
+            stderr(),
+            "fleet: the program listens on port 8080, but the manifest has port 3000; \
+             change `port` in the manifest or listen on $PORT\n"
+        );
+    });
+}
+
+/// Calls `test` with the client first and with the program first, then checks for leaks.
+fn in_both_directions(test: impl Fn(TcpStream, TcpStream, &TcpListener)) {
+    isolated(|| {
+        let container = Namespace::new();
+        let _proxy = start(&container, NODE).unwrap();
+        let listener = listen(&container, "0.0.0.0", PORT);
+        wait_until("the node port opens", node_port_listens);
+        let descriptors = || fs::read_dir("/proc/self/fd").unwrap().count();
+        let idle = descriptors();
+        let (client, program) = connect(NODE, &listener);
+        test(client, program, &listener);
+        let (client, program) = connect(NODE, &listener);
+        test(program, client, &listener);
+        wait_until("connections are closed", || descriptors() == idle);
+    });
+}
+
+fn for_idle_and_uploading_peers(test: impl Fn(TcpStream, TcpStream)) {
+    in_both_directions(|first, second, listener| {
+        assert_connected(&first, &second);
+        test(first, second);
+        let (client, program) = connect(NODE, listener);
+        assert_connected(&client, &program);
+        fill(&client);
+        test(program, client);
+    });
+}
+
+/// Too long for a socket address.
+fn socket_dir() -> PathBuf {
+    Path::new("/run").join("ports".repeat(30))
+}
+
+fn start(container: &Namespace, host: &str) -> io::Result<Proxy> {
+    Proxy::start(container.pid(), host, NODE_PORT, PORT, &socket_dir())
+}
+
+fn listen(container: &Namespace, address: &str, port: u16) -> TcpListener {
+    let listener = container.run(|| TcpListener::bind((address, port)).unwrap());
+    // Accepted connections inherit both.
+    sockopt::set_socket_timeout(&listener, sockopt::Timeout::Recv, Some(DEADLINE)).unwrap();
+    sockopt::set_tcp_nodelay(&listener, true).unwrap();
+    listener
+}
+
+/// Does not connect, because the program would receive that connection.
+fn node_port_listens() -> bool {
+    let tables = ["/proc/net/tcp", "/proc/net/tcp6"].map(|path| fs::read_to_string(path).unwrap());
+    tables.concat().contains(":0000 0A ")
+}
+
+fn is_refused(host: &str) -> bool {
+    TcpStream::connect((host, NODE_PORT)).is_err_and(|e| e.kind() == ErrorKind::ConnectionRefused)
+}
+
+/// The client's and the program's end of a connection through the proxy.
+fn connect(host: &str, listener: &TcpListener) -> (TcpStream, TcpStream) {
+    wait_until("the node port opens", node_port_listens);
+    let client = TcpStream::connect((host, NODE_PORT)).unwrap();
+    client.set_read_timeout(Some(DEADLINE)).unwrap();
+    client.set_nodelay(true).unwrap();
+    (client, listener.accept().unwrap().0)
+}
+
+fn assert_connected(client: &TcpStream, program: &TcpStream) {
+    for (mut from, mut to) in [(client, program), (program, client)] {
+        let mut received = [0; 4];
+        from.write_all(b"ping").unwrap();
+        to.read_exact(&mut received).unwrap();
+        assert_eq!(&received, b"ping");
+    }
+}
+
+/// Writes until the connection blocks, and returns what was written.
+fn fill(mut stream: &TcpStream) -> String {
+    let blocked_after = Duration::from_millis(100);
+    stream.set_write_timeout(Some(blocked_after)).unwrap();
+    let chunk: String = (0..20_000).map(|number| number.to_string()).collect();
+    let mut sent = String::new();
+    while let Ok(size) = stream.write(chunk.as_bytes()) {
+        sent += &chunk[..size];
+        assert!(sent.len() < 256 << 20, "the proxy buffers without limit");
+    }
+    sent
+}
+
+fn request_connection() -> Option<TcpStream> {
+    let proxy = UnixStream::connect(NODE_PORT.to_string()).unwrap();
+    let mut version = [0];
+    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
+    let mut control = RecvAncillaryBuffer::new(&mut space);
+    let mut data = [IoSliceMut::new(&mut version)];
+    recvmsg(&proxy, &mut data, &mut control, RecvFlags::empty()).unwrap();
+    let RecvAncillaryMessage::ScmRights(mut descriptors) = control.drain().next()? else {
+        return None;
+    };
+    assert_eq!(version, [1]);
+    descriptors.next().map(TcpStream::from)
+}

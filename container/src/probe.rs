@@ -28,8 +28,8 @@ pub fn probe(fleetd: &Path, scratch: &Path) -> Result<String, String> {
     }
     let version = OciRuntime::find().and_then(|runtime| runtime.version());
     let version = version.map_err(|error| error.to_string())?;
-    // The probe of an agent that was killed may still be running.
-    let directory = scratch.join(format!(".probe-{}", std::process::id()));
+    // An agent that was killed may have left a directory here; it is reused.
+    let directory = scratch.join(".probe");
     let created = create_container(fleetd, &directory);
     let _ = fs::remove_dir_all(&directory);
     created.map_err(|error| error.to_string())?;

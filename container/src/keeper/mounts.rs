@@ -10,7 +10,7 @@ use std::{
 };
 
 use rustix::{
-    fs::CWD,
+    fs::{CWD, StatVfsMountFlags, statvfs},
     io::Errno,
     mount::{
         MountFlags, MountPropagationFlags, MoveMountFlags, OpenTreeFlags, mount, mount_change,
@@ -43,9 +43,7 @@ impl Bundle {
             spec.directory.display()
         ))?;
         mount_layer_store(spec)?;
-        let options = link_layers(spec)?;
-        mount_new("overlay", ROOTFS, MountFlags::NODEV, &options)
-            .map_err(|cause| overlay_error(spec, cause))?;
+        mount_overlay(spec)?;
         protect_cgroups().context(format!("use the cgroups in {CGROUPS}"))?;
         if spec.network.is_none() {
             // A user namespace may mount sysfs only for its own network namespace.
@@ -140,6 +138,18 @@ fn mount_layer_store(spec: &Spec) -> Result<(), Error> {
         )?)
     };
     mount().map_err(|cause| overlay_error(spec, cause))
+}
+
+fn mount_overlay(spec: &Spec) -> Result<(), Error> {
+    let options = link_layers(spec)?;
+    mount_new("overlay", ROOTFS, MountFlags::NODEV, &options)
+        .map_err(|cause| overlay_error(spec, cause))?;
+    // overlayfs falls back to a read-only mount if it cannot write to its work directory.
+    if statvfs(ROOTFS).is_ok_and(|root| root.f_flag.contains(StatVfsMountFlags::RDONLY)) {
+        return Err(io::Error::other("the disk is full or read-only"))
+            .context(format!("write to {}", spec.directory.display()));
+    }
+    Ok(())
 }
 
 /// Returns the options of the overlay. They must fit in one page, so they name short links.

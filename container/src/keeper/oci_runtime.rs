@@ -78,7 +78,7 @@ impl OciRuntime {
         self.run(bundle, |command| command.arg("start"))
     }
 
-    /// Starts another process in the container. It is a child of the keeper and leads a process group.
+    /// Starts another process in the container. It is a child of the keeper in a new session.
     pub(super) fn exec(
         &self,
         bundle: &Bundle,

@@ -143,9 +143,12 @@ impl Supervisor<'_> {
         Ok(pid)
     }
 
+    /// Kills a command with its children. Under crun, it is not the leader of its group.
     fn cancel(&mut self, pid: Pid) {
-        if self.commands.remove(&pid).is_some() {
-            let _ = process::kill_process_group(pid, process::Signal::KILL);
+        if self.commands.remove(&pid).is_some()
+            && let Ok(group) = process::getpgid(Some(pid))
+        {
+            let _ = process::kill_process_group(group, process::Signal::KILL);
         }
     }
 }

@@ -37,7 +37,10 @@ pub(crate) fn build(job: &Job, cache: &Cache, spec: &Dockerfile) -> Result<Built
         .and_then(|version| Ok((version, buildah::adapt(spec, &text, version)?)));
     let native = matches!(&for_buildah, Ok((_, adapted)) if !adapted.emulated);
     mounts::enter_namespace()?;
-    if !native && let Some(version) = docker::version() {
+    if !native
+        && let Some(version) = docker::version()
+        && (for_buildah.is_err() || docker::has_current_syntax(&version))
+    {
         log(format_args!("Building with {version}"));
         return docker::build(&Inputs::write(job, spec, text)?);
     }

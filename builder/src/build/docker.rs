@@ -16,6 +16,12 @@ pub(super) fn version() -> Option<String> {
     )
 }
 
+/// Engines before version 23 lack heredocs and `--link`.
+pub(super) fn has_current_syntax(version: &str) -> bool {
+    let major = version.split([' ', '.']).find_map(|word| word.parse().ok());
+    major >= Some(23_u32)
+}
+
 pub(super) fn build(inputs: &Inputs) -> Result<Built, Error> {
     let job = inputs.job;
     let docker = |arguments: &[&str]| {

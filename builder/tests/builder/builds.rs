@@ -119,6 +119,7 @@ fn mistakes_are_reported_with_their_place() {
         ("COPY absent /", ["COPY absent", "no such file"]),
         ("\nRUN <<EOF\ntrue", ["Dockerfile, line 4", "does not end"]),
         ("RUN --security=sandbox true", ["line 3", "Docker engine"]),
+        ("RUN a\n && b", ["line 4", "unknown instruction &&"]),
         ("\0", ["Dockerfile", "UTF-8"]),
     ] {
         assert_error(node.build(&format!("{BASE}{text}")), &expected);

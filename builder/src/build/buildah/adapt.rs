@@ -20,6 +20,8 @@ const HEREDOCS: Version = Version(1, 39, 0);
 const LINK: Version = Version(1, 41, 0);
 /// Has secrets as variables, and notices changes in all kinds of bind mounts.
 const COMPLETE_MOUNTS: Version = Version(1, 44, 0);
+const KEYWORDS: &str = "ADD ARG CMD COPY ENTRYPOINT ENV EXPOSE FROM HEALTHCHECK LABEL MAINTAINER \
+    ONBUILD RUN SHELL STOPSIGNAL USER VOLUME WORKDIR";
 const FLAGS: [(&str, Version); 4] = [
     ("--network", Version(1, 30, 0)),
     ("--checksum", Version(1, 33, 0)),
@@ -92,6 +94,13 @@ impl Adapter<'_> {
 
     /// `None`: the instruction stays as it is.
     fn rewrite(&self, instruction: &Instruction) -> Result<Option<String>, String> {
+        // buildah notices this only after it has run all earlier steps.
+        let keyword = &instruction.keyword;
+        if !KEYWORDS.split(' ').any(|known| known == keyword) {
+            return Err(format!(
+                "unknown instruction {keyword:.40}; check its spelling and the end of the line above"
+            ));
+        }
         if let Some(delimiter) = &instruction.missing_delimiter {
             return Err(format!(
                 "the heredoc does not end; add a line with {delimiter}"

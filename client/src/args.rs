@@ -7,6 +7,7 @@ mod cluster;
 mod environment;
 mod log;
 mod node;
+mod registry;
 mod release;
 mod service;
 mod whitelist;
@@ -19,9 +20,10 @@ pub use cluster::{BackupArgs, BackupVerb, CaVerb, ClusterVerb, Copy, Every};
 pub use environment::{ChangeOptions, EnvironmentVerb, MaskVerb, OnOff, SetArgs, VariableVerb};
 pub use log::{LogVerb, ViewArgs};
 pub use node::{LabelsVerb, NodeVerb, Role, TokenVerb};
+pub use registry::{RegistryAdd, RegistryVerb};
 pub use release::{
-    BuildArgs, BuildVerb, CreateFrom, DeployArgs, PromoteOptions, ReleaseCreate, ReleaseVerb,
-    ReleasesVerb,
+    BuildArgs, BuildVerb, CreateFrom, DeployArgs, ImageOptions, PromoteOptions, ReleaseCreate,
+    ReleaseVerb, ReleasesVerb,
 };
 pub use service::{ProcessArgs, ScaleArgs, ServiceVerb};
 pub use whitelist::{LimitOptions, Rate, WhitelistVerb};
@@ -102,6 +104,9 @@ pub enum Noun {
     /// The releases of an environment: builds with variables
     #[command(subcommand)]
     Releases(ReleasesVerb),
+    /// Logins and mirrors for image registries
+    #[command(subcommand)]
+    Registries(RegistryVerb),
     /// Environments (typed as: env)
     #[command(subcommand, hide = true)]
     Envs(EnvironmentVerb),

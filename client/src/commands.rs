@@ -14,10 +14,12 @@ mod node;
 mod processes;
 mod promotion;
 mod receipt;
+mod registries;
 mod release;
 mod releases;
 mod services;
 mod source;
+mod upload;
 mod variables;
 mod whitelist;
 
@@ -35,6 +37,7 @@ pub(crate) async fn run(session: &mut Session, noun: Noun) -> Result<(), Failure
         Noun::Builds(verb) => Box::pin(builds::run(session, verb)).await,
         Noun::Deploy(options) => Box::pin(build::deploy(session, options)).await,
         Noun::Releases(verb) => Box::pin(releases::run(session, verb)).await,
+        Noun::Registries(verb) => Box::pin(registries::run(session, verb)).await,
         Noun::Scale(options) => Box::pin(services::scale(session, options)).await,
         Noun::Restart => Box::pin(services::restart(session, None)).await,
         Noun::Services(verb) => Box::pin(services::run(session, verb)).await,

@@ -1,11 +1,17 @@
 //! Why a command did not do what it was asked, in the form it is shown.
 
+use std::fmt::Display;
+use std::path::Path;
+
 use fleet_proto::v1::ErrorDetail;
 use prost::Message as _;
 use tonic::{Code, Status};
 
 use crate::exit::Exit;
 use crate::grammar::Misuse;
+
+/// How many problems one failure lists.
+const MAX_PROBLEMS: usize = 50;
 
 /// One failure: what happened, what to do, how to exit.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -38,6 +44,34 @@ impl Failure {
 
     pub(crate) fn failed(what: impl Into<String>) -> Self {
         Self::new(Exit::Failed, "FAILED", what)
+    }
+
+    /// Input that the cluster would refuse, with the cluster's exit code and reason.
+    pub(crate) fn invalid(what: impl Into<String>) -> Self {
+        Self::new(Exit::Usage, "INVALID_VALUE", what)
+    }
+
+    pub(crate) fn unreadable(path: &Path, error: &impl Display) -> Self {
+        Self::failed(format!("cannot read {}: {error}", path.display()))
+    }
+
+    /// Lists problems with their hints. The first one sets the exit code and the reason.
+    pub(crate) fn combine(problems: &[Self]) -> Self {
+        let mut what = format!("found {} problems", problems.len());
+        for problem in problems.iter().take(MAX_PROBLEMS) {
+            what += &format!("\n- {}", problem.what.replace('\n', "\n    "));
+            if let Some(hint) = problem.printed_hint() {
+                what += &format!("\n  hint: {hint}");
+            }
+        }
+        if problems.len() > MAX_PROBLEMS {
+            what += &format!("\nand {} more", problems.len() - MAX_PROBLEMS);
+        }
+        match problems {
+            [] => Self::failed(what),
+            [only] => only.clone(),
+            [first, ..] => Self::new(first.exit, &first.reason, what),
+        }
     }
 
     pub(crate) fn hint(mut self, hint: impl Into<String>) -> Self {

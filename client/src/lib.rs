@@ -16,6 +16,7 @@ mod output;
 mod package;
 mod progress;
 mod session;
+mod subprocess;
 mod surroundings;
 mod view;
 

@@ -1,6 +1,7 @@
 //! What is printed, and how: text for people, JSON for programs.
 
 mod console;
+mod echo;
 mod escape;
 mod json;
 mod sparkline;
@@ -8,6 +9,7 @@ mod table;
 mod time;
 
 pub(crate) use console::Console;
+pub(crate) use echo::EchoOff;
 pub(crate) use escape::{escape, escape_lines};
 pub(crate) use json::to_json;
 pub use sparkline::sparkline;

@@ -1,110 +1,123 @@
-//! From what the user names to one artefact file: a commit, a directory, or an archive as it is.
+//! Turns a commit, a directory or an archive into the artefact to upload (docs/packing.md).
 //!
-//! The same content always gives the same bytes, so it is uploaded once. What an archive may
-//! contain is judged by the cluster alone; nothing is unpacked here.
+//! The same content gives the same bytes, so it is uploaded once. The checks here only fail early:
+//! the cluster checks every archive again.
 
 mod archive;
+mod checks;
+mod commit;
 mod directory;
+mod dockerignore;
 mod git;
 mod gitignore;
-mod ignored;
+mod image;
+mod manifest;
+mod report;
 mod scratch;
+mod selection;
 mod source;
+mod tree;
+mod writer;
 
-use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 
-use sha2::{Digest as _, Sha256};
-
 use crate::failure::Failure;
-pub(crate) use git::Clean;
-pub(crate) use scratch::ScratchDirectory;
+pub(crate) use git::Revision;
+pub(crate) use image::Image;
+pub(crate) use manifest::Inputs;
+pub(crate) use report::Report;
+pub(crate) use scratch::{Scratch, ScratchDirectory};
 pub(crate) use source::Source;
 
-use scratch::Scratch;
+use commit::CommitTree;
+use directory::DirectoryTree;
+use manifest::Manifest;
+use selection::Selection;
+use tree::{Entries, Entry, Tree};
 
 /// An artefact ready to be sent.
 #[derive(Debug)]
 pub(crate) struct Package {
-    /// Git name: seven or more hex digits.
-    pub(crate) name: String,
-    /// Full commit hash; empty when it does not come from git.
-    pub(crate) commit: String,
-    /// Subject of the commit; empty when it does not come from git.
-    pub(crate) subject: String,
     pub(crate) sha256: String,
     pub(crate) size: u64,
-    file: Kept,
+    file: Location,
 }
 
-/// Where the bytes lie: a file of the user, or one of ours that goes away with this value.
 #[derive(Debug)]
-enum Kept {
-    Theirs(PathBuf),
-    Ours(Scratch),
+enum Location {
+    Existing(PathBuf),
+    Temporary(Scratch),
 }
 
 impl Package {
     pub(crate) fn path(&self) -> &Path {
         match &self.file {
-            Kept::Theirs(path) => path,
-            Kept::Ours(scratch) => scratch.path(),
+            Location::Existing(path) => path,
+            Location::Temporary(scratch) => scratch.path(),
         }
     }
 }
 
-/// Makes the artefact of a source.
-pub(crate) fn pack(source: &Source) -> Result<Package, Failure> {
+pub(crate) struct Options {
+    /// The manifest to use instead of the default ones, relative to the source.
+    pub(crate) manifest: Option<String>,
+    /// The services run an existing image and need no source files.
+    pub(crate) manifest_only: bool,
+}
+
+pub(crate) struct Packed {
+    /// `None` if the report has problems.
+    pub(crate) package: Option<Package>,
+    /// `None` if no manifest could be read.
+    pub(crate) inputs: Option<Inputs>,
+    pub(crate) report: Report,
+}
+
+/// Makes the artefact of a source. Fails only if the source cannot be examined; what is wrong
+/// with its content is in the report.
+pub(crate) fn pack(source: &Source, options: &Options) -> Result<Packed, Failure> {
     match source {
-        Source::Commit(commit) => git::pack(commit),
-        Source::Directory(path) => directory::pack(path),
-        Source::Archive(path) => archive::pack(path),
+        Source::Commit(commit) => pack_tree(CommitTree::new(commit)?, options),
+        Source::Directory(path) => pack_tree(DirectoryTree::new(path)?, options),
+        Source::Archive(path) => archive::pack(path, options),
     }
 }
 
-/// Hashes and counts what passes through.
-struct Hashing<W> {
-    inner: W,
-    hash: Sha256,
-    size: u64,
+fn pack_tree(mut tree: impl Tree, options: &Options) -> Result<Packed, Failure> {
+    let manifest = Manifest::find(&tree, options);
+    if options.manifest_only {
+        return pack_manifest(manifest?);
+    }
+    let mut report = Report::default();
+    let manifest = report.record(manifest);
+    let builds = manifest.as_ref().map(Manifest::builds).unwrap_or_default();
+    let selection = Selection::new(&tree, &builds, &mut report);
+    let mut entries = tree.list(&selection, &mut report)?;
+    selection.add_required(&mut entries);
+    if let Some(manifest) = &manifest {
+        manifest.add_to(&mut entries);
+    }
+    checks::check(&entries, &mut report);
+    let inputs = manifest.map(|manifest| {
+        manifest.into_inputs(
+            |path| matches!(entries.get(path), Some(Entry::File(_))),
+            |path| matches!(entries.get(path), Some(Entry::Directory)),
+        )
+    });
+    let write = || writer::write(&entries, tree.modified());
+    Ok(Packed {
+        package: report.problems.is_empty().then(write).transpose()?,
+        inputs,
+        report,
+    })
 }
 
-impl<W: Write> Hashing<W> {
-    fn new(inner: W) -> Self {
-        Self {
-            inner,
-            hash: Sha256::new(),
-            size: 0,
-        }
-    }
-
-    /// Digest in lowercase hex, length, and what was written to.
-    fn finish(self) -> (String, u64, W) {
-        (hex(&self.hash.finalize()), self.size, self.inner)
-    }
-}
-
-impl<W: Write> Write for Hashing<W> {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let written = self.inner.write(bytes)?;
-        self.hash.update(&bytes[..written]);
-        self.size += written as u64;
-        Ok(written)
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        self.inner.flush()
-    }
-}
-
-/// Copies everything through a hash.
-fn copy_hashed(from: &mut impl Read, to: impl Write) -> io::Result<(String, u64)> {
-    let mut hashing = Hashing::new(to);
-    io::copy(from, &mut hashing)?;
-    let (sha256, size, _) = hashing.finish();
-    Ok((sha256, size))
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+fn pack_manifest(manifest: Manifest) -> Result<Packed, Failure> {
+    let mut entries = Entries::new();
+    manifest.add_to(&mut entries);
+    Ok(Packed {
+        package: Some(writer::write(&entries, 0)?),
+        inputs: Some(manifest.into_inputs(|_| false, |_| false)),
+        report: Report::default(),
+    })
 }

@@ -6,7 +6,7 @@ use clap::{Args, Subcommand};
 pub enum ReleaseVerb {
     /// List the library, newest first
     List,
-    /// Make a release from a git object, a directory or an archive
+    /// Make a release from a git object, a directory, an archive or an image
     Create(ReleaseCreate),
     /// Remove a release that is loaded nowhere
     Destroy {
@@ -18,21 +18,38 @@ pub enum ReleaseVerb {
 #[derive(Debug, Args)]
 pub struct ReleaseCreate {
     /// What git resolves here (hash, tag, branch); a directory (./shop); or an archive
-    /// (FILE.tar, .tar.gz, .tgz, .tar.zst)
-    #[arg(value_name = "OBJECT|DIR|FILE")]
-    pub source: String,
+    /// (FILE.tar, .tar.gz, .tgz, .tar.zst). With --image only its manifest is used, and the default is
+    /// this directory
+    #[arg(value_name = "OBJECT|DIR|FILE", required_unless_present = "image")]
+    pub source: Option<String>,
     /// What to show in lists; else the subject of the commit
     #[arg(short, long, allow_hyphen_values = true, value_name = "TEXT")]
     pub message: Option<String>,
-    /// Name of a directory's or archive's release: 7 to 40 hex digits; else from its content
+    /// Name of a release that is not a git object: 7 to 40 hex digits; else from its content
     #[arg(long, value_name = "HEX")]
     pub name: Option<String>,
     /// Path of the manifest inside; else fleet.yml, then convox.yml
     #[arg(long, value_name = "PATH")]
     pub manifest: Option<String>,
+    #[command(flatten)]
+    pub image: ImageOptions,
     /// Do not wait until it is AVAILABLE
     #[arg(long)]
     pub no_wait: bool,
+}
+
+/// How the images of a build are made.
+#[derive(Debug, Args)]
+pub struct ImageOptions {
+    /// Run this image instead of building one: a reference, a docker save archive or an OCI layout
+    #[arg(long, value_name = "REF|ARCHIVE|OCI-DIR", conflicts_with_all = ["build_args", "no_cache"])]
+    pub image: Option<String>,
+    /// Set an ARG of the Dockerfiles; repeat for several
+    #[arg(long, visible_alias = "build-arg", value_name = "NAME=VALUE")]
+    pub build_args: Vec<String>,
+    /// Build without the layer cache
+    #[arg(long)]
+    pub no_cache: bool,
 }
 
 /// `build`, and what `deploy` does first.
@@ -47,6 +64,8 @@ pub struct BuildArgs {
     /// Path of the manifest inside; else fleet.yml, then convox.yml
     #[arg(short, long, value_name = "PATH")]
     pub manifest: Option<String>,
+    #[command(flatten)]
+    pub image: ImageOptions,
     /// Print the id of the release alone; everything else goes to standard error
     #[arg(long)]
     pub id: bool,

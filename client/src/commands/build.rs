@@ -1,18 +1,18 @@
 //! `build` and `deploy`: a directory becomes a build and a release, and is promoted.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use fleet_proto::v1::CreateBuildRequest;
 use fleet_proto::v1::builds_client::BuildsClient;
 
 use super::promotion;
 use super::receipt::notices;
-use super::source::{Steps, packed, uploaded};
+use super::source::{self, BuildSource};
+use super::upload::Steps;
 use crate::args::{BuildArgs, DeployArgs};
-use crate::connection::Connection;
 use crate::exit::Exit;
 use crate::failure::Failure;
-use crate::package::{Clean, Package, Source};
+use crate::package::{Revision, Source};
 use crate::progress;
 use crate::session::Session;
 use crate::view::BuiltView;
@@ -41,10 +41,15 @@ async fn made(session: &mut Session, options: BuildArgs) -> Result<BuiltView, Fa
         )
         .hint("a git object or an archive: fleet release create OBJECT|FILE"));
     }
-    let (package, clean) = directory_packed(session, directory).await?;
-    let app = session.app().await?;
-    uploaded(session, &package, Steps::Result).await?;
-    let command = request(session, app, &package, clean, options);
+    let build = BuildSource {
+        revision: commit_of(session, &directory),
+        source: Source::Directory(directory),
+        manifest: options.manifest,
+        options: options.image,
+        environment: Some(session.environment()),
+    };
+    let uploaded = source::upload(session, build, Steps::Result).await?;
+    let command = described(uploaded.request, options.description);
     session.console.step("Starting build... ")?;
     let answer = session
         .write(command, |c, r| async move {
@@ -52,10 +57,11 @@ async fn made(session: &mut Session, options: BuildArgs) -> Result<BuiltView, Fa
         })
         .await;
     session.console.end_step(&answer)?;
-    let answer = answer?;
-    let receipt = answer.receipt.clone().unwrap_or_default();
+    let mut answer = answer?;
+    let receipt = answer.receipt.get_or_insert_default();
+    receipt.notices.extend(uploaded.notices);
     if !session.console.is_json() {
-        notices(session, &receipt);
+        notices(session, receipt);
     }
     if let Some(target) = receipt.wait.clone() {
         // A release may be promoted only once its artefact can survive the loss of a machine.
@@ -72,24 +78,9 @@ async fn made(session: &mut Session, options: BuildArgs) -> Result<BuiltView, Fa
     Ok(built)
 }
 
-/// The directory's artefact, named by its commit if nothing in it was changed since.
-async fn directory_packed(
-    session: &mut Session,
-    directory: PathBuf,
-) -> Result<(Package, Option<Clean>), Failure> {
-    let clean = commit_of(session, &directory);
-    let mut package = packed(session, Source::Directory(directory), Steps::Result).await?;
-    if let Some(clean) = &clean {
-        package.name.clone_from(&clean.name);
-        package.commit.clone_from(&clean.hash);
-        package.subject.clone_from(&clean.subject);
-    }
-    Ok((package, clean))
-}
-
 /// The commit that describes a directory. It is packed without git, so git's refusal is a remark.
-fn commit_of(session: &mut Session, directory: &Path) -> Option<Clean> {
-    Clean::at(directory).unwrap_or_else(|refusal| {
+fn commit_of(session: &mut Session, directory: &Path) -> Option<Revision> {
+    Revision::at(directory).unwrap_or_else(|refusal| {
         if !session.console.is_json() {
             let note = format!("note: the build names no commit: {refusal}");
             session.console.remark(&note);
@@ -101,27 +92,15 @@ fn commit_of(session: &mut Session, directory: &Path) -> Option<Clean> {
     })
 }
 
-fn request(
-    session: &Session,
-    app: String,
-    package: &Package,
-    clean: Option<Clean>,
-    options: BuildArgs,
-) -> CreateBuildRequest {
-    // surface.md B.2: the hash has 12 digits in descriptions.
-    let commit = || clean.map(|clean| format!("{} {}", &clean.hash[..12], clean.subject));
-    let description = options.description.clone().or_else(commit);
-    CreateBuildRequest {
-        request_id: Connection::request_id(),
-        app,
-        sha256: package.sha256.clone(),
-        name: package.name.clone(),
-        commit: package.commit.clone(),
-        message: options
-            .description
-            .unwrap_or_else(|| package.subject.clone()),
-        manifest_path: options.manifest.unwrap_or_default(),
-        environment: Some(session.environment()),
-        description: Some(description.map_or_else(String::new, |said| format!("build {said}"))),
-    }
+fn described(mut request: CreateBuildRequest, text: Option<String>) -> CreateBuildRequest {
+    let description = match (&text, request.commit.as_str(), request.message.as_str()) {
+        (Some(text), ..) => format!("build {text}"),
+        (None, "", "") => String::new(),
+        (None, "", image) => format!("build {image}"),
+        // As in Convox, the hash has 12 digits.
+        (None, commit, subject) => format!("build {commit:.12} {subject}"),
+    };
+    request.description = Some(description);
+    request.message = text.unwrap_or(request.message);
+    request
 }

@@ -1,124 +1,212 @@
-//! From what lies on this machine to an artefact that the cluster holds, step by step.
+//! What `build`, `deploy` and `release create` do before they create a build: pack the source,
+//! check it with the cluster, and upload what the cluster lacks.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
+use std::collections::BTreeMap;
 
-use indicatif::{HumanBytes, ProgressBar, ProgressDrawTarget, ProgressStyle};
+use fleet_proto::v1::builds_client::BuildsClient;
+use fleet_proto::v1::{
+    BuildOptions, CheckBuildRequest, CheckBuildResponse, CreateBuildRequest, UploadedImage,
+    build_options,
+};
 
-use crate::connection::Artefact;
+use super::upload::{self, Steps, blocking};
+use crate::args::ImageOptions;
+use crate::connection::Connection;
 use crate::failure::Failure;
-use crate::package::{Package, Source, pack};
+use crate::package::{self, Image, Inputs, Package, Report, Revision, Source};
 use crate::session::Session;
 
-/// How often the count of bytes sent is drawn.
-const REDRAW: Duration = Duration::from_millis(100);
-
-/// Where steps are told: the two predecessors differ.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Steps {
-    /// As the result, in fixed words (`fleet build`).
-    Result,
-    /// Beside the result, with sizes (`fleet release create`).
-    Beside,
+/// What a build is made of.
+pub(super) struct BuildSource {
+    pub(super) source: Source,
+    /// The commit that describes the source.
+    pub(super) revision: Option<Revision>,
+    pub(super) manifest: Option<String>,
+    pub(super) options: ImageOptions,
+    /// The environment that gets a release of the build.
+    pub(super) environment: Option<String>,
 }
 
-impl Steps {
-    fn begin(self, session: &mut Session, text: &str) -> Result<(), Failure> {
-        match self {
-            Self::Result => session.console.step(text),
-            Self::Beside => {
-                if !session.console.is_json() {
-                    session.console.remark_part(text);
-                }
-                Ok(())
-            }
-        }
-    }
-
-    fn end<T>(
-        self,
-        session: &mut Session,
-        ended: &Result<T, Failure>,
-        detail: &str,
-    ) -> Result<(), Failure> {
-        match self {
-            Self::Result => session.console.end_step(ended),
-            Self::Beside => {
-                if !session.console.is_json() {
-                    let done = format!("OK{detail}");
-                    session
-                        .console
-                        .remark(if ended.is_ok() { &done } else { "" });
-                }
-                Ok(())
-            }
-        }
-    }
+pub(super) struct Uploaded {
+    /// Has the default name and message, and no description.
+    pub(super) request: CreateBuildRequest,
+    /// With `-o json`, the warnings and notes for the result. Otherwise they are printed already.
+    pub(super) notices: Vec<String>,
 }
 
-/// Makes the artefact.
-pub(super) async fn packed(
+/// A source without problems.
+struct Checked {
+    request: CreateBuildRequest,
+    package: Package,
+    image: Option<Image>,
+    missing_layers: Vec<String>,
+}
+
+pub(super) async fn upload(
     session: &mut Session,
-    source: Source,
+    build: BuildSource,
     steps: Steps,
-) -> Result<Package, Failure> {
+) -> Result<Uploaded, Failure> {
+    let mut report = Report::default();
     steps.begin(session, "Packaging source... ")?;
-    let packing = tokio::task::spawn_blocking(move || pack(&source)).await;
-    let packing = packing.unwrap_or_else(|error| Err(Failure::failed(error.to_string())));
-    steps.end(session, &packing, "")?;
-    packing
+    let checked = Box::pin(pack_and_check(session, build, &mut report)).await;
+    steps.end(session, &checked, "")?;
+    let notices = show(session, report);
+    let checked = checked?;
+    if let Some(Image::Local { archive, .. }) = &checked.image {
+        upload::layers(session, archive, &checked.missing_layers, steps).await?;
+    }
+    upload::package(session, &checked.package, steps).await?;
+    let request = checked.request;
+    Ok(Uploaded { request, notices })
 }
 
-/// Sends the artefact unless the cluster holds it.
-pub(super) async fn uploaded(
+async fn pack_and_check(
     session: &mut Session,
-    package: &Package,
-    steps: Steps,
-) -> Result<(), Failure> {
-    let connection = session.connection().await?;
-    let artefact = Artefact {
-        sha256: package.sha256.clone(),
-        size: package.size,
+    build: BuildSource,
+    report: &mut Report,
+) -> Result<Checked, Failure> {
+    let args = arguments(session, &build.options)?;
+    let (word, directory) = (build.options.image, session.surroundings.directory.clone());
+    let image =
+        blocking(move || word.map(|word| Image::find(&word, &directory)).transpose()).await?;
+    let mut request = CreateBuildRequest {
+        request_id: Connection::request_id(),
+        environment: build.environment,
+        options: Some(BuildOptions {
+            args,
+            no_cache: build.options.no_cache,
+            image: image.as_ref().map(image_option),
+        }),
+        ..CreateBuildRequest::default()
     };
-    let sent = Arc::new(AtomicU64::new(0));
-    let bar = (session.console.errors_are_terminal && !session.console.is_json())
-        .then(|| bytes_meter(Some(package.size)));
-    steps.begin(session, "Uploading source... ")?;
-    let sending = connection.upload(&artefact, package.path(), sent.clone());
-    let drawing = async {
-        let mut ticks = tokio::time::interval(REDRAW);
-        loop {
-            ticks.tick().await;
-            if let Some(bar) = &bar {
-                bar.set_position(sent.load(Ordering::Relaxed));
-            }
+    // In every other artefact the manifest has a default name.
+    if matches!(build.source, Source::Archive(_)) && image.is_none() {
+        request.manifest_path = build.manifest.clone().unwrap_or_default();
+    }
+    let options = package::Options {
+        manifest: build.manifest,
+        manifest_only: image.is_some(),
+    };
+    let ambiguity = build.source.ambiguity();
+    let packed = blocking(move || package::pack(&build.source, &options)).await?;
+    *report = packed.report;
+    report.warnings.extend(ambiguity);
+
+    let answer = check(session, &mut request, packed.inputs).await;
+    let answer = report.record(answer).unwrap_or_default();
+    let refused = answer.problems.into_iter().map(|problem| Failure {
+        hint: Some(problem.hint).filter(|hint| !hint.is_empty()),
+        ..Failure::invalid(problem.message)
+    });
+    let problems: Vec<_> = refused.chain(report.problems.drain(..)).collect();
+    let Some(package) = packed.package.filter(|_| problems.is_empty()) else {
+        return Err(Failure::combine(&problems));
+    };
+    describe(&mut request, &package, image.as_ref(), build.revision);
+    Ok(Checked {
+        request,
+        package,
+        image,
+        missing_layers: answer.missing_layers,
+    })
+}
+
+/// Sets the app of the request and asks the cluster what it would refuse.
+async fn check(
+    session: &mut Session,
+    request: &mut CreateBuildRequest,
+    inputs: Option<Inputs>,
+) -> Result<CheckBuildResponse, Failure> {
+    request.app = session.app().await?;
+    let Some(inputs) = inputs else {
+        return Ok(CheckBuildResponse::default());
+    };
+    let question = CheckBuildRequest {
+        app: request.app.clone(),
+        environment: request.environment.clone().unwrap_or_default(),
+        manifest_path: inputs.manifest_path,
+        manifest: inputs.manifest,
+        files: inputs.dockerfiles,
+        directories: inputs.contexts,
+        options: request.options.clone(),
+    };
+    let answer = session
+        .read(question, |c, r| async move {
+            BuildsClient::new(c).check(r).await
+        })
+        .await;
+    if !answer.as_ref().is_err_and(|e| e.reason == "UNIMPLEMENTED") {
+        return answer;
+    }
+    // A cluster without Check would ignore the options and build something else.
+    let needed = |options: &BuildOptions| options.image.is_some() || !options.args.is_empty();
+    if request.options.as_ref().is_some_and(needed) {
+        let what = "this cluster does not support --image and --build-args";
+        return Err(Failure::failed(what).hint("upgrade fleetd on its nodes"));
+    }
+    Ok(CheckBuildResponse::default())
+}
+
+fn describe(
+    request: &mut CreateBuildRequest,
+    package: &Package,
+    image: Option<&Image>,
+    revision: Option<Revision>,
+) {
+    request.sha256.clone_from(&package.sha256);
+    if let Some(image) = image {
+        request.name = image.fingerprint(package)[..7].to_owned();
+        request.message = image.name().to_owned();
+    } else if let Some(revision) = revision {
+        request.name = revision.name;
+        request.commit = revision.hash;
+        request.message = revision.subject;
+    } else {
+        request.name = package.sha256[..7].to_owned();
+    }
+}
+
+/// As with Docker, a name without a value takes it from this process's environment.
+fn arguments(
+    session: &Session,
+    options: &ImageOptions,
+) -> Result<BTreeMap<String, String>, Failure> {
+    let parse = |text: &String| {
+        let inherited = || {
+            Some((
+                text.as_str(),
+                session.surroundings.variables.get(text)?.as_str(),
+            ))
+        };
+        match text.split_once('=').or_else(inherited) {
+            Some((name, value)) if !name.is_empty() => Ok((name.to_owned(), value.to_owned())),
+            _ => Err(Failure::usage(format!("invalid build argument \"{text}\""))
+                .hint("write NAME=VALUE, or the NAME of an exported variable")),
         }
     };
-    let uploaded = tokio::select! {
-        uploaded = sending => uploaded,
-        () = drawing => Ok(false),
-    };
-    if let Some(bar) = &bar {
-        bar.finish_and_clear();
-    }
-    let detail = match uploaded {
-        Ok(true) => format!(", {}", HumanBytes(package.size)),
-        _ => ", already there".to_owned(),
-    };
-    steps.end(session, &uploaded, &detail)?;
-    uploaded.map(|_| ())
+    options.build_args.iter().map(parse).collect()
 }
 
-/// Of bytes on their way: `None` where nobody knows how many there will be.
-pub(super) fn bytes_meter(size: Option<u64>) -> ProgressBar {
-    let bar = ProgressBar::with_draw_target(size, ProgressDrawTarget::stderr());
-    let template = match size {
-        Some(_) => "{bar:30} {bytes}/{total_bytes} {eta}",
-        None => "{bytes} {bytes_per_sec}",
-    };
-    if let Ok(style) = ProgressStyle::with_template(template) {
-        bar.set_style(style);
+fn image_option(image: &Image) -> build_options::Image {
+    match image {
+        Image::Reference(reference) => build_options::Image::Reference(reference.clone()),
+        Image::Local { name, archive } => build_options::Image::Uploaded(UploadedImage {
+            name: name.clone(),
+            config: archive.raw_config().to_vec().into(),
+        }),
     }
-    bar
+}
+
+/// Prints warnings and notes, or returns them if the output is JSON.
+fn show(session: &mut Session, report: Report) -> Vec<String> {
+    if session.console.is_json() {
+        return [report.warnings, report.notes].concat();
+    }
+    for (label, texts) in [("warning", report.warnings), ("note", report.notes)] {
+        for text in texts {
+            session.console.remark(&format!("{label}: {text}"));
+        }
+    }
+    Vec::new()
 }

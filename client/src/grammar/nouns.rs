@@ -101,6 +101,11 @@ const NOUNS: &[Noun] = &[
         now: &["status", "backup", "restore", "recover", "ca"],
         later: &[],
     },
+    REGISTRIES,
+    Noun {
+        word: "registry",
+        ..REGISTRIES
+    },
     CONTEXT,
     Noun {
         word: "contexts",
@@ -148,6 +153,14 @@ const NODE: Noun = Noun {
     later: &[],
 };
 
+const REGISTRIES: Noun = Noun {
+    word: "registries",
+    canonical: &["registries"],
+    default: "list",
+    now: &["list", "add", "remove"],
+    later: &[],
+};
+
 const CONTEXT: Noun = Noun {
     word: "context",
     canonical: &["context"],
@@ -177,7 +190,6 @@ const LATER: &[&str] = &[
     "promote",
     "proxy",
     "rack",
-    "registries",
     "report",
     "resources",
     "rollback",

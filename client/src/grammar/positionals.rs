@@ -57,6 +57,13 @@ const VALUE_OPTIONS: &[&str] = &[
     "--directory-ca",
     "--email",
     "--challenge",
+    "--image",
+    "--build-args",
+    "--build-arg",
+    "-u",
+    "--username",
+    "--mirror",
+    "--docker-config",
 ];
 
 /// Whether the word after this one is its value.

@@ -185,7 +185,6 @@ fn documented_forms_of_later_versions_are_refused_as_such() {
         "cp a b",
         "proxy 80",
         "ssl",
-        "registries",
         "deploy-debug",
         "test",
         "start",
@@ -242,6 +241,8 @@ fn other_nouns() {
         release destroy 8ef9d2f    => release destroy 8ef9d2f
         build . -d -w              => build . -d -w
         deploy -m convox.yml src   => deploy -m convox.yml src
+        registries                 => registries list
+        registry add host -u me    => registries add host -u me
         builds                     => builds list
         builds logs BABCDEFGHI     => builds logs BABCDEFGHI
         releases --limit 3         => releases list --limit 3

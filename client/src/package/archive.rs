@@ -1,23 +1,94 @@
-//! Archives that exist already: sent as they are.
+//! Archives that exist already. They are uploaded unchanged, and read only to check the build first.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
-use std::path::Path;
+use std::io::{self, BufRead as _, BufReader, Read};
+use std::path::{Path, PathBuf};
 
-use super::{Kept, Package, copy_hashed};
+use super::checks::{MAX_BYTES, MAX_ENTRIES};
+use super::manifest::{self, Inputs, Manifest};
+use super::tree::{check_text_size, normalize};
+use super::{Location, Options, Packed, Report, pack_manifest, writer};
 use crate::failure::Failure;
 
-/// Hashes the file; its release is named by the digest.
-pub(super) fn pack(path: &Path) -> Result<Package, Failure> {
-    let unreadable =
-        |error: std::io::Error| Failure::failed(format!("cannot read {}: {error}", path.display()));
-    let mut file = File::open(path).map_err(unreadable)?;
-    let (sha256, size) = copy_hashed(&mut file, std::io::sink()).map_err(unreadable)?;
-    Ok(Package {
-        name: sha256[..7].to_owned(),
-        commit: String::new(),
-        subject: String::new(),
-        sha256,
-        size,
-        file: Kept::Theirs(path.to_owned()),
+pub(super) fn pack(path: &Path, options: &Options) -> Result<Packed, Failure> {
+    let unreadable = |error| Failure::unreadable(path, &error);
+    let file = File::open(path).map_err(unreadable)?;
+    let wanted = manifest::candidates(options.manifest.as_deref());
+    let listing = Listing::read(&file, &wanted);
+    if options.manifest_only {
+        let found = listing.map_err(unreadable)?.manifest(&wanted)?;
+        let missing = || manifest::missing(&path.display().to_string(), options, None);
+        return pack_manifest(found.ok_or_else(missing)?);
+    }
+    // The cluster has the precise error for an archive that is damaged or has no manifest.
+    let inputs = listing.ok().and_then(|listing| listing.inputs(&wanted));
+    let package = writer::package(&file, Location::Existing(path.to_owned()));
+    Ok(Packed {
+        package: Some(package.map_err(unreadable)?),
+        inputs,
+        report: Report::default(),
     })
+}
+
+#[derive(Default)]
+struct Listing {
+    files: BTreeSet<PathBuf>,
+    directories: BTreeSet<PathBuf>,
+    manifests: BTreeMap<PathBuf, Vec<u8>>,
+}
+
+impl Listing {
+    fn read(file: &File, manifests: &[&str]) -> io::Result<Self> {
+        let mut file = BufReader::new(file);
+        let tar: Box<dyn Read> = match file.fill_buf()? {
+            [0x1f, 0x8b, ..] => Box::new(flate2::bufread::MultiGzDecoder::new(file)),
+            [0x28, 0xb5, 0x2f, 0xfd, ..] => Box::new(zstd::Decoder::with_buffer(file)?),
+            _ => Box::new(file),
+        };
+        let mut listing = Self::default();
+        for (count, entry) in tar::Archive::new(tar.take(MAX_BYTES))
+            .entries()?
+            .enumerate()
+        {
+            let mut entry = entry?;
+            if count > MAX_ENTRIES || entry.size() > MAX_BYTES {
+                return Err(io::Error::other("the archive is too large"));
+            }
+            let Some(path) = normalize(&entry.path()?) else {
+                continue;
+            };
+            let kind = entry.header().entry_type();
+            if kind.is_file() && manifests.iter().any(|name| path == Path::new(name)) {
+                check_text_size(&path, entry.size()).map_err(io::Error::other)?;
+                let mut bytes = Vec::new();
+                entry.read_to_end(&mut bytes)?;
+                listing.manifests.insert(path.clone(), bytes);
+            }
+            if kind.is_dir() {
+                listing.directories.insert(path);
+            } else {
+                listing
+                    .directories
+                    .extend(path.parent().map(Path::to_owned));
+                listing.files.insert(path);
+            }
+        }
+        Ok(listing)
+    }
+
+    fn manifest(&self, wanted: &[&str]) -> Result<Option<Manifest>, Failure> {
+        let found = wanted.iter().find_map(|name| {
+            let bytes = self.manifests.get(Path::new(name))?;
+            Some(Manifest::new(name, bytes.clone()))
+        });
+        found.transpose()
+    }
+
+    fn inputs(&self, wanted: &[&str]) -> Option<Inputs> {
+        Some(self.manifest(wanted).ok()??.into_inputs(
+            |path| self.files.contains(path),
+            |path| self.directories.iter().any(|known| known.starts_with(path)),
+        ))
+    }
 }

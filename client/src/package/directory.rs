@@ -1,167 +1,201 @@
-//! Directories: one deterministic tar. Owners and times are left out, permissions are reduced to
-//! "executable or not", links are kept as links, and entries come sorted, so equal content gives
-//! equal bytes on every machine.
+//! The files of a directory, without those that Git ignores.
 
-use std::fs::{self, File, Metadata};
-use std::io::{self, BufWriter, Read as _, Write};
+use std::fs::{self, DirEntry};
+use std::io::{self, ErrorKind};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
-use tar::{Builder, EntryType, Header};
-
-use super::ignored::walk;
-use super::{Hashing, Kept, Package, Scratch};
+use super::checks::{MAX_ENTRIES, link_problem};
+use super::git;
+use super::gitignore::GitRules;
+use super::report::{Report, names};
+use super::selection::Selection;
+use super::tree::{Content, Entries, Entry, Tree, check_text_size};
 use crate::failure::Failure;
 
-/// Packs what is not ignored; the release is named by the digest of its content.
-pub(super) fn pack(root: &Path) -> Result<Package, Failure> {
-    let paths = walk(root)?;
-    if paths.is_empty() {
-        return Err(Failure::usage(format!(
-            "{} holds nothing to release",
-            root.display()
-        )));
-    }
-    let (scratch, file) = Scratch::create()?;
-    let (sha256, size) = write(root, &paths, BufWriter::new(file))?;
-    Ok(Package {
-        name: sha256[..7].to_owned(),
-        commit: String::new(),
-        subject: String::new(),
-        sha256,
-        size,
-        file: Kept::Ours(scratch),
-    })
+const VERSION_CONTROL: &[&str] = &[".git", ".hg", ".svn", ".jj"];
+
+pub(super) struct DirectoryTree {
+    /// Canonical.
+    root: PathBuf,
 }
 
-/// Writes the tar; returns its digest and length.
-fn write(root: &Path, paths: &[PathBuf], to: impl Write) -> Result<(String, u64), Failure> {
-    let mut tar = Builder::new(Hashing::new(to));
-    for path in paths {
-        append(&mut tar, root, path)
-            .map_err(|error| Failure::failed(format!("cannot pack {}: {error}", path.display())))?;
+impl DirectoryTree {
+    pub(super) fn new(path: &Path) -> Result<Self, Failure> {
+        let root = path
+            .canonicalize()
+            .map_err(|error| Failure::unreadable(path, &error))?;
+        Ok(Self { root })
     }
-    let finished = tar
-        .into_inner()
-        .and_then(|mut hashing| hashing.flush().map(|()| hashing));
-    let hashing =
-        finished.map_err(|error| Failure::failed(format!("cannot keep the archive: {error}")))?;
-    let (sha256, size, _) = hashing.finish();
-    Ok((sha256, size))
 }
 
-fn append(tar: &mut Builder<impl Write>, root: &Path, path: &Path) -> io::Result<()> {
-    let from = root.join(path);
-    let about = fs::symlink_metadata(&from)?;
-    let mut header = Header::new_gnu();
-    header.set_mtime(0);
-    header.set_uid(0);
-    header.set_gid(0);
-    if about.is_symlink() {
-        header.set_entry_type(EntryType::Symlink);
-        header.set_mode(0o777);
-        header.set_size(0);
-        tar.append_link(&mut header, path, fs::read_link(&from)?)
-    } else if about.is_file() {
-        header.set_entry_type(EntryType::Regular);
-        header.set_mode(if is_executable(&about) { 0o755 } else { 0o644 });
-        header.set_size(about.len());
-        // A file that grows meanwhile must not spill into the next entry; one that shrinks would
-        // shift everything after it.
-        let mut content = File::open(&from)?.take(about.len());
-        tar.append_data(&mut header, path, &mut content)?;
-        if content.limit() > 0 {
-            return Err(io::Error::other("it became shorter while it was read"));
+impl Tree for DirectoryTree {
+    fn read(&self, path: &Path) -> Result<Option<Vec<u8>>, Failure> {
+        let file = self.root.join(path);
+        let unreadable = |error| Failure::unreadable(path, &error).hint("make it readable");
+        match fs::metadata(&file) {
+            Ok(metadata) if metadata.is_file() => check_text_size(path, metadata.len())?,
+            Err(error) if error.kind() == ErrorKind::PermissionDenied => {
+                return Err(unreadable(error));
+            }
+            _ => return Ok(None),
+        }
+        fs::read(file).map(Some).map_err(unreadable)
+    }
+
+    fn is_directory(&self, path: &Path) -> bool {
+        self.root.join(path).is_dir()
+    }
+
+    fn top_level(&self) -> Vec<PathBuf> {
+        let entries = fs::read_dir(&self.root).into_iter().flatten().flatten();
+        entries.map(|entry| entry.file_name().into()).collect()
+    }
+
+    fn list(&mut self, selection: &Selection, report: &mut Report) -> Result<Entries, Failure> {
+        let mut walk = Walk {
+            root: &self.root,
+            selection,
+            report,
+            entries: Entries::new(),
+            special: Vec::new(),
+        };
+        walk.start(Path::new(""), &self.root)
+            .map_err(|error| Failure::unreadable(&self.root, &error))?;
+        if let Some(names) = names(walk.special) {
+            walk.report
+                .notes
+                .push(format!("skipped sockets, pipes and devices: {names}"));
+        }
+        if walk.entries.is_empty() && !self.top_level().is_empty() {
+            let warning = "all files are ignored; check .dockerignore and git status --ignored";
+            walk.report.warnings.push(warning.to_owned());
+        }
+        Ok(walk.entries)
+    }
+
+    fn modified(&self) -> u64 {
+        0
+    }
+
+    fn name(&self) -> String {
+        self.root.display().to_string()
+    }
+}
+
+/// In its methods `path` is a name in the artefact and `real` the canonical path on disk.
+struct Walk<'a> {
+    root: &'a Path,
+    selection: &'a Selection,
+    report: &'a mut Report,
+    entries: Entries,
+    special: Vec<PathBuf>,
+}
+
+impl Walk<'_> {
+    /// Walks the root, or the target of a link that is followed.
+    fn start(&mut self, path: &Path, real: &Path) -> io::Result<()> {
+        if git::is_ignored(real) {
+            self.report.warnings.push(format!(
+                "Git ignores all of {}; only the ignore files inside it apply",
+                real.display()
+            ));
+        }
+        let missing = git::missing_submodules(real)
+            .into_iter()
+            .map(|name| path.join(name));
+        if let Some(names) = names(missing.filter(|path| self.selection.enters(path))) {
+            self.report.warnings.push(format!(
+                "submodules are not checked out: {names}; run: git submodule update --init --recursive"
+            ));
+        }
+        self.directory(path, real, &GitRules::at(real)?)
+    }
+
+    fn directory(&mut self, path: &Path, real: &Path, rules: &GitRules) -> io::Result<()> {
+        for entry in fs::read_dir(real)? {
+            // The source is refused anyway, and it may be a whole home directory.
+            if self.entries.len() > MAX_ENTRIES {
+                break;
+            }
+            let entry = entry?;
+            if VERSION_CONTROL
+                .iter()
+                .any(|name| entry.file_name() == *name)
+            {
+                continue;
+            }
+            let path = path.join(entry.file_name());
+            if let Err(error) = self.entry(&path, &entry, rules)
+                && self.selection.includes(&path)
+            {
+                self.report.unreadable(&path, &error);
+            }
         }
         Ok(())
-    } else {
-        Err(io::Error::other("neither file, directory nor link"))
-    }
-}
-
-fn is_executable(about: &Metadata) -> bool {
-    about.permissions().mode() & 0o111 != 0
-}
-
-#[cfg(test)]
-mod tests {
-    #![allow(clippy::unwrap_used)]
-
-    use std::os::unix::fs::symlink;
-
-    use super::*;
-
-    fn names(package: &Package) -> Vec<String> {
-        let mut tar = tar::Archive::new(File::open(package.path()).unwrap());
-        let entries = tar.entries().unwrap();
-        entries
-            .map(|e| e.unwrap().path().unwrap().display().to_string())
-            .collect()
     }
 
-    fn sample() -> tempfile::TempDir {
-        let dir = tempfile::tempdir().unwrap();
-        let put = |path: &str, text: &str| {
-            let path = dir.path().join(path);
-            fs::create_dir_all(path.parent().unwrap()).unwrap();
-            fs::write(path, text).unwrap();
+    fn entry(&mut self, path: &Path, entry: &DirEntry, rules: &GitRules) -> io::Result<()> {
+        let (real, kind) = (entry.path(), entry.file_type()?);
+        if rules.ignores(&real, kind.is_dir()) {
+            if self.selection.is_copied(path) || self.selection.leads_to_build(path) {
+                self.report.warnings.push(format!(
+                    "the build uses {}, which is not uploaded because Git ignores it; \
+                     create it in the build, or track it with git add -f",
+                    path.display()
+                ));
+            }
+            return Ok(());
+        }
+        if kind.is_symlink() && self.selection.leads_to_build(path) {
+            return self.start(path, &real.canonicalize()?);
+        }
+        if kind.is_dir() && self.selection.enters(path) {
+            self.directory(path, &real, &rules.enter(&real)?)?;
+        }
+        if !self.selection.includes(path) {
+            return Ok(());
+        }
+        let packed = if kind.is_dir() {
+            Entry::Directory
+        } else if kind.is_symlink() {
+            Entry::Link(self.link_target(path, &real)?)
+        } else if kind.is_file() {
+            let metadata = entry.metadata()?;
+            Entry::File(Content::Disk {
+                file: real,
+                offset: 0,
+                size: metadata.len(),
+                executable: metadata.permissions().mode() & 0o111 != 0,
+            })
+        } else {
+            self.special.push(path.to_owned());
+            return Ok(());
         };
-        put("fleet.yml", "services: {}");
-        put("bin/web", "#!/bin/sh");
-        put("target/junk", "x");
-        put("src/tmp/kept", "x");
-        put("tmp/gone", "x");
-        put("tmp/back", "x");
-        put(".git/HEAD", "x");
-        put(".hidden", "x");
-        put(".gitignore", "/target\n*.log\n");
-        put("a.log", "x");
-        put(".dockerignore", "# no\ntmp\n!tmp/back\n.dockerignore\n");
-        symlink("web", dir.path().join("bin/link")).unwrap();
-        fs::set_permissions(
-            dir.path().join("bin/web"),
-            fs::Permissions::from_mode(0o700),
-        )
-        .unwrap();
-        dir
+        self.entries.insert(path.to_owned(), packed);
+        Ok(())
     }
 
-    #[test]
-    fn packs_what_is_not_ignored() {
-        let dir = sample();
-        let package = pack(dir.path()).unwrap();
-        assert_eq!(
-            names(&package),
-            [
-                ".gitignore",
-                ".hidden",
-                "bin/link",
-                "bin/web",
-                "fleet.yml",
-                "src/tmp/kept",
-                "tmp/back"
-            ]
-        );
-        assert_eq!(package.name, package.sha256[..7]);
-        assert_eq!(package.size, fs::metadata(package.path()).unwrap().len());
-    }
-
-    #[test]
-    fn equal_content_gives_equal_bytes() {
-        let (first, second) = (sample(), sample());
-        let (first, second) = (pack(first.path()).unwrap(), pack(second.path()).unwrap());
-        assert_eq!(first.sha256, second.sha256);
-        let named = fs::read_link(first.path()).unwrap();
-        let named = named.display().to_string();
-        assert!(named.ends_with(" (deleted)"), "^C would leave {named}");
-    }
-
-    #[test]
-    fn sockets_and_empty_directories_are_refused() {
-        let dir = sample();
-        let _socket = std::os::unix::net::UnixListener::bind(dir.path().join("sock")).unwrap();
-        let refusal = pack(dir.path()).unwrap_err();
-        assert!(refusal.what.contains("sock: neither file"), "{refusal}");
-        assert!(pack(tempfile::tempdir().unwrap().path()).is_err());
+    /// Rewrites a target that ends inside the root but has a form that the cluster refuses, such
+    /// as an absolute path.
+    fn link_target(&self, path: &Path, real: &Path) -> io::Result<PathBuf> {
+        let target = fs::read_link(real)?;
+        if link_problem(path, &target).is_some()
+            && let Ok(resolved) = real.canonicalize()
+            && let Ok(inside) = resolved.strip_prefix(self.root)
+        {
+            // The shortest way, so that a link within a build context does not leave it.
+            let parent = path.parent().unwrap_or(path);
+            let shared = parent
+                .iter()
+                .zip(inside)
+                .take_while(|(a, b)| a == b)
+                .count();
+            let mut relative = PathBuf::from(".");
+            relative.extend(parent.iter().skip(shared).map(|_| ".."));
+            relative.extend(inside.iter().skip(shared));
+            return Ok(relative);
+        }
+        Ok(target)
     }
 }

@@ -1,18 +1,24 @@
-//! Commits, by the user's own git.
+//! Queries about commits and work trees, answered by the user's own Git.
 
 use std::collections::HashSet;
 use std::ffi::OsStr;
+use std::fs::File;
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 
-use super::{Hashing, Kept, Package, Scratch};
 use crate::failure::Failure;
+use crate::subprocess::output_with_input;
+
+/// The mode of a submodule in Git's listings.
+const SUBMODULE: &[u8] = b"160000";
 
 /// A commit of the repository around a directory.
 #[derive(Debug)]
 pub(crate) struct Commit {
-    hash: String,
+    pub(super) hash: String,
+    /// What the user called it.
+    word: String,
     directory: PathBuf,
 }
 
@@ -33,12 +39,15 @@ pub(super) fn resolve(word: &str, directory: &Path) -> Result<Option<Commit>, Fa
         Ok(output) => output,
         // Without git there are no git objects; directories and archives still work.
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
-        Err(error) => return Err(Failure::failed(format!("cannot run git: {error}"))),
+        Err(error) => return Err(not_started(error)),
     };
-    let hash = first_line(&output);
+    let hash = first_line(&output.stdout);
     if output.status.success() && hash.len() >= 40 {
-        let directory = directory.to_owned();
-        return Ok(Some(Commit { hash, directory }));
+        return Ok(Some(Commit {
+            hash,
+            word: word.to_owned(),
+            directory: directory.to_owned(),
+        }));
     }
     refusal(&output).map_or(Ok(None), Err)
 }
@@ -60,9 +69,9 @@ fn refusal(output: &Output) -> Option<Failure> {
     })
 }
 
-/// The commit that a directory stands at, with nothing changed in it since.
+/// How a commit names and describes a build.
 #[derive(Debug)]
-pub(crate) struct Clean {
+pub(crate) struct Revision {
     /// Short, as a build is called.
     pub(crate) name: String,
     /// In full.
@@ -70,7 +79,7 @@ pub(crate) struct Clean {
     pub(crate) subject: String,
 }
 
-impl Clean {
+impl Revision {
     /// `None` outside of repositories, and where anything differs from the commit: then no commit
     /// says what the directory holds.
     pub(crate) fn at(directory: &Path) -> Result<Option<Self>, Failure> {
@@ -84,18 +93,131 @@ impl Clean {
             "--",
             ".",
         ];
-        let output = git(directory, status)
-            .output()
-            .map_err(|error| Failure::failed(format!("cannot run git: {error}")))?;
+        let output = git(directory, status).output().map_err(not_started)?;
         if !output.status.success() || !output.stdout.is_empty() {
             return Ok(None);
         }
-        Ok(Some(Self {
-            name: short(&commit)?,
-            subject: subject(&commit)?,
-            hash: commit.hash,
+        commit.revision().map(Some)
+    }
+}
+
+/// A file or directory of a commit.
+pub(super) struct Object {
+    pub(super) id: String,
+    pub(super) is_tree: bool,
+    pub(super) size: u64,
+}
+
+/// Paths are relative to the directory in which the commit was resolved.
+impl Commit {
+    pub(crate) fn revision(&self) -> Result<Revision, Failure> {
+        Ok(Revision {
+            name: first_line(&self.run(["rev-parse", "--short=7", &self.hash])?),
+            hash: self.hash.clone(),
+            subject: self.log("--format=%s")?,
+        })
+    }
+
+    /// Seconds since the epoch.
+    pub(super) fn time(&self) -> Result<u64, Failure> {
+        Ok(self.log("--format=%ct")?.parse().unwrap_or(0))
+    }
+
+    /// A warning if a tag and a branch have the name that was resolved. Git prefers the tag.
+    pub(super) fn ambiguity(&self) -> Option<String> {
+        let word = &self.word;
+        let name = word.split(['~', '^']).next()?;
+        let find = |kind| resolve(&format!("refs/{kind}/{name}"), &self.directory).ok()?;
+        let (tag, branch) = (find("tags")?.hash, find("heads")?.hash);
+        Some(format!(
+            "{name} is ambiguous: using the tag ({tag:.7}), not the branch ({branch:.7}); \
+             for the branch, write heads/{word}"
+        ))
+    }
+
+    /// Looks up a path, following links within the repository.
+    pub(super) fn object(&self, path: &Path) -> Result<Option<Object>, Failure> {
+        // `COMMIT:./PATH` would not work in a bare repository.
+        let prefix = self.run(["rev-parse", "--show-prefix"])?;
+        let prefix = prefix.strip_suffix(b"\n").unwrap_or_default();
+        let query = [
+            self.hash.as_bytes(),
+            b":",
+            prefix,
+            path.as_os_str().as_bytes(),
+        ];
+        let arguments = ["cat-file", "--batch-check", "--follow-symlinks"];
+        let output = output_with_input(&mut git(&self.directory, arguments), &query.concat());
+        let line = first_line(&checked("cat-file", output)?);
+        let [id, kind @ ("blob" | "tree"), size] = line.split(' ').collect::<Vec<_>>()[..] else {
+            return Ok(None);
+        };
+        Ok(size.parse().ok().map(|size| Object {
+            id: id.to_owned(),
+            is_tree: kind == "tree",
+            size,
         }))
     }
+
+    pub(super) fn content(&self, file: &Object) -> Result<Vec<u8>, Failure> {
+        self.run(["cat-file", "blob", &file.id])
+    }
+
+    /// The names in the directory itself.
+    pub(super) fn names(&self) -> Result<Vec<PathBuf>, Failure> {
+        Ok(paths(&self.run(["ls-tree", "-z", &self.hash])?, b""))
+    }
+
+    pub(super) fn submodules(&self) -> Result<Vec<PathBuf>, Failure> {
+        Ok(paths(&self.run(["ls-tree", "-rz", &self.hash])?, SUBMODULE))
+    }
+
+    /// Writes a tar of the directory, or of the tree object with this id.
+    pub(super) fn archive(&self, tree: Option<&str>, to: File) -> Result<(), Failure> {
+        // In a subdirectory Git would look for that subdirectory in the tree object.
+        let top = tree.and_then(|_| top_level(&self.directory));
+        let directory = top.as_ref().unwrap_or(&self.directory);
+        let arguments = ["archive", "--format=tar", tree.unwrap_or(&self.hash)];
+        checked("archive", git(directory, arguments).stdout(to).output()).map(drop)
+    }
+
+    fn log(&self, format: &str) -> Result<String, Failure> {
+        let arguments = ["log", "-1", "--no-show-signature", format, &self.hash];
+        Ok(first_line(&self.run(arguments)?))
+    }
+
+    fn run<const N: usize>(&self, arguments: [&str; N]) -> Result<Vec<u8>, Failure> {
+        checked(arguments[0], git(&self.directory, arguments).output())
+    }
+}
+
+/// The submodules below a directory that are not checked out, including nested ones.
+pub(super) fn missing_submodules(directory: &Path) -> Vec<PathBuf> {
+    let listed = stdout(&mut in_work_tree(directory, ["ls-files", "--stage", "-z"]));
+    let mut missing = Vec::new();
+    for path in paths(&listed.unwrap_or_default(), SUBMODULE) {
+        let submodule = directory.join(&path);
+        if !submodule
+            .read_dir()
+            .is_ok_and(|mut entries| entries.next().is_some())
+        {
+            missing.push(path);
+        } else if submodule != directory {
+            let nested = missing_submodules(&submodule);
+            missing.extend(nested.iter().map(|name| path.join(name)));
+        }
+    }
+    missing
+}
+
+/// The paths in the output of `ls-tree -z` or `ls-files --stage -z` whose mode starts with `mode`.
+fn paths(listing: &[u8], mode: &[u8]) -> Vec<PathBuf> {
+    listing
+        .split(|&byte| byte == 0)
+        .filter(|record| record.starts_with(mode))
+        .filter_map(|record| record.splitn(2, |&byte| byte == b'\t').nth(1))
+        .map(|path| OsStr::from_bytes(path).into())
+        .collect()
 }
 
 /// Whether the repository around a directory ignores it as a whole. The path is canonical.
@@ -149,68 +271,14 @@ fn stdout(command: &mut Command) -> Option<Vec<u8>> {
     output.status.success().then_some(output.stdout)
 }
 
-fn short(commit: &Commit) -> Result<String, Failure> {
-    said(commit, ["rev-parse", "--short=7", &commit.hash])
+fn not_started(error: std::io::Error) -> Failure {
+    Failure::failed(format!("cannot run git: {error}"))
 }
 
-/// First line of the commit's message.
-fn subject(commit: &Commit) -> Result<String, Failure> {
-    said(
-        commit,
-        [
-            "log",
-            "-1",
-            "--no-show-signature",
-            "--format=%s",
-            &commit.hash,
-        ],
-    )
-}
-
-/// Archives the commit. In a directory below the top of the repository that is this directory
-/// alone, so an app may live beside others.
-pub(super) fn pack(commit: &Commit) -> Result<Package, Failure> {
-    let name = short(commit)?;
-    let subject = subject(commit)?;
-    let (scratch, file) = Scratch::create()?;
-    let mut child = git(&commit.directory, ["archive", "--format=tar", &commit.hash])
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
-        .spawn()
-        .map_err(|error| Failure::failed(format!("cannot run git: {error}")))?;
-    let mut hashing = Hashing::new(file);
-    let copied = match child.stdout.take() {
-        Some(mut archive) => std::io::copy(&mut archive, &mut hashing),
-        None => Ok(0),
-    };
-    let output = child.wait_with_output();
-    copied.map_err(|error| Failure::failed(format!("cannot keep the archive: {error}")))?;
-    let output = output.map_err(|error| Failure::failed(format!("git archive failed: {error}")))?;
-    check("git archive", &output)?;
-    let (sha256, size, _) = hashing.finish();
-    let commit = commit.hash.clone();
-    Ok(Package {
-        name,
-        commit,
-        subject,
-        sha256,
-        size,
-        file: Kept::Ours(scratch),
-    })
-}
-
-/// First line of what git says about a commit.
-fn said<const N: usize>(commit: &Commit, arguments: [&str; N]) -> Result<String, Failure> {
-    let output = git(&commit.directory, arguments)
-        .output()
-        .map_err(|error| Failure::failed(format!("cannot run git: {error}")))?;
-    check(arguments[0], &output)?;
-    Ok(first_line(&output))
-}
-
-fn check(what: &str, output: &Output) -> Result<(), Failure> {
+fn checked(what: &str, output: std::io::Result<Output>) -> Result<Vec<u8>, Failure> {
+    let output = output.map_err(not_started)?;
     if output.status.success() {
-        return Ok(());
+        return Ok(output.stdout);
     }
     let said = String::from_utf8_lossy(&output.stderr);
     Err(Failure::failed(format!(
@@ -234,8 +302,8 @@ fn git(directory: &Path, arguments: impl IntoIterator<Item = impl AsRef<OsStr>>)
     command
 }
 
-fn first_line(output: &Output) -> String {
-    String::from_utf8_lossy(&output.stdout)
+fn first_line(output: &[u8]) -> String {
+    String::from_utf8_lossy(output)
         .lines()
         .next()
         .unwrap_or_default()

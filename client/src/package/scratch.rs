@@ -12,14 +12,14 @@ use crate::failure::Failure;
 /// A private temporary file, gone when dropped and however else this process ends: ^C drops
 /// nothing.
 #[derive(Debug)]
-pub(super) struct Scratch {
+pub(crate) struct Scratch {
     path: PathBuf,
     /// What `path` leads to once the file has no name.
     _open: File,
 }
 
 impl Scratch {
-    pub(super) fn create() -> Result<(Self, File), Failure> {
+    pub(crate) fn create() -> Result<(Self, File), Failure> {
         let named = fresh(".tar");
         let file = private(&named)?;
         let open = file.try_clone().map_err(|error| unmade(&named, &error))?;
@@ -33,7 +33,7 @@ impl Scratch {
         Ok((Self { path, _open: open }, file))
     }
 
-    pub(super) fn path(&self) -> &Path {
+    pub(crate) fn path(&self) -> &Path {
         &self.path
     }
 }
@@ -100,4 +100,16 @@ fn private(path: &Path) -> Result<File, Failure> {
 
 fn unmade(path: &Path, error: &std::io::Error) -> Failure {
     Failure::failed(format!("cannot make {}: {error}", path.display()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_interrupted_command_leaves_no_file() {
+        let (scratch, _) = Scratch::create().unwrap();
+        let name = fs::read_link(scratch.path()).unwrap();
+        assert!(name.to_string_lossy().ends_with(" (deleted)"), "{name:?}");
+    }
 }

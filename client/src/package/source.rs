@@ -7,7 +7,7 @@ use crate::exit::Exit;
 use crate::failure::Failure;
 
 /// Endings that make a file an archive.
-const ARCHIVES: &[&str] = &[".tar", ".tar.gz", ".tgz", ".tar.zst", ".tzst"];
+pub(super) const ARCHIVES: &[&str] = &[".tar", ".tar.gz", ".tgz", ".tar.zst", ".tzst"];
 
 /// Where an artefact comes from.
 #[derive(Debug)]
@@ -18,6 +18,14 @@ pub(crate) enum Source {
 }
 
 impl Source {
+    /// A warning if the name of the commit has two meanings.
+    pub(crate) fn ambiguity(&self) -> Option<String> {
+        match self {
+            Self::Commit(commit) => commit.ambiguity(),
+            _ => None,
+        }
+    }
+
     /// Decides by what is there. A word with a slash, or a dot in front, is a path; any other word
     /// is a git object or a path, and refused if it could be both.
     pub(crate) fn find(word: &str, directory: &Path) -> Result<Self, Failure> {

@@ -1,4 +1,7 @@
-use fleet_proto::v1::{Build, BuildLogsResponse, BuildStatus, CreateBuildResponse, Instant};
+use fleet_proto::v1::{
+    Build, BuildImage, BuildLogsResponse, BuildStatus, CreateBuildResponse, Instant,
+};
+use indicatif::HumanBytes;
 use serde::Serialize;
 
 use super::{PromotionView, left, word};
@@ -31,12 +34,37 @@ pub(crate) struct BuildView {
     sha256: String,
     size: u64,
     loaded_in: Vec<String>,
+    images: Vec<ImageView>,
     created: Option<String>,
     updated: Option<String>,
     #[serde(skip)]
     created_at: Option<Instant>,
     #[serde(skip)]
     updated_at: Option<Instant>,
+}
+
+#[derive(Debug, Serialize)]
+struct ImageView {
+    services: Vec<String>,
+    source: String,
+    /// Empty until the image is built or pulled.
+    id: String,
+    architecture: String,
+    layers: u32,
+    size: u64,
+}
+
+impl From<&BuildImage> for ImageView {
+    fn from(image: &BuildImage) -> Self {
+        Self {
+            services: image.services.clone(),
+            source: image.source.clone(),
+            id: image.id.clone(),
+            architecture: image.architecture.clone(),
+            layers: image.layers,
+            size: image.size,
+        }
+    }
 }
 
 impl From<&Build> for BuildView {
@@ -59,6 +87,7 @@ impl From<&Build> for BuildView {
             sha256: build.sha256.clone(),
             size: build.size,
             loaded_in: build.loaded_in.clone(),
+            images: build.images.iter().map(ImageView::from).collect(),
             created: rfc3339(build.created.as_ref()),
             updated: rfc3339(build.updated.as_ref()),
             created_at: build.created,
@@ -143,7 +172,32 @@ impl BuildView {
         for line in escape_lines(&self.reason) {
             reason.push_str(&format!("{line}\n"));
         }
-        table.render() + &reason
+        table.render() + &reason + &self.images()
+    }
+
+    fn images(&self) -> String {
+        if self.images.is_empty() {
+            return String::new();
+        }
+        let mut table = Plain::new(&["SERVICES", "IMAGE", "ARCH", "LAYERS", "SIZE", "SOURCE"]);
+        for image in &self.images {
+            let known = |text: String| {
+                if image.id.is_empty() {
+                    "-".into()
+                } else {
+                    text
+                }
+            };
+            table.row(vec![
+                image.services.join(", "),
+                known(format!("{:.12}", image.id)),
+                known(image.architecture.clone()),
+                known(image.layers.to_string()),
+                known(HumanBytes(image.size).to_string()),
+                image.source.clone(),
+            ]);
+        }
+        format!("\n{}", table.render())
     }
 
     /// How long it took; nothing while it goes on.

@@ -4,6 +4,7 @@ mod backups;
 mod certificates;
 mod library;
 mod logs;
+mod registries;
 mod releases;
 mod services;
 mod whitelists;
@@ -24,6 +25,7 @@ use fleet_proto::v1::environments_server::EnvironmentsServer;
 use fleet_proto::v1::local_server::LocalServer;
 use fleet_proto::v1::logs_server::LogsServer;
 use fleet_proto::v1::progress_server::ProgressServer;
+use fleet_proto::v1::registries_server::RegistriesServer;
 use fleet_proto::v1::releases_server::ReleasesServer;
 use fleet_proto::v1::services_server::ServicesServer;
 use fleet_proto::v1::variables_server::VariablesServer;
@@ -68,6 +70,12 @@ pub(crate) struct Script {
     /// The next uploads break off once so many bytes have arrived.
     pub(crate) breaks: VecDeque<usize>,
     pub(crate) builds: Vec<fleet_proto::v1::CreateBuildRequest>,
+    /// The answer to Builds.Check. `None`: a cluster that does not have the call.
+    pub(crate) check: Option<fleet_proto::v1::CheckBuildResponse>,
+    pub(crate) checks: Vec<fleet_proto::v1::CheckBuildRequest>,
+    /// The images of every build.
+    pub(crate) images: Vec<fleet_proto::v1::BuildImage>,
+    pub(crate) registries: Vec<fleet_proto::v1::AddRegistryRequest>,
     /// Names whose values are not to be shown.
     pub(crate) masked: Vec<String>,
     /// The next backups break off after so many chunks.
@@ -123,6 +131,7 @@ impl Fake {
             .add_service(BuildsServer::new(self.clone()))
             .add_service(CertificatesServer::new(self.clone()))
             .add_service(ClusterServer::new(self.clone()))
+            .add_service(RegistriesServer::new(self.clone()))
             .add_service(ReleasesServer::new(self.clone()))
             .add_service(ServicesServer::new(self.clone()))
             .add_service(LocalServer::new(self.clone()))

@@ -10,12 +10,11 @@ use crate::repository::Repository;
 use crate::run::line;
 use crate::transcript::end;
 
-/// Paths of the files in an archive; git also puts the commit's hash into a global header.
+/// Paths of the files in an archive.
 pub(crate) fn names(tar: &[u8]) -> Vec<String> {
     let mut archive = tar::Archive::new(tar);
     let entries = archive.entries().unwrap().map(Result::unwrap);
-    let files = entries.filter(|entry| !entry.header().entry_type().is_pax_global_extensions());
-    files
+    entries
         .map(|entry| entry.path().unwrap().display().to_string())
         .collect()
 }
@@ -79,6 +78,7 @@ async fn a_directory_and_an_archive_become_releases() {
     // More than one chunk, and not a whole number of them.
     let content: Vec<u8> = (0..700_001_u32).map(|i| (i % 251) as u8).collect();
     std::fs::write(directory.join("data"), &content).unwrap();
+    std::fs::write(directory.join("fleet.yml"), "services: {}").unwrap();
     let fake = Fake::default();
     let address = fake.serve().await;
     let words = "release create ./src -m first --no-wait -a shop";
@@ -89,7 +89,7 @@ async fn a_directory_and_an_archive_become_releases() {
         ended.output,
         format!("Release {} is now being created\n", &sha256[..7])
     );
-    assert_eq!(names(&bytes), ["data"]);
+    assert_eq!(names(&bytes), ["data", "fleet.yml"]);
 
     std::fs::write(here.path().join("app.tar"), &bytes).unwrap();
     let words = "release create app.tar --name 0a1b2c3 --no-wait -a shop";

@@ -35,6 +35,16 @@ impl Repository {
         }
     }
 
+    pub(crate) fn link(&self, path: &str, target: impl AsRef<Path>) {
+        std::os::unix::fs::symlink(target, self.path().join(path)).unwrap();
+    }
+
+    /// Commits all changes.
+    pub(crate) fn commit(&self) {
+        self.git(&["add", "-A"]);
+        self.git(&["commit", "-q", "--allow-empty", "-m", "change"]);
+    }
+
     /// The full hash of its commit.
     pub(crate) fn head(&self) -> String {
         self.git(&["rev-parse", "HEAD"])

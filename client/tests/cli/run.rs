@@ -30,6 +30,21 @@ pub(crate) struct Ended {
     pub(crate) errors: String,
 }
 
+impl Ended {
+    /// Asserts the exit code, and that standard error contains each text.
+    #[track_caller]
+    pub(crate) fn expect(&self, exit: Exit, texts: &[&str]) {
+        assert_eq!(self.exit, exit, "{}", self.errors);
+        for text in texts {
+            assert!(self.errors.contains(text), "no {text:?} in {}", self.errors);
+        }
+    }
+
+    pub(crate) fn json(&self) -> serde_json::Value {
+        serde_json::from_str(&self.output).unwrap()
+    }
+}
+
 /// A line with words parted by spaces, asked of these addresses.
 pub(crate) fn line(words: &str, addresses: &[&str]) -> Line {
     let mut variables = BTreeMap::from([

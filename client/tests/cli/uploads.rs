@@ -10,6 +10,7 @@ fn source() -> tempfile::TempDir {
     let here = tempfile::tempdir().unwrap();
     let content: Vec<u8> = (0..900_001_u32).map(|i| (i % 251) as u8).collect();
     std::fs::write(here.path().join("data"), content).unwrap();
+    std::fs::write(here.path().join("fleet.yml"), "services: {}").unwrap();
     here
 }
 

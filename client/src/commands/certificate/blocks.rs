@@ -4,10 +4,10 @@
 use std::path::Path;
 
 use fleet_trust::parted_lines;
-use rustix::termios::{LocalModes, OptionalActions, Termios, tcgetattr, tcsetattr};
 
 use crate::args::CertificateAdd;
 use crate::failure::Failure;
+use crate::output::EchoOff;
 use crate::session::Session;
 
 /// What ends a block on a terminal: ^D, which a program that feeds one may send as it is.
@@ -54,33 +54,10 @@ fn typed(session: &mut Session) -> Result<Blocks, Failure> {
         certificate: block("Certificate")?,
         chain: block("Chain (may be empty)")?,
         key: {
-            let _unseen = Unseen::begin();
+            let _echo_off = EchoOff::begin();
             block("Private key (it is not shown)")?
         },
     })
-}
-
-/// What is typed is not shown, nor left on the screen, until this is dropped. After ^C the shell restores what it
-/// had.
-struct Unseen(Option<Termios>);
-
-impl Unseen {
-    fn begin() -> Self {
-        let before = tcgetattr(std::io::stdin()).ok();
-        if let Some(mut unseen) = before.clone() {
-            unseen.local_modes.remove(LocalModes::ECHO);
-            let _ = tcsetattr(std::io::stdin(), OptionalActions::Now, &unseen);
-        }
-        Self(before)
-    }
-}
-
-impl Drop for Unseen {
-    fn drop(&mut self) {
-        if let Some(before) = &self.0 {
-            let _ = tcsetattr(std::io::stdin(), OptionalActions::Now, before);
-        }
-    }
 }
 
 /// Blocks in one stream: ended by ^D where that is in it, else told apart by what their sections are.

@@ -7,7 +7,7 @@ use fleet_proto::v1::{LocalStatusRequest, RecoverRequest, RestoreHead, RestoreRe
 use tokio::io::AsyncReadExt as _;
 
 use crate::commands::node::local::{answered, daemon};
-use crate::commands::source::bytes_meter;
+use crate::commands::upload::bytes_meter;
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::session::Session;

@@ -14,7 +14,7 @@ use fleet_proto::v1::{
 use sha2::{Digest as _, Sha256};
 
 use crate::args::Every;
-use crate::commands::source::bytes_meter;
+use crate::commands::upload::bytes_meter;
 use crate::connection::{Connection, Next};
 use crate::exit::Exit;
 use crate::failure::Failure;

@@ -1,12 +1,11 @@
 //! `release create`: pack, upload once, enter into the library, wait until it is AVAILABLE.
 
-use fleet_proto::v1::CreateBuildRequest;
 use fleet_proto::v1::builds_client::BuildsClient;
 
 use crate::args::ReleaseCreate;
 use crate::commands::receipt;
-use crate::commands::source::{Steps, packed, uploaded};
-use crate::connection::Connection;
+use crate::commands::source::{self, BuildSource};
+use crate::commands::upload::Steps;
 use crate::failure::Failure;
 use crate::package::Source;
 use crate::session::Session;
@@ -15,39 +14,38 @@ pub(super) async fn run(session: &mut Session, options: ReleaseCreate) -> Result
     if let Some(name) = &options.name {
         check_name(name)?;
     }
-    let source = Source::find(&options.source, &session.surroundings.directory)?;
-    if options.name.is_some() && matches!(source, Source::Commit(_)) {
+    let word = options.source.as_deref().unwrap_or(".");
+    let source = Source::find(word, &session.surroundings.directory)?;
+    let revision = match &source {
+        Source::Commit(commit) if options.image.image.is_none() => Some(commit.revision()?),
+        _ => None,
+    };
+    if options.name.is_some() && revision.is_some() {
         return Err(Failure::usage("a git object has its own name").hint("leave out --name"));
     }
-    let mut package = packed(session, source, Steps::Beside).await?;
-    if let Some(name) = options.name {
-        package.name = name;
-    }
-    let app = session.app().await?;
-    uploaded(session, &package, Steps::Beside).await?;
-
-    let command = CreateBuildRequest {
-        request_id: Connection::request_id(),
-        app,
-        sha256: package.sha256.clone(),
-        name: package.name.clone(),
-        commit: package.commit.clone(),
-        message: options.message.unwrap_or_else(|| package.subject.clone()),
-        manifest_path: options.manifest.unwrap_or_default(),
+    let build = BuildSource {
+        source,
+        revision,
+        manifest: options.manifest,
+        options: options.image,
         environment: None,
-        description: None,
     };
+    let uploaded = source::upload(session, build, Steps::Beside).await?;
+    let mut command = uploaded.request;
+    command.name = options.name.unwrap_or(command.name);
+    command.message = options.message.unwrap_or(command.message);
+    let name = command.name.clone();
     let answer = session
         .write(command, |c, r| async move {
             BuildsClient::new(c).create(r).await
         })
         .await?;
-    let name = answer
-        .build
-        .map_or_else(|| package.name.clone(), |build| build.name);
+    let name = answer.build.map_or(name, |build| build.name);
+    let mut receipt = answer.receipt.unwrap_or_default();
+    receipt.notices.extend(uploaded.notices);
     let wait = session.globals.wait || !options.no_wait;
     let message = |_: &_| format!("Release {name} is now being created");
-    receipt::settle(session, answer.receipt, message, wait).await
+    receipt::settle(session, Some(receipt), message, wait).await
 }
 
 /// A name must read as a git name, or no command could refer to it.

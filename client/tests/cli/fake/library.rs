@@ -116,6 +116,13 @@ impl builds_server::Builds for Fake {
         }))
     }
 
+    async fn check(&self, request: Request<CheckBuildRequest>) -> Answer<CheckBuildResponse> {
+        let mut script = self.script.lock().unwrap();
+        script.checks.push(request.into_inner());
+        let answer = script.check.clone().map(Response::new);
+        answer.ok_or_else(|| Status::unimplemented(""))
+    }
+
     async fn list(&self, _: Request<ListBuildsRequest>) -> Answer<ListBuildsResponse> {
         Ok(Response::new(ListBuildsResponse {
             builds: vec![build("0a1b2c3")],
@@ -125,7 +132,10 @@ impl builds_server::Builds for Fake {
 
     async fn get(&self, _: Request<GetBuildRequest>) -> Answer<GetBuildResponse> {
         Ok(Response::new(GetBuildResponse {
-            build: Some(build("0a1b2c3")),
+            build: Some(Build {
+                images: self.script.lock().unwrap().images.clone(),
+                ..build("0a1b2c3")
+            }),
         }))
     }
 

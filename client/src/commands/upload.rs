@@ -1,0 +1,187 @@
+//! Uploads artefacts and layers, and shows the progress.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use fleet_images::archive::Archive;
+use indicatif::{HumanBytes, ProgressBar, ProgressDrawTarget, ProgressStyle};
+
+use crate::connection::Artefact;
+use crate::failure::Failure;
+use crate::package::{Package, Scratch};
+use crate::session::Session;
+
+/// How often the count of bytes sent is drawn.
+const REDRAW: Duration = Duration::from_millis(100);
+
+/// Where steps are told: the two predecessors differ.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Steps {
+    /// As the result, in fixed words (`fleet build`).
+    Result,
+    /// Beside the result, with sizes (`fleet release create`).
+    Beside,
+}
+
+impl Steps {
+    fn line(self, session: &mut Session, text: &str) -> Result<(), Failure> {
+        match self {
+            Self::Beside if !session.console.is_json() => session.console.remark(text),
+            _ => session.console.line(text)?,
+        }
+        Ok(())
+    }
+
+    pub(super) fn begin(self, session: &mut Session, text: &str) -> Result<(), Failure> {
+        match self {
+            Self::Result => session.console.step(text),
+            Self::Beside => {
+                if !session.console.is_json() {
+                    session.console.remark_part(text);
+                }
+                Ok(())
+            }
+        }
+    }
+
+    pub(super) fn end<T>(
+        self,
+        session: &mut Session,
+        ended: &Result<T, Failure>,
+        detail: &str,
+    ) -> Result<(), Failure> {
+        match self {
+            Self::Result => session.console.end_step(ended),
+            Self::Beside => {
+                if !session.console.is_json() {
+                    let done = format!("OK{detail}");
+                    session
+                        .console
+                        .remark(if ended.is_ok() { &done } else { "" });
+                }
+                Ok(())
+            }
+        }
+    }
+}
+
+/// Runs file work on another thread, so that the connection stays alive.
+pub(super) async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, Failure> + Send + 'static,
+) -> Result<T, Failure> {
+    let result = tokio::task::spawn_blocking(work).await;
+    result.unwrap_or_else(|error| Err(Failure::failed(error.to_string())))
+}
+
+/// Sends the artefact unless the cluster holds it.
+pub(super) async fn package(
+    session: &mut Session,
+    package: &Package,
+    steps: Steps,
+) -> Result<(), Failure> {
+    let artefact = Artefact {
+        sha256: package.sha256.clone(),
+        size: package.size,
+    };
+    steps.begin(session, "Uploading source... ")?;
+    send(session, &artefact, package.path(), steps)
+        .await
+        .map(drop)
+}
+
+/// Compresses and sends the missing layers, one at a time to limit the temporary disk space.
+pub(super) async fn layers(
+    session: &mut Session,
+    archive: &Arc<Archive>,
+    missing: &[String],
+    steps: Steps,
+) -> Result<(), Failure> {
+    let mut layers = archive.config().layers.clone();
+    layers.sort();
+    layers.dedup();
+    let total = layers.len();
+    layers.retain(|layer| missing.contains(&layer.to_string()));
+    let (mut new, mut bytes) = (0, 0);
+    for (number, layer) in (1..).zip(&layers) {
+        let sha256 = layer.to_string();
+        let (scratch, file) = Scratch::create()?;
+        let text = format!(
+            "Uploading layer {sha256:.12} ({number}/{})... ",
+            layers.len()
+        );
+        steps.begin(session, &text)?;
+        let (archive, layer) = (archive.clone(), layer.clone());
+        let size = blocking(move || {
+            let size = archive.encode_layer(&layer, file);
+            size.map_err(|error| Failure::failed(format!("cannot pack the layer: {error}")))
+        })
+        .await;
+        if size.is_err() {
+            steps.end(session, &size, "")?;
+        }
+        let blob = Artefact {
+            sha256,
+            size: size?,
+        };
+        if send(session, &blob, scratch.path(), steps).await? {
+            new += 1;
+            bytes += blob.size;
+        }
+    }
+    let summary = format!(
+        "Layers: {new} of {total} new, {} uploaded",
+        HumanBytes(bytes)
+    );
+    steps.line(session, &summary)
+}
+
+/// Sends a file and ends the current step. Returns false if the cluster had it already.
+async fn send(
+    session: &mut Session,
+    artefact: &Artefact,
+    file: &Path,
+    steps: Steps,
+) -> Result<bool, Failure> {
+    let connection = session.connection().await?;
+    let sent = Arc::new(AtomicU64::new(0));
+    let bar = (session.console.errors_are_terminal && !session.console.is_json())
+        .then(|| bytes_meter(Some(artefact.size)));
+    let sending = connection.upload(artefact, file, sent.clone());
+    let drawing = async {
+        let mut ticks = tokio::time::interval(REDRAW);
+        loop {
+            ticks.tick().await;
+            if let Some(bar) = &bar {
+                bar.set_position(sent.load(Ordering::Relaxed));
+            }
+        }
+    };
+    let uploaded = tokio::select! {
+        uploaded = sending => uploaded,
+        () = drawing => Ok(false),
+    };
+    if let Some(bar) = &bar {
+        bar.finish_and_clear();
+    }
+    let detail = match uploaded {
+        Ok(true) => format!(", {}", HumanBytes(artefact.size)),
+        _ => ", already there".to_owned(),
+    };
+    steps.end(session, &uploaded, &detail)?;
+    uploaded
+}
+
+/// Of bytes on their way: `None` where nobody knows how many there will be.
+pub(super) fn bytes_meter(size: Option<u64>) -> ProgressBar {
+    let bar = ProgressBar::with_draw_target(size, ProgressDrawTarget::stderr());
+    let template = match size {
+        Some(_) => "{bar:30} {bytes}/{total_bytes} {eta}",
+        None => "{bytes} {bytes_per_sec}",
+    };
+    if let Ok(style) = ProgressStyle::with_template(template) {
+        bar.set_style(style);
+    }
+    bar
+}

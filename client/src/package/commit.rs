@@ -1,0 +1,121 @@
+//! The files of a commit, as `git archive` exports them. In a subdirectory of the repository that
+//! is this subdirectory alone, so an app may live beside others.
+
+use std::fs::File;
+use std::io::{self, Seek as _};
+use std::path::{Path, PathBuf};
+
+use tar::EntryType;
+
+use super::Scratch;
+use super::git::Commit;
+use super::report::{Report, names};
+use super::selection::Selection;
+use super::tree::{Content, Entries, Entry, Tree, check_text_size};
+use crate::failure::Failure;
+
+pub(super) struct CommitTree<'a> {
+    commit: &'a Commit,
+    time: u64,
+    /// The exports that listed entries refer to.
+    archives: Vec<Scratch>,
+}
+
+impl<'a> CommitTree<'a> {
+    pub(super) fn new(commit: &'a Commit) -> Result<Self, Failure> {
+        Ok(Self {
+            commit,
+            time: commit.time()?,
+            archives: Vec::new(),
+        })
+    }
+
+    /// Lists the commit, or the tree object that the link at `prefix` leads to.
+    fn export(
+        &mut self,
+        prefix: &Path,
+        tree: Option<&str>,
+        selection: &Selection,
+    ) -> Result<Entries, Failure> {
+        let (scratch, file) = Scratch::create()?;
+        self.commit.archive(tree, file)?;
+        let exported = index(scratch.path()).map_err(|error| {
+            Failure::failed(format!("cannot read the output of git archive: {error}"))
+        })?;
+        self.archives.push(scratch);
+        let mut entries = Entries::new();
+        for (path, entry) in exported {
+            let path = prefix.join(path);
+            if matches!(entry, Entry::Link(_))
+                && selection.leads_to_build(&path)
+                && let Some(target) = self.commit.object(&path)?
+            {
+                entries.extend(self.export(&path, Some(&target.id), selection)?);
+            } else if selection.includes(&path) {
+                entries.insert(path, entry);
+            }
+        }
+        Ok(entries)
+    }
+}
+
+impl Tree for CommitTree<'_> {
+    fn read(&self, path: &Path) -> Result<Option<Vec<u8>>, Failure> {
+        let Some(object) = self.commit.object(path)?.filter(|object| !object.is_tree) else {
+            return Ok(None);
+        };
+        check_text_size(path, object.size)?;
+        self.commit.content(&object).map(Some)
+    }
+
+    fn is_directory(&self, path: &Path) -> bool {
+        matches!(self.commit.object(path), Ok(Some(object)) if object.is_tree)
+    }
+
+    fn top_level(&self) -> Vec<PathBuf> {
+        self.commit.names().unwrap_or_default()
+    }
+
+    fn list(&mut self, selection: &Selection, report: &mut Report) -> Result<Entries, Failure> {
+        let submodules = self.commit.submodules()?;
+        if let Some(names) = names(submodules.iter().filter(|path| selection.enters(path))) {
+            report.warnings.push(format!(
+                "a commit does not contain the files of its submodules: {names}; \
+                 to include them, release the directory: fleet release create ."
+            ));
+        }
+        self.export(Path::new(""), None, selection)
+    }
+
+    fn modified(&self) -> u64 {
+        self.time
+    }
+
+    fn name(&self) -> String {
+        format!("commit {}", &self.commit.hash[..7])
+    }
+}
+
+/// The entries of an uncompressed tar. Their content stays in the file.
+fn index(archive: &Path) -> io::Result<Entries> {
+    let mut file = File::open(archive)?;
+    // On some systems a file in /dev/fd shares its position with the writer.
+    file.rewind()?;
+    let mut entries = Entries::new();
+    for entry in tar::Archive::new(file).entries_with_seek()? {
+        let entry = entry?;
+        let indexed = match entry.header().entry_type() {
+            EntryType::Directory => Entry::Directory,
+            EntryType::Symlink => Entry::Link(entry.link_name()?.unwrap_or_default().into()),
+            EntryType::Regular => Entry::File(Content::Disk {
+                file: archive.to_owned(),
+                offset: entry.raw_file_position(),
+                size: entry.size(),
+                executable: entry.header().mode()? & 0o111 != 0,
+            }),
+            _ => continue,
+        };
+        entries.insert(entry.path()?.components().collect(), indexed);
+    }
+    Ok(entries)
+}

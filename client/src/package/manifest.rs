@@ -1,0 +1,173 @@
+//! Finds the manifest, and in it the build contexts and Dockerfiles. Only the cluster validates it.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+
+use serde_json::Value;
+
+use super::Options;
+use super::report::names;
+use super::tree::{Entries, Tree, ensure_file, normalize};
+use crate::failure::Failure;
+
+/// The cluster uses the first of these that an archive has.
+const NAMES: [&str; 2] = ["fleet.yml", "convox.yml"];
+
+/// How many parent directories are searched for a hint.
+const MAX_PARENTS: usize = 8;
+
+pub(super) struct Manifest {
+    /// Relative to the source.
+    path: String,
+    /// Its name in the artefact.
+    packed_as: &'static str,
+    text: String,
+}
+
+/// The files that a service is built from. They may not exist.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Build {
+    pub(super) context: PathBuf,
+    pub(super) dockerfile: Option<PathBuf>,
+}
+
+/// What the cluster needs to check a build before the upload.
+pub(crate) struct Inputs {
+    pub(crate) manifest_path: String,
+    pub(crate) manifest: String,
+    pub(crate) dockerfiles: Vec<String>,
+    pub(crate) contexts: Vec<String>,
+}
+
+/// The paths to try, in order.
+pub(super) fn candidates(wanted: Option<&str>) -> Vec<&str> {
+    wanted.map_or(NAMES.to_vec(), |path| vec![path.trim_start_matches("./")])
+}
+
+impl Manifest {
+    pub(super) fn new(path: &str, bytes: Vec<u8>) -> Result<Self, Failure> {
+        let text = String::from_utf8(bytes).map_err(|_| {
+            Failure::invalid(format!("{path} is not UTF-8 text")).hint("save it as UTF-8")
+        })?;
+        Ok(Self {
+            path: path.to_owned(),
+            packed_as: NAMES
+                .into_iter()
+                .find(|name| *name == path)
+                .unwrap_or(NAMES[0]),
+            text,
+        })
+    }
+
+    pub(super) fn find(tree: &impl Tree, options: &Options) -> Result<Self, Failure> {
+        for path in candidates(options.manifest.as_deref()) {
+            if let Some(bytes) = tree.read(Path::new(path))? {
+                return Self::new(path, bytes);
+            }
+        }
+        Err(missing(&tree.name(), options, nearby(tree)))
+    }
+
+    /// Puts it where the cluster looks for it.
+    pub(super) fn add_to(&self, entries: &mut Entries) {
+        if self.path != NAMES[0] {
+            entries.remove(Path::new(NAMES[0]));
+        }
+        ensure_file(entries, Path::new(self.packed_as), self.text.as_bytes());
+    }
+
+    /// Skips whatever is malformed or leaves the source.
+    pub(super) fn builds(&self) -> BTreeSet<Build> {
+        let options = serde_saphyr::options! {
+            strict_booleans: true,
+            leading_zero_numbers_as_strings: true,
+            underscored_numbers_as_strings: true,
+        };
+        let root: Value =
+            serde_saphyr::from_str_with_options(&self.text, options).unwrap_or_default();
+        let services = root["services"].as_object().into_iter().flatten();
+        services.filter_map(|(_, service)| build(service)).collect()
+    }
+
+    /// The two functions describe the artefact.
+    pub(super) fn into_inputs(
+        self,
+        is_file: impl Fn(&Path) -> bool,
+        is_directory: impl Fn(&Path) -> bool,
+    ) -> Inputs {
+        let builds = self.builds();
+        let dockerfiles = builds
+            .iter()
+            .filter_map(|build| build.dockerfile.as_deref());
+        let contexts = builds.iter().map(|build| build.context.as_path());
+        let text = |path: &Path| path.display().to_string();
+        Inputs {
+            manifest_path: self.path,
+            manifest: self.text,
+            dockerfiles: dockerfiles.filter(|p| is_file(p)).map(text).collect(),
+            contexts: contexts.filter(|p| is_directory(p)).map(text).collect(),
+        }
+    }
+}
+
+fn build(service: &Value) -> Option<Build> {
+    let build = &service["build"];
+    if build.is_null() && service["image"].is_string() {
+        return None;
+    }
+    let path = [build, &build["path"], &build["context"]]
+        .into_iter()
+        .find_map(Value::as_str);
+    let context = normalize(Path::new(path.unwrap_or(".")))?;
+    let dockerfile = match build["manifest"].as_str().unwrap_or("Dockerfile") {
+        "none" => None,
+        _ if !build["command"].is_null() => None,
+        name => normalize(&context.join(name)),
+    };
+    Some(Build {
+        context,
+        dockerfile,
+    })
+}
+
+/// The error for a source without a manifest. Without a better hint it shows a minimal one.
+pub(super) fn missing(source: &str, options: &Options, hint: Option<String>) -> Failure {
+    let wanted = candidates(options.manifest.as_deref()).join(" or ");
+    let what = format!("no {wanted} in {source}");
+    match hint {
+        _ if options.manifest.is_some() => {
+            Failure::invalid(what).hint("give --manifest a path relative to the source")
+        }
+        Some(hint) => Failure::invalid(what).hint(hint),
+        None => Failure::invalid(format!(
+            "{what}; a minimal fleet.yml is:\nservices:\n  web:\n    port: 3000"
+        ))
+        .hint("add this file, with the port that the app listens on"),
+    }
+}
+
+/// A hint about manifests with a similar name or in a directory nearby.
+fn nearby(tree: &impl Tree) -> Option<String> {
+    let top_level = tree.top_level();
+    if let Some(name) = NAMES.iter().find(|name| top_level.contains(&name.into())) {
+        return Some(format!(
+            "{name} is a broken link or not a regular file: replace it"
+        ));
+    }
+    let similar = top_level.iter().filter(|name| {
+        let name = name.to_string_lossy().to_lowercase();
+        (name.contains("fleet") || name.contains("convox"))
+            && (name.contains(".yml") || name.contains(".yaml"))
+    });
+    if let Some(names) = names(similar) {
+        return Some(format!(
+            "found {names}: rename it to fleet.yml, or use --manifest"
+        ));
+    }
+    let parents = (1..=MAX_PARENTS).map(|levels| PathBuf::from("../".repeat(levels)));
+    let elsewhere = parents
+        .chain(top_level)
+        .flat_map(|directory| NAMES.map(|name| directory.join(name)))
+        .filter(|path| matches!(tree.read(path), Ok(Some(_))));
+    names(elsewhere).map(|names| format!("found {names}: run the command in that directory"))
+}

@@ -1,0 +1,46 @@
+//! What packing has to report to the user.
+
+use std::path::Path;
+
+use crate::failure::Failure;
+
+/// How many paths one message names.
+const MAX_NAMES: usize = 20;
+
+#[derive(Debug, Default)]
+pub(crate) struct Report {
+    /// Each of them prevents the upload.
+    pub(crate) problems: Vec<Failure>,
+    pub(crate) warnings: Vec<String>,
+    pub(crate) notes: Vec<String>,
+}
+
+impl Report {
+    /// Keeps a failure as a problem, so that packing can go on and find the others.
+    pub(crate) fn record<T>(&mut self, result: Result<T, Failure>) -> Option<T> {
+        match result {
+            Ok(value) => return Some(value),
+            Err(problem) if self.problems.contains(&problem) => {}
+            Err(problem) => self.problems.push(problem),
+        }
+        None
+    }
+
+    pub(super) fn unreadable(&mut self, path: &Path, error: &std::io::Error) {
+        let hint = "make it readable, or add it to .dockerignore";
+        self.problems
+            .push(Failure::unreadable(path, error).hint(hint));
+    }
+}
+
+/// Sorted and comma-separated; `None` if there are no paths.
+pub(super) fn names(paths: impl IntoIterator<Item = impl AsRef<Path>>) -> Option<String> {
+    let paths = paths.into_iter();
+    let mut names: Vec<_> = paths.map(|p| p.as_ref().display().to_string()).collect();
+    names.sort();
+    if names.len() > MAX_NAMES {
+        let more = names.split_off(MAX_NAMES).len();
+        names.push(format!("and {more} more"));
+    }
+    (!names.is_empty()).then(|| names.join(", "))
+}

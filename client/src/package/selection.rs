@@ -1,0 +1,138 @@
+//! Which paths the services need, according to their build contexts and `.dockerignore` files.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+
+use super::Report;
+use super::dockerignore::DockerIgnore;
+use super::manifest::Build;
+use super::tree::{Entries, Entry, Tree, ensure_file, normalize};
+
+const IGNORE_FILE: &str = ".dockerignore";
+
+#[derive(Default)]
+pub(super) struct Selection {
+    contexts: Vec<Context>,
+    /// Applies to plain processes, and to paths outside all contexts.
+    root_rules: DockerIgnore,
+    /// Dockerfiles and their ignore files, with content. The builder needs the ignore files
+    /// because the artefact holds more than any one context.
+    required: BTreeMap<PathBuf, Vec<u8>>,
+    /// The sources of COPY and ADD instructions.
+    copied: Vec<PathBuf>,
+}
+
+struct Context {
+    directory: PathBuf,
+    /// A path belongs to the context if none of them excludes it.
+    rules: Vec<DockerIgnore>,
+}
+
+impl Selection {
+    pub(super) fn new(tree: &impl Tree, builds: &BTreeSet<Build>, report: &mut Report) -> Self {
+        let root_file = read(tree, IGNORE_FILE.into(), report);
+        let mut selection = Self {
+            root_rules: parse(Path::new(""), root_file.as_ref(), report),
+            ..Self::default()
+        };
+        for build in builds.iter().filter(|b| tree.is_directory(&b.context)) {
+            selection.add_context(tree, build, report);
+        }
+        selection
+    }
+
+    fn add_context(&mut self, tree: &impl Tree, build: &Build, report: &mut Report) {
+        let directory = build.context.clone();
+        let dockerfile = build
+            .dockerfile
+            .clone()
+            .and_then(|path| read(tree, path, report));
+        let ignore_file = dockerfile
+            .as_ref()
+            .and_then(|(path, _)| read(tree, path.with_added_extension("dockerignore"), report))
+            .or_else(|| read(tree, directory.join(IGNORE_FILE), report));
+        let mut rules = vec![parse(&directory, ignore_file.as_ref(), report)];
+        if let Some((path, bytes)) = dockerfile {
+            self.copied.extend(copy_sources(&directory, &bytes));
+            self.required.insert(path, bytes);
+            self.required.extend(ignore_file);
+        } else {
+            rules.push(self.root_rules.clone());
+        }
+        self.contexts.push(Context { directory, rules });
+    }
+
+    pub(super) fn includes(&self, path: &Path) -> bool {
+        !self.excluded_everywhere(path, |rules| rules.excludes(path))
+    }
+
+    /// Whether anything below a directory may be included.
+    pub(super) fn enters(&self, directory: &Path) -> bool {
+        self.leads_to_build(directory)
+            || !self.excluded_everywhere(directory, |rules| rules.excludes_all(directory))
+    }
+
+    fn excluded_everywhere(&self, path: &Path, excludes: impl Fn(&DockerIgnore) -> bool) -> bool {
+        let contexts = self.contexts.iter();
+        let mut contexts = contexts
+            .filter(|c| path.starts_with(&c.directory))
+            .peekable();
+        if contexts.peek().is_none() {
+            return excludes(&self.root_rules);
+        }
+        contexts.all(|context| context.rules.iter().any(&excludes))
+    }
+
+    /// Whether a context or a Dockerfile is in this directory or below. A link to such a directory
+    /// is followed, as `docker build` follows it.
+    pub(super) fn leads_to_build(&self, path: &Path) -> bool {
+        self.directories().any(|needed| needed.starts_with(path))
+    }
+
+    /// Whether a Dockerfile copies this path, or something below it, by name.
+    pub(super) fn is_copied(&self, path: &Path) -> bool {
+        !self.required.contains_key(path)
+            && self.copied.iter().any(|source| source.starts_with(path))
+    }
+
+    /// Adds what no ignore rule may remove.
+    pub(super) fn add_required(&self, entries: &mut Entries) {
+        for directory in self.directories().filter(|path| *path != Path::new("")) {
+            entries.insert(directory.to_owned(), Entry::Directory);
+        }
+        for (path, bytes) in &self.required {
+            ensure_file(entries, path, bytes);
+        }
+    }
+
+    fn directories(&self) -> impl Iterator<Item = &Path> {
+        let contexts = self.contexts.iter().map(|c| c.directory.as_path());
+        contexts.chain(self.required.keys().filter_map(|path| path.parent()))
+    }
+}
+
+fn read(tree: &impl Tree, path: PathBuf, report: &mut Report) -> Option<(PathBuf, Vec<u8>)> {
+    let bytes = report.record(tree.read(&path))??;
+    Some((path, bytes))
+}
+
+fn parse(context: &Path, file: Option<&(PathBuf, Vec<u8>)>, report: &mut Report) -> DockerIgnore {
+    file.and_then(|(path, bytes)| report.record(DockerIgnore::parse(context, path, bytes)))
+        .unwrap_or_default()
+}
+
+/// Understands only instructions on one line, which is enough for a warning.
+fn copy_sources(context: &Path, dockerfile: &[u8]) -> Vec<PathBuf> {
+    let mut paths = Vec::new();
+    for line in String::from_utf8_lossy(dockerfile).lines() {
+        let words: Vec<&str> = line.split_whitespace().collect();
+        if let [instruction, sources @ .., _] = words.as_slice()
+            && matches!(instruction.to_uppercase().as_str(), "COPY" | "ADD")
+            && !line.contains("--from=")
+        {
+            let sources = sources.iter().map(|s| s.trim_matches(['[', '"', ',', '/']));
+            paths.extend(sources.filter_map(|source| normalize(&context.join(source))));
+        }
+    }
+    paths
+}

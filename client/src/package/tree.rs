@@ -1,0 +1,107 @@
+//! A tree of files to pack, whether it is on disk or in a commit.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::{self, Read, Seek as _, SeekFrom};
+use std::path::{Component, Path, PathBuf};
+
+use super::Report;
+use super::selection::Selection;
+use crate::failure::Failure;
+
+/// The largest manifest, Dockerfile or ignore file.
+const MAX_TEXT: u64 = 1 << 20;
+
+/// Paths are relative to the root of the tree, which is the empty path.
+pub(super) trait Tree {
+    /// Reads a small file, following links. `None` if there is no such file.
+    fn read(&self, path: &Path) -> Result<Option<Vec<u8>>, Failure>;
+
+    /// Follows links.
+    fn is_directory(&self, path: &Path) -> bool;
+
+    /// The names in the root directory.
+    fn top_level(&self) -> Vec<PathBuf>;
+
+    fn list(&mut self, selection: &Selection, report: &mut Report) -> Result<Entries, Failure>;
+
+    /// The modification time of all entries, in seconds since the epoch.
+    fn modified(&self) -> u64;
+
+    /// What to call it in messages.
+    fn name(&self) -> String;
+}
+
+pub(super) type Entries = BTreeMap<PathBuf, Entry>;
+
+pub(super) enum Entry {
+    Directory,
+    File(Content),
+    Link(PathBuf),
+}
+
+pub(super) enum Content {
+    Memory(Vec<u8>),
+    /// A file, or a part of one.
+    Disk {
+        file: PathBuf,
+        offset: u64,
+        size: u64,
+        executable: bool,
+    },
+}
+
+impl Content {
+    pub(super) fn size(&self) -> u64 {
+        match self {
+            Self::Memory(bytes) => bytes.len() as u64,
+            Self::Disk { size, .. } => *size,
+        }
+    }
+
+    pub(super) fn is_executable(&self) -> bool {
+        matches!(self, Self::Disk { executable, .. } if *executable)
+    }
+
+    pub(super) fn open(&self) -> io::Result<io::Take<Box<dyn Read + '_>>> {
+        let reader: Box<dyn Read> = match self {
+            Self::Memory(bytes) => Box::new(bytes.as_slice()),
+            Self::Disk { file, offset, .. } => {
+                let mut file = File::open(file)?;
+                file.seek(SeekFrom::Start(*offset))?;
+                Box::new(file)
+            }
+        };
+        Ok(reader.take(self.size()))
+    }
+}
+
+/// Makes `path` a regular file. One that is listed already keeps its mode and content.
+pub(super) fn ensure_file(entries: &mut Entries, path: &Path, bytes: &[u8]) {
+    if !matches!(entries.get(path), Some(Entry::File(_))) {
+        entries.insert(path.into(), Entry::File(Content::Memory(bytes.into())));
+    }
+}
+
+/// Refuses a file that is too large for [`Tree::read`].
+pub(super) fn check_text_size(path: &Path, size: u64) -> Result<(), Failure> {
+    if size > MAX_TEXT {
+        let what = format!("{} is larger than {MAX_TEXT} bytes", path.display());
+        return Err(Failure::invalid(what).hint("shorten it"));
+    }
+    Ok(())
+}
+
+/// Removes `.` and `..` without looking at any file. `None` if the path leaves the root.
+pub(super) fn normalize(path: &Path) -> Option<PathBuf> {
+    let mut normal = PathBuf::new();
+    for component in path.components() {
+        match component {
+            Component::Normal(name) => normal.push(name),
+            Component::CurDir => {}
+            Component::ParentDir if normal.pop() => {}
+            _ => return None,
+        }
+    }
+    Some(normal)
+}

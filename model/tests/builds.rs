@@ -102,7 +102,8 @@ impl Shop {
             holder: NodeId(1),
             log: Some((digest(70), 7)),
             end,
-images: Vec::new(), layers: Vec::new(),
+            images: Vec::new(),
+            layers: Vec::new(),
         }
     }
 }

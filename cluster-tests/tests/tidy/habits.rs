@@ -43,11 +43,11 @@ pub(crate) fn mod_rs_breaches(workspace: &Workspace) -> Vec<Breach> {
 
 pub(crate) fn unsafe_breaches(workspace: &Workspace) -> Vec<Breach> {
     let mut breaches = Vec::new();
-    for file in workspace
-        .files
-        .iter()
-        .filter(|file| !UNSAFE_MODULES.iter().any(|module| file.path.starts_with(module)))
-    {
+    for file in workspace.files.iter().filter(|file| {
+        !UNSAFE_MODULES
+            .iter()
+            .any(|module| file.path.starts_with(module))
+    }) {
         let mut finder = UnsafeFinder { what: Vec::new() };
         finder.visit_file(&file.syntax);
         breaches.extend(finder.what.into_iter().map(|what| Breach {

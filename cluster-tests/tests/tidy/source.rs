@@ -5,7 +5,10 @@ use std::path::{Path, PathBuf};
 use syn::visit::Visit;
 
 /// The crates whose files and manifests the rules look at.
-const MEMBERS: [&str; 10] = ["images", "builder", "container",
+const MEMBERS: [&str; 10] = [
+    "images",
+    "builder",
+    "container",
     "proto",
     "model",
     "trust",

@@ -24,7 +24,7 @@ pub enum ContainersError {
          65536 above 0, and end below 2147483648"
     )]
     Ids(String),
-    #[error("container_network {0:?} must be an IPv4 network of size /24 or larger")]
+    #[error("container_network {0:?} must be an IPv4 network of size /8 to /24")]
     Network(String),
 }
 
@@ -66,7 +66,9 @@ fn usable_ids(ids: &Range) -> bool {
 
 fn usable_network(network: &Network) -> bool {
     match (network.first(), network.last()) {
-        (IpAddr::V4(first), IpAddr::V4(last)) => last.to_bits() - first.to_bits() >= 255,
+        (IpAddr::V4(first), IpAddr::V4(last)) => {
+            (0xff..=0xff_ffff).contains(&(last.to_bits() - first.to_bits()))
+        }
         _ => false,
     }
 }

@@ -2,7 +2,10 @@
 
 use fleet_model::{
     command::{RegistryChange, VariableChange},
-    image::{self, BUILDER, BuildInput, BuildOptions, CONTAINERS, Image, ImageSource, Selection, SourceTree},
+    image::{
+        self, BUILDER, BuildInput, BuildOptions, CONTAINERS, Image, ImageSource, Selection,
+        SourceTree,
+    },
     node::{Capability, Facts},
     registry::{self, Login},
 };
@@ -18,7 +21,9 @@ impl SourceTree for Files<'_> {
     }
 
     fn is_directory(&self, path: &str) -> bool {
-        self.0.iter().any(|file| file.starts_with(&format!("{path}/")))
+        self.0
+            .iter()
+            .any(|file| file.starts_with(&format!("{path}/")))
     }
 }
 
@@ -32,9 +37,19 @@ impl Shop {
     }
 
     fn equip(&mut self, node: u64, names: &[&str]) {
-        let capability = |name: &&str| Capability { name: (*name).to_owned(), enforced: true, detail: String::new() };
-        let facts = Facts { capabilities: names.iter().map(capability).collect(), ..Facts::default() };
-        self.commit(Command::RecordFacts { node: NodeId(node), facts });
+        let capability = |name: &&str| Capability {
+            name: (*name).to_owned(),
+            enforced: true,
+            detail: String::new(),
+        };
+        let facts = Facts {
+            capabilities: names.iter().map(capability).collect(),
+            ..Facts::default()
+        };
+        self.commit(Command::RecordFacts {
+            node: NodeId(node),
+            facts,
+        });
     }
 
     fn select(&self, services: &[(&str, Service)], files: &[&str]) -> Selection {
@@ -49,7 +64,9 @@ impl Shop {
 
     fn start(&mut self, name: &str, service: Service) {
         let services = [("web", service)];
-        let Command::CreateBuild(new) = source(name, 1) else { unreachable!() };
+        let Command::CreateBuild(new) = source(name, 1) else {
+            unreachable!()
+        };
         self.now = self.now.plus(Millis(1));
         self.commit(Command::CreateBuild(NewBuild {
             images: self.select(&services, &["Dockerfile"]).images,
@@ -76,23 +93,40 @@ impl Shop {
     }
 
     fn copy(&mut self, object: u64) {
-        self.commit(Command::RecordCopy { digest: digest(object), node: NodeId(2) });
+        self.commit(Command::RecordCopy {
+            digest: digest(object),
+            node: NodeId(2),
+        });
     }
 }
 
 const BOTH: &[&str] = &[CONTAINERS, BUILDER];
 
 fn built(path: &str, file: &str) -> Service {
-    let build = manifest::Build { path: path.to_owned(), manifest: file.to_owned(), ..manifest::Build::default() };
-    Service { build: Some(build), ..web() }
+    let build = manifest::Build {
+        path: path.to_owned(),
+        manifest: file.to_owned(),
+        ..manifest::Build::default()
+    };
+    Service {
+        build: Some(build),
+        ..web()
+    }
 }
 
 fn pulled(reference: &str) -> Service {
-    Service { image: Some(reference.to_owned()), ..web() }
+    Service {
+        image: Some(reference.to_owned()),
+        ..web()
+    }
 }
 
 fn problems(selection: &Selection) -> Vec<&str> {
-    selection.problems.iter().map(|problem| problem.message.as_str()).collect()
+    selection
+        .problems
+        .iter()
+        .map(|problem| problem.message.as_str())
+        .collect()
 }
 
 #[test]
@@ -107,8 +141,14 @@ fn services_with_the_same_source_share_an_image() {
     ];
     let selection = Shop::with([BOTH; 3]).select(&services, &["Dockerfile", "api/a", "docker/api"]);
     assert_eq!(problems(&selection), [""; 0]);
-    let images = selection.images.iter().map(|of| format!("{}: {}", of.source, of.users().join(" ")));
-    assert_eq!(images.collect::<Vec<_>>(), ["docker/api: api", "postgres:16: db", "Dockerfile: job web"]);
+    let images = selection
+        .images
+        .iter()
+        .map(|of| format!("{}: {}", of.source, of.users().join(" ")));
+    assert_eq!(
+        images.collect::<Vec<_>>(),
+        ["docker/api: api", "postgres:16: db", "Dockerfile: job web"]
+    );
 }
 
 #[test]
@@ -138,7 +178,14 @@ fn a_plain_process_stays_one_until_the_manifest_names_the_dockerfile() {
     let mut shop = Shop::with([BOTH; 3]);
     shop.commit(build_of("aaaa111", 1));
     shop.copy(1);
-    let name = shop.build("aaaa111").manifest.services.keys().next().unwrap().as_str();
+    let name = shop
+        .build("aaaa111")
+        .manifest
+        .services
+        .keys()
+        .next()
+        .unwrap()
+        .as_str();
     let unnamed = shop.select(&[(name, web())], &["Dockerfile"]);
     assert_eq!((unnamed.images.len(), unnamed.notices.len()), (0, 1));
     let named = shop.select(&[(name, built(".", "Dockerfile"))], &["Dockerfile"]);
@@ -150,12 +197,19 @@ fn arguments_take_variables_and_unset_ones_are_omitted() {
     let mut shop = Shop::with([BOTH; 3]);
     shop.commit(Command::SetVariables {
         environment: environment("shop/prod"),
-        change: VariableChange { set: [("SET".into(), "1".into())].into(), ..VariableChange::default() },
+        change: VariableChange {
+            set: [("SET".into(), "1".into())].into(),
+            ..VariableChange::default()
+        },
     });
     let mut service = built(".", "Dockerfile");
-    service.build.as_mut().unwrap().args = ["SET", "UNSET"].map(|name| (name.to_owned(), format!("${{{name}}}"))).into();
+    service.build.as_mut().unwrap().args = ["SET", "UNSET"]
+        .map(|name| (name.to_owned(), format!("${{{name}}}")))
+        .into();
     let selection = shop.select(&[("web", service)], &["Dockerfile"]);
-    let ImageSource::Dockerfile(dockerfile) = &selection.images[0].source else { panic!("{selection:?}") };
+    let ImageSource::Dockerfile(dockerfile) = &selection.images[0].source else {
+        panic!("{selection:?}")
+    };
     assert_eq!(dockerfile.args, [("SET".to_owned(), "1".to_owned())].into());
 }
 
@@ -186,8 +240,12 @@ fn layers_are_copied_once_and_kept_while_any_build_has_them() {
     assert_eq!(shop.build("bbbb222").status, BuildStatus::Complete);
 
     shop.start("cccc333", web());
-    shop.commit(Command::DestroyBuild { app: app("shop"), reference: "aaaa111".to_owned() });
-    let kept = [10, 11, 12].map(|layer| copies::known(&shop.checked.state, &digest(layer)).is_some());
+    shop.commit(Command::DestroyBuild {
+        app: app("shop"),
+        reference: "aaaa111".to_owned(),
+    });
+    let kept =
+        [10, 11, 12].map(|layer| copies::known(&shop.checked.state, &digest(layer)).is_some());
     assert_eq!(kept, [true, false, true]);
     shop.finish("cccc333", &[10, 11], &[]);
     let status = &shop.build("cccc333").status;
@@ -201,10 +259,17 @@ fn containers_are_placed_only_on_nodes_that_run_them() {
         shop.start("aaaa111", Service { agent, ..web() });
         shop.finish("aaaa111", &[10], &[10]);
         shop.copy(10);
-        shop.commit(Command::Load { environment: environment("shop/prod"), reference: "aaaa111".to_owned() });
+        shop.commit(Command::Load {
+            environment: environment("shop/prod"),
+            reference: "aaaa111".to_owned(),
+        });
         shop.settle();
         let state = &shop.checked.state;
-        let desired: u32 = state.loaded.values().flat_map(|loaded| loaded.desired.values()).sum();
+        let desired: u32 = state
+            .loaded
+            .values()
+            .flat_map(|loaded| loaded.desired.values())
+            .sum();
         assert!(desired > 0);
         assert_eq!(state.frontends_on(NodeId(2)).count(), desired as usize);
     }
@@ -213,12 +278,35 @@ fn containers_are_placed_only_on_nodes_that_run_them() {
 #[test]
 fn a_registry_has_one_name_and_keeps_the_settings_that_are_not_changed() {
     let mut shop = Shop::new();
-    let login = Some(Login { username: "ci".to_owned(), sealed_password: [1].into() });
-    shop.commit(Command::SetRegistry(RegistryChange { server: "https://index.docker.io/v1/".to_owned(), login: login.clone(), ..RegistryChange::default() }));
-    shop.commit(Command::SetRegistry(RegistryChange { server: "Docker.io".to_owned(), mirrors: vec!["http://mirror:5000/".to_owned()], ..RegistryChange::default() }));
+    let login = Some(Login {
+        username: "ci".to_owned(),
+        sealed_password: [1].into(),
+    });
+    shop.commit(Command::SetRegistry(RegistryChange {
+        server: "https://index.docker.io/v1/".to_owned(),
+        login: login.clone(),
+        ..RegistryChange::default()
+    }));
+    shop.commit(Command::SetRegistry(RegistryChange {
+        server: "Docker.io".to_owned(),
+        mirrors: vec!["http://mirror:5000/".to_owned()],
+        ..RegistryChange::default()
+    }));
     let stored = &shop.checked.state.registries["docker.io"];
-    assert_eq!((&stored.login, stored.mirrors[0].as_str()), (&login, "mirror:5000"));
-    for bad in ["", "-x", "a b", "a\"]", "a:0", "a:99999", "a..b", "https://me:se/cret@a"] {
+    assert_eq!(
+        (&stored.login, stored.mirrors[0].as_str()),
+        (&login, "mirror:5000")
+    );
+    for bad in [
+        "",
+        "-x",
+        "a b",
+        "a\"]",
+        "a:0",
+        "a:99999",
+        "a..b",
+        "https://me:se/cret@a",
+    ] {
         assert!(!registry::server(bad).unwrap_err().message.contains("cret"));
     }
 }

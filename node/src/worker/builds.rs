@@ -33,13 +33,17 @@ use tokio::{sync::watch, task::JoinHandle};
 pub(crate) use self::{order::BuildOrder, tell::tell};
 use super::{
     artefacts::Source,
-    machine::chain,
+    machine::{blocking, chain},
     runtime::workshop::{BuildKey, Workshop},
 };
 use crate::blobs::Object;
 
 /// Rest before another attempt at what the machine refused.
 const RETRY: Duration = Duration::from_secs(1);
+
+/// The directory of the builder's cache, next to that of the builds.
+const BUILDER_CACHE: &str = "builder";
+const PRUNE_EVERY: Duration = Duration::from_secs(600);
 
 /// To talk to the builds of this worker; they end when the last handle is dropped.
 #[derive(Clone, Debug)]
@@ -107,7 +111,13 @@ impl Builds {
             source,
             publish,
         });
-        tokio::spawn(run(shared, inbox));
+        let cache = root.with_file_name(BUILDER_CACHE);
+        tokio::spawn(async move {
+            tokio::select! {
+                () = run(shared, inbox) => {}
+                () = prune(cache) => {}
+            }
+        });
         Ok(Self {
             orders: Arc::new(orders),
             view,
@@ -168,6 +178,17 @@ async fn run<W: Workshop, S: Source>(
                 let task = make::make(shared.clone(), order.clone());
                 running.insert(order.key.clone(), tokio::spawn(task));
             }
+        }
+    }
+}
+
+/// Removes old entries from the builder's cache, also on a worker that gets no more builds.
+async fn prune(cache: PathBuf) {
+    loop {
+        tokio::time::sleep(PRUNE_EVERY).await;
+        let cache = cache.clone();
+        if let Err(error) = blocking(move || fleet_builder::prune(&cache)).await {
+            tracing::warn!(%error, "could not prune the build cache");
         }
     }
 }

@@ -89,10 +89,21 @@ fn app_command() -> impl Strategy<Value = Command> {
             node(),
             option::of(key()),
             option::of(text()),
-images::with_layers(),
+            images::with_layers(),
         )
             .prop_map(
-                |(app, name, message, digit, size, manifest, holder, key, description, (images, layers))| {
+                |(
+                    app,
+                    name,
+                    message,
+                    digit,
+                    size,
+                    manifest,
+                    holder,
+                    key,
+                    description,
+                    (images, layers),
+                )| {
                     Command::CreateBuild(NewBuild {
                         app,
                         name,

@@ -15,7 +15,7 @@ use crate::{
     image,
     worker::{
         artefacts::Source,
-        builds::{Failure, Made, Packed, Shared, directory, log::Copy, order::Plan},
+        builds::{BUILDER_CACHE, Failure, Made, Packed, Shared, directory, log::Copy, order::Plan},
         runtime::{
             Limits,
             workshop::{BuildKey, TREE, Workshop},
@@ -23,9 +23,6 @@ use crate::{
         usage,
     },
 };
-
-/// The builder's cache, next to the directory of builds.
-const CACHE: &str = "builder";
 
 pub(super) async fn make<W: Workshop, S: Source>(
     shared: &Shared<W, S>,
@@ -42,7 +39,7 @@ pub(super) async fn make<W: Workshop, S: Source>(
         source: order.source.clone(),
         registries: plan.registries.clone(),
         known_layers: plan.known_layers.clone(),
-        cache: shared.root.with_file_name(CACHE),
+        cache: shared.root.with_file_name(BUILDER_CACHE),
         output: own.join("output"),
     };
     job.known_layers.extend(

@@ -21,7 +21,7 @@ pub(super) fn command() -> impl Strategy<Value = Command> {
             assumed,
             reason
         }),
-images::registry_command(),
+        images::registry_command(),
         report().prop_map(Command::ReportBuild),
     ]
 }
@@ -29,22 +29,32 @@ images::registry_command(),
 fn report() -> impl Strategy<Value = BuildReport> {
     let kept = || (0..3_u8, any::<u64>()).prop_map(|(digit, size)| (digest(digit), size));
     let end = prop_oneof![
-Just(Built::Images),
+        Just(Built::Images),
         kept().prop_map(|(digest, size)| Built::Artefact { digest, size }),
         (text(), vec(text(), 0..3)).prop_map(|(reason, output)| Built::Failed { reason, output }),
     ];
-    (build(), node(), 0..3_u32, node(), option::of(kept()), end, vec(images::image(), 0..3), vec(kept(), 0..3)).prop_map(
-        |(build, node, attempt, holder, log, end, images, layers)| BuildReport {
-            build,
-            node,
-            attempt,
-            holder,
-            log,
-            end,
-            images,
-            layers,
-        },
+    (
+        build(),
+        node(),
+        0..3_u32,
+        node(),
+        option::of(kept()),
+        end,
+        vec(images::image(), 0..3),
+        vec(kept(), 0..3),
     )
+        .prop_map(
+            |(build, node, attempt, holder, log, end, images, layers)| BuildReport {
+                build,
+                node,
+                attempt,
+                holder,
+                log,
+                end,
+                images,
+                layers,
+            },
+        )
 }
 
 /// Of the first commands of a sequence, so that some of them are there.

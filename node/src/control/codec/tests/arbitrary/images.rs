@@ -8,28 +8,68 @@ use fleet_model::{
     manifest::{RuntimeOptions, SecurityContext},
     registry::Login,
 };
-use proptest::{collection::{btree_map, btree_set, vec}, option, prelude::*};
+use proptest::{
+    collection::{btree_map, btree_set, vec},
+    option,
+    prelude::*,
+};
 
 use super::{digest, key, service_name, text};
 
 pub(super) fn with_layers() -> BoxedStrategy<(Vec<BuildImage>, Vec<(Digest, u64)>)> {
     let services = || btree_set(service_name(), 0..2);
-    let one = (source(), services(), services(), option::of(image()))
-        .prop_map(|(source, services, init_steps, image)| BuildImage { source, services, init_steps, image });
+    let one = (source(), services(), services(), option::of(image())).prop_map(
+        |(source, services, init_steps, image)| BuildImage {
+            source,
+            services,
+            init_steps,
+            image,
+        },
+    );
     let layers = any::<u64>().prop_map(|size| (0..3).map(|digit| (digest(digit), size)).collect());
     (vec(one, 0..2), layers).boxed()
 }
 
 pub(super) fn image() -> BoxedStrategy<Image> {
     let digest = || (0..3_u8).prop_map(digest);
-    (digest(), option::of(text()), text(), vec(digest(), 0..3), text())
-        .prop_map(|(id, pinned, architecture, layers, config)| Image { id, pinned, architecture, layers, config: config.into() })
+    (
+        digest(),
+        option::of(text()),
+        text(),
+        vec(digest(), 0..3),
+        text(),
+    )
+        .prop_map(|(id, pinned, architecture, layers, config)| Image {
+            id,
+            pinned,
+            architecture,
+            layers,
+            config: config.into(),
+        })
         .boxed()
 }
 
 fn source() -> impl Strategy<Value = ImageSource> {
-    let dockerfile = (text(), text(), btree_map(text(), text(), 0..2), btree_set(text(), 0..2), key(), option::of(text()), any::<bool>())
-        .prop_map(|(context, file, args, secrets, key, target, no_cache)| Dockerfile { context, file, args, secrets, environment: key.name, target, no_cache });
+    let dockerfile = (
+        text(),
+        text(),
+        btree_map(text(), text(), 0..2),
+        btree_set(text(), 0..2),
+        key(),
+        option::of(text()),
+        any::<bool>(),
+    )
+        .prop_map(
+            |(context, file, args, secrets, key, target, no_cache)| Dockerfile {
+                context,
+                file,
+                args,
+                secrets,
+                environment: key.name,
+                target,
+                no_cache,
+            },
+        );
     prop_oneof![
         dockerfile.prop_map(ImageSource::Dockerfile),
         text().prop_map(|reference| ImageSource::Registry { reference }),
@@ -39,7 +79,13 @@ fn source() -> impl Strategy<Value = ImageSource> {
 
 pub(super) fn runtime() -> BoxedStrategy<RuntimeOptions> {
     let names = || btree_set(text(), 0..2);
-    (vec(option::of(text()), 3), any::<[bool; 5]>(), any::<[Option<u32>; 2]>(), names(), names())
+    (
+        vec(option::of(text()), 3),
+        any::<[bool; 5]>(),
+        any::<[Option<u32>; 2]>(),
+        names(),
+        names(),
+    )
         .prop_map(|(texts, flags, ids, add, drop)| RuntimeOptions {
             directory: texts[0].clone(),
             init_image: texts[1].clone(),
@@ -60,9 +106,22 @@ pub(super) fn runtime() -> BoxedStrategy<RuntimeOptions> {
 }
 
 pub(super) fn registry_command() -> BoxedStrategy<Command> {
-    let login = (text(), any::<[u8; 3]>()).prop_map(|(username, sealed)| Login { username, sealed_password: sealed.into() });
-    let change = ("[ab]", option::of(login), vec("[cd]", 0..2), any::<Option<bool>>())
-        .prop_map(|(server, login, mirrors, insecure)| RegistryChange { server, login, mirrors, insecure });
+    let login = (text(), any::<[u8; 3]>()).prop_map(|(username, sealed)| Login {
+        username,
+        sealed_password: sealed.into(),
+    });
+    let change = (
+        "[ab]",
+        option::of(login),
+        vec("[cd]", 0..2),
+        any::<Option<bool>>(),
+    )
+        .prop_map(|(server, login, mirrors, insecure)| RegistryChange {
+            server,
+            login,
+            mirrors,
+            insecure,
+        });
     prop_oneof![
         change.prop_map(Command::SetRegistry),
         "[ab]".prop_map(|server| Command::RemoveRegistry { server }),

@@ -38,7 +38,12 @@ pub(super) fn manifest() -> impl Strategy<Value = Manifest> {
 
 /// Made in parts, since a tuple of strategies has an end.
 fn service() -> impl Strategy<Value = Service> {
-    let made = (option::of(run()), option::of(text()), option::of(build()), images::runtime());
+    let made = (
+        option::of(run()),
+        option::of(text()),
+        option::of(build()),
+        images::runtime(),
+    );
     let asked = (
         option::of(port()),
         health(),
@@ -114,7 +119,7 @@ fn service() -> impl Strategy<Value = Service> {
                     node_selector,
                     node_affinity,
                     later,
-runtime,
+                    runtime,
                 }
             },
         )
@@ -129,13 +134,22 @@ fn run() -> impl Strategy<Value = Run> {
 
 fn build() -> impl Strategy<Value = Build> {
     let args = btree_map(text(), text(), 0..3);
-    (text(), text(), args, option::of(run()), btree_set(text(), 0..3), option::of(text())).prop_map(|(path, manifest, args, command, secrets, target)| Build {
-        path,
-        manifest,
+    (
+        text(),
+        text(),
         args,
-secrets, target,
-        command,
-    })
+        option::of(run()),
+        btree_set(text(), 0..3),
+        option::of(text()),
+    )
+        .prop_map(|(path, manifest, args, command, secrets, target)| Build {
+            path,
+            manifest,
+            args,
+            secrets,
+            target,
+            command,
+        })
 }
 
 fn port() -> impl Strategy<Value = Port> {

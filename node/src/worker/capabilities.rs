@@ -1,7 +1,10 @@
 //! What this node supports. Missing programs are looked for again, so that installing one needs no
 //! restart.
 
-use std::{path::PathBuf, time::Duration};
+use std::{
+    path::PathBuf,
+    time::{Duration, Instant},
+};
 
 use fleet_model::image::{BUILDER, CONTAINERS};
 use fleet_proto::internal as wire;
@@ -23,8 +26,8 @@ pub(super) async fn watch(
         fixed: fixed.into_iter().map(capability).collect(),
         settings,
         scratch,
-        containers: Err(String::new()),
-        builder: Err(String::new()),
+        containers: Probe::default(),
+        builder: Probe::default(),
     };
     let (first, mut prober) = blocking(move || (prober.probe(), prober)).await;
     let (sender, receiver) = watch::channel(first);
@@ -47,26 +50,43 @@ struct Prober {
     fixed: Vec<wire::Capability>,
     settings: ContainerSettings,
     scratch: PathBuf,
-    containers: Result<String, String>,
-    builder: Result<String, String>,
+    containers: Probe,
+    builder: Probe,
 }
 
 impl Prober {
     fn probe(&mut self) -> Vec<wire::Capability> {
-        if self.containers.is_err() {
-            self.containers = fleet_container::probe(&self.settings.fleetd, &self.scratch);
-        }
-        if self.builder.is_err() {
-            self.builder = fleet_builder::detect();
-        }
+        let containers = self
+            .containers
+            .run(|| fleet_container::probe(&self.settings.fleetd, &self.scratch));
         let mut all = self.fixed.clone();
-        all.push(probed(CONTAINERS, self.containers.clone()));
-        if self.containers.is_ok() {
+        all.push(probed(CONTAINERS, containers.clone()));
+        if containers.is_ok() {
             let network = fleet_container::network::maintain(&self.settings.network);
             all.push(probed("container network", network));
         }
-        all.push(probed(BUILDER, self.builder.clone()));
+        all.push(probed(BUILDER, self.builder.run(fleet_builder::detect)));
         all
+    }
+}
+
+/// The last result of a check, and when a failed one may be repeated.
+#[derive(Default)]
+struct Probe(Option<(Result<String, String>, Instant)>);
+
+impl Probe {
+    fn run(&mut self, check: impl FnOnce() -> Result<String, String>) -> Result<String, String> {
+        let start = Instant::now();
+        match &self.0 {
+            Some((result, retry)) if result.is_ok() || start < *retry => result.clone(),
+            _ => {
+                let result = check();
+                // A check that fails late is expensive, so it is repeated less often.
+                let pause = (start.elapsed() * 200).min(Duration::from_secs(60));
+                self.0 = Some((result.clone(), start + pause));
+                result
+            }
+        }
     }
 }
 

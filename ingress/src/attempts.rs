@@ -10,6 +10,7 @@ use tokio::sync::watch;
 
 use super::body::{Progress, RequestBody};
 use super::clock;
+use super::handoff::Handoff;
 use super::headers::is_grpc;
 use super::http1::Broken;
 use super::limits;
@@ -48,6 +49,7 @@ pub(super) enum NoAnswer {
 #[derive(Debug)]
 pub(super) struct Attempts<'a> {
     pub(super) routes: &'a Routes<Pool>,
+    pub(super) handoff: &'a Handoff,
     pub(super) host: &'a str,
     /// Between two pieces of its body.
     pub(super) body_time: Duration,
@@ -199,7 +201,7 @@ impl Attempts<'_> {
         body: RequestBody,
         wanted: Wanted,
     ) -> Attempt {
-        let mut connection = match Connection::to(&pin.slot, wanted).await {
+        let mut connection = match Connection::to(&pin.slot, wanted, self.handoff).await {
             Ok(connection) => connection,
             Err(error) => {
                 tracing::debug!(frontend = pin.slot.id, %error, "no connection");

@@ -52,6 +52,7 @@ mod frames;
 mod gate;
 mod gathered;
 mod guarded;
+mod handoff;
 mod headers;
 mod host;
 mod http1;
@@ -93,6 +94,7 @@ mod websocket;
 mod wire;
 
 pub use arrivals::PerAddress;
+pub use handoff::Handoff;
 pub use inherited::Listeners;
 pub use limits::Times;
 pub use orders::Order;

@@ -28,6 +28,7 @@ use tokio::task::AbortHandle;
 
 use super::address::Address;
 use super::body::{Progress, RequestBody};
+use super::handoff::Handoff;
 use super::http1::Broken;
 use super::limits;
 use super::outgoing::Outgoing;
@@ -79,7 +80,11 @@ type Asked =
 
 impl Shared {
     /// A place on a connection there is, else on a new one.
-    pub(super) async fn place(&self, address: &Address) -> Result<Place, ConnectError> {
+    pub(super) async fn place(
+        &self,
+        address: &Address,
+        handoff: &Handoff,
+    ) -> Result<Place, ConnectError> {
         if let Some(place) = self.free() {
             return Ok(place);
         }
@@ -92,7 +97,7 @@ impl Shared {
         if self.failures.load(Ordering::Acquire) != failures {
             return Err(ConnectError::Others);
         }
-        match Multiplexed::open(address).await {
+        match Multiplexed::open(address, handoff).await {
             Ok(connection) => {
                 let place = Place::on(&connection);
                 self.open().push(connection);
@@ -134,8 +139,8 @@ impl Shared {
 }
 
 impl Multiplexed {
-    async fn open(address: &Address) -> Result<Arc<Self>, ConnectError> {
-        let stream = wire::connect(address).await?;
+    async fn open(address: &Address, handoff: &Handoff) -> Result<Arc<Self>, ConnectError> {
+        let stream = wire::connect(address, handoff).await?;
         // Requests would be put on it, one after the other, for as long as TCP hopes.
         let silence = limits::SHARED_SILENCE.as_millis();
         let silence = u32::try_from(silence).unwrap_or(u32::MAX);

@@ -18,6 +18,7 @@ use super::arrivals::PerAddress;
 use super::contact::Contacts;
 use super::convert;
 use super::durable::{self, Store};
+use super::handoff::Handoff;
 use super::inherited::{Inherited, Listeners};
 use super::lifecycle::{Lifecycle, Phase, reached, silent_time};
 use super::limits::{self, Times};
@@ -61,6 +62,7 @@ pub struct Options {
     pub control: Vec<String>,
     /// The file of the last table.
     pub table: PathBuf,
+    pub handoff: Handoff,
     /// Whose connections begin with a PROXY header.
     pub balancers: Vec<Network>,
     /// Proxies whose `X-Forwarded-*` is believed.
@@ -114,6 +116,7 @@ pub async fn run(node: &Node) -> anyhow::Result<()> {
         trust: node.trust.clone(),
         control: peers.iter().map(ToString::to_string).collect(),
         table: paths.route_table(),
+        handoff: Handoff::new(node.settings.advertise.host(), paths.run().join("ports")),
         balancers: node.settings.proxy_protocol_from.clone(),
         trusted: node.settings.trusted_proxies.clone(),
         per_address: PerAddress {
@@ -205,6 +208,7 @@ impl Ingress {
             observer: Observer::new(log),
             tasks: TaskTracker::new(),
             times: options.times,
+            handoff: options.handoff.clone(),
             addresses: Arc::default(),
             started: Instant::now(),
         });

@@ -14,6 +14,7 @@ use super::clock;
 use super::counted::Addresses;
 use super::forwarded::{Client, Forwarded};
 use super::gate::{self, Pass};
+use super::handoff::Handoff;
 use super::headers;
 use super::lifecycle::Lifecycle;
 use super::limits::Times;
@@ -37,6 +38,7 @@ pub(super) struct Proxy {
     /// Tunnels, which outlive the connections they came from.
     pub(super) tasks: TaskTracker,
     pub(super) times: Times,
+    pub(super) handoff: Handoff,
     /// What is counted of each client address.
     pub(super) addresses: Arc<Addresses>,
     /// Zero of the clock that ejection counts in.
@@ -101,6 +103,7 @@ impl Proxy {
         account.goes_with(&outgoing);
         let attempts = Attempts {
             routes: &self.routes,
+            handoff: &self.handoff,
             host: &target.host,
             body_time: self.times.body,
             client: client.address.ip(),

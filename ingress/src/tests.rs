@@ -6,6 +6,7 @@ mod bytes;
 mod control;
 mod corpus;
 mod frontend;
+mod handoff;
 mod http2;
 mod life;
 mod observed;

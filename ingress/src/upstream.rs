@@ -21,6 +21,7 @@ use super::alarm::Alarm;
 use super::body::RequestBody;
 use super::clock;
 use super::gate::Pass;
+use super::handoff::Handoff;
 use super::http1::{Broken, Link};
 use super::limits;
 use super::multiplexed::{Place, Shared};
@@ -113,9 +114,13 @@ pub(super) enum SendError {
 impl Connection {
     /// One that rests, else a new one. What is rare is boxed here and elsewhere, for all of it would
     /// be room that every request takes.
-    pub(super) async fn to(slot: &Slot<Pool>, wanted: Wanted) -> Result<Self, ConnectError> {
+    pub(super) async fn to(
+        slot: &Slot<Pool>,
+        wanted: Wanted,
+        handoff: &Handoff,
+    ) -> Result<Self, ConnectError> {
         if slot.protocol == Protocol::Http2 {
-            let place = Box::pin(slot.connections.shared.place(&slot.address)).await?;
+            let place = Box::pin(slot.connections.shared.place(&slot.address, handoff)).await?;
             return Ok(Self {
                 reused: place.reused,
                 carrier: Carrier::Shared(place),
@@ -130,7 +135,7 @@ impl Connection {
         let (link, alarm) = match rested {
             Some(idle) => (idle.link, idle.alarm),
             None => {
-                let link = Link::new(Box::pin(wire::connect(&slot.address)).await?);
+                let link = Link::new(Box::pin(wire::connect(&slot.address, handoff)).await?);
                 (Box::new(link), Alarm::default())
             }
         };

@@ -13,6 +13,7 @@ use rustix::net::sockopt;
 use tokio::net::TcpStream;
 
 use super::address::Address;
+use super::handoff::Handoff;
 use super::limits;
 use super::upstream::ConnectError;
 
@@ -23,8 +24,17 @@ const PROBED_EVERY: Duration = Duration::from_secs(1);
 const PROBES: u32 = 30;
 
 /// A connection to a frontend, set up for short messages and to notice a machine that is gone.
-pub(super) async fn connect(address: &Address) -> Result<TcpStream, ConnectError> {
-    let stream = tokio::time::timeout(limits::CONNECT_TIME, address.connect()).await??;
+pub(super) async fn connect(
+    address: &Address,
+    handoff: &Handoff,
+) -> Result<TcpStream, ConnectError> {
+    let connect = async {
+        match handoff.connect(address).await {
+            Some(stream) => Ok(stream),
+            None => address.connect().await,
+        }
+    };
+    let stream = tokio::time::timeout(limits::CONNECT_TIME, connect).await??;
     stream.set_nodelay(true)?;
     for set in [
         sockopt::set_socket_keepalive(&stream, true),

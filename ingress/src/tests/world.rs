@@ -16,7 +16,7 @@ use super::frontend::Frontend;
 use super::raw::Raw;
 use crate::config::{AccessLines, Network};
 use crate::trust::testing::TestAuthority;
-use crate::{Listeners, Options, Order, Outcome, PerAddress, Times, serve};
+use crate::{Handoff, Listeners, Options, Order, Outcome, PerAddress, Times, serve};
 
 /// Longer than anything here takes on a busy machine. Never slept, only waited for.
 pub(super) const PATIENCE: Duration = Duration::from_secs(20);
@@ -38,6 +38,7 @@ pub(super) struct Ingress {
 #[derive(Clone)]
 pub(super) struct Setup {
     pub(super) control: Vec<String>,
+    pub(super) node_host: &'static str,
     pub(super) authority: TestAuthority,
     pub(super) drain: Duration,
     pub(super) longest_end: Duration,
@@ -61,6 +62,7 @@ impl Setup {
             authority: control
                 .first()
                 .map_or_else(|| TestAuthority::new("c1"), |c| c.authority.clone()),
+            node_host: "127.0.0.1",
             drain: PATIENCE,
             longest_end: PATIENCE,
             https_port: None,
@@ -72,6 +74,11 @@ impl Setup {
             per_address: PerAddress::default(),
             directory: Arc::new(tempfile::tempdir().unwrap()),
         }
+    }
+
+    /// Too long for a socket address.
+    pub(super) fn port_sockets(&self) -> PathBuf {
+        self.directory.path().join("ports".repeat(30))
     }
 
     /// Starts an ingress; it may not accept yet.
@@ -87,6 +94,7 @@ impl Setup {
             trust: self.authority.node(1, &["ingress"]),
             control: self.control.clone(),
             table: table.clone(),
+            handoff: Handoff::new(self.node_host, self.port_sockets()),
             balancers: self.balancers.clone(),
             trusted: self.trusted.clone(),
             per_address: self.per_address,

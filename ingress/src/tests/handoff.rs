@@ -1,0 +1,80 @@
+//! Direct connections to containers. The proxy passes connections to another frontend than the one
+//! in the route table, so a response shows which way the request took.
+
+use std::io::IoSlice;
+use std::mem::MaybeUninit;
+use std::net::SocketAddr;
+use std::os::fd::{AsFd, AsRawFd};
+
+use fleet_proto::internal::backend::Protocol;
+use rustix::net::{SendAncillaryBuffer, SendAncillaryMessage, SendFlags, sendmsg};
+use tokio::net::{TcpStream, UnixListener};
+use tokio_util::task::AbortOnDropHandle;
+
+use super::control::Control;
+use super::frontend::Frontend;
+use super::world::{HOST, Setup, table};
+
+const OVER_TCP: u64 = 1;
+const DIRECT: u64 = 2;
+
+#[derive(Clone, Copy, Debug)]
+enum PortProxy {
+    Replies { version: u8 },
+    Closes,
+    Killed,
+}
+
+#[tokio::test]
+async fn containers_of_this_node_are_reached_directly_and_all_others_over_tcp() {
+    use PortProxy::{Closes, Killed, Replies};
+    use Protocol::{Http1, Http2};
+    let (local, working) = ("127.0.0.1", Replies { version: 1 });
+    let cases = [
+        (local, local, Http1, working, DIRECT),
+        (local, local, Http2, working, DIRECT),
+        ("localhost", "localhost", Http1, working, DIRECT),
+        ("127.0.0.2", local, Http1, working, OVER_TCP),
+        ("other", "localhost", Http1, working, OVER_TCP),
+        (local, local, Http1, Replies { version: 2 }, OVER_TCP),
+        (local, local, Http1, Closes, OVER_TCP),
+        (local, local, Http1, Killed, OVER_TCP),
+    ];
+    for case @ (node_host, upstream_host, protocol, proxy, expected) in cases {
+        let outside = Frontend::speaking(OVER_TCP, protocol).await;
+        let inside = Frontend::speaking(DIRECT, protocol).await;
+        let port = outside.address.port();
+        let mut routes = table(1, &[&outside]);
+        routes.environments[0].pools[0].backends[0].address = format!("{upstream_host}:{port}");
+        let control = Control::start().await;
+        control.order_full(routes);
+        let mut setup = Setup::with(&[&control]);
+        setup.node_host = node_host;
+
+        std::fs::create_dir(setup.port_sockets()).unwrap();
+        let directory = std::fs::File::open(setup.port_sockets()).unwrap();
+        let path = format!("/proc/self/fd/{}/{port}", directory.as_raw_fd());
+        let serving = serve(UnixListener::bind(path).unwrap(), proxy, inside.address);
+        let _proxy = AbortOnDropHandle::new(tokio::spawn(serving));
+
+        let ingress = setup.start();
+        control.applied(1).await;
+        let response = ingress.get(HOST, "/").await;
+        assert_eq!(response, (200, expected.to_string()), "{case:?}");
+    }
+}
+
+async fn serve(listener: UnixListener, proxy: PortProxy, target: SocketAddr) {
+    while !matches!(proxy, PortProxy::Killed) {
+        let (client, _) = listener.accept().await.unwrap();
+        if let PortProxy::Replies { version } = proxy {
+            let stream = TcpStream::connect(target).await.unwrap();
+            let descriptors = [stream.as_fd()];
+            let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
+            let mut control = SendAncillaryBuffer::new(&mut space);
+            control.push(SendAncillaryMessage::ScmRights(&descriptors));
+            let flags = SendFlags::empty();
+            sendmsg(&client, &[IoSlice::new(&[version])], &mut control, flags).unwrap();
+        }
+    }
+}

@@ -10,7 +10,7 @@ mod readiness;
 mod relay;
 mod server;
 
-use std::io::{self, Write};
+use std::io;
 use std::path::Path;
 use std::thread::{self, JoinHandle};
 
@@ -76,9 +76,4 @@ impl Proxy {
 
 fn context(action: impl std::fmt::Display) -> impl FnOnce(io::Error) -> io::Error {
     move |error| io::Error::new(error.kind(), format!("cannot {action}: {error}"))
-}
-
-/// Writes a line to the frontend's log, in one call because the program writes to the same pipe.
-fn log(message: &str) {
-    let _ = io::stderr().write_all(format!("fleet: {message}\n").as_bytes());
 }

@@ -85,7 +85,7 @@ impl Readiness {
         let ports: BTreeSet<u16> = listeners.iter().map(SocketAddr::port).collect();
         let ports = ports.iter().take(MAX_REPORTED_PORTS);
         let ports: Vec<String> = ports.map(u16::to_string).collect();
-        super::log(&format!(
+        crate::log(format!(
             "the program listens on port {}, but the manifest has port {}; \
              change `port` in the manifest or listen on $PORT",
             ports.join(" and "),

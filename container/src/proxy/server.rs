@@ -71,7 +71,7 @@ impl Server {
             };
             if let Err(error) = result {
                 if last_error.replace(error.kind()) != Some(error.kind()) {
-                    super::log(&format!("cannot accept on the node's port: {error}"));
+                    crate::log(format!("cannot accept on the node's port: {error}"));
                 }
                 sleep(ERROR_PAUSE).await;
             }

@@ -170,7 +170,8 @@ fn a_chain_that_cannot_be_changed_is_reported() {
         let _container = container();
         let mut owner = Command::new("/usr/sbin/nft");
         owner.arg("--interactive").stdin(Stdio::piped());
-        let mut owner = owner.spawn().unwrap();
+        // nft writes a history file to its home directory.
+        let mut owner = owner.env("HOME", "/run").spawn().unwrap();
         let chain = "chain guard { type filter hook forward priority 0; policy drop; }";
         let table = format!("add table inet locked {{ flags owner; {chain}; }}");
         writeln!(owner.stdin.as_ref().unwrap(), "{table}").unwrap();

@@ -65,8 +65,10 @@ async fn containers_of_this_node_are_reached_directly_and_all_others_over_tcp() 
 }
 
 async fn serve(listener: UnixListener, proxy: PortProxy, target: SocketAddr) {
-    while !matches!(proxy, PortProxy::Killed) {
-        let (client, _) = listener.accept().await.unwrap();
+    if let PortProxy::Killed = proxy {
+        return;
+    }
+    while let Ok((client, _)) = listener.accept().await {
         if let PortProxy::Replies { version } = proxy {
             let stream = TcpStream::connect(target).await.unwrap();
             let descriptors = [stream.as_fd()];

@@ -44,5 +44,8 @@ async fn handshakes_are_counted_by_how_they_end() {
     };
     let one = r#""https" "TLSv1.3" "HTTP/1.1""#;
     let two = r#""https" "TLSv1.2" "HTTP/2""#;
-    assert_eq!(lines.iter().map(by).collect::<Vec<_>>(), [one, one, two]);
+    // A line is written after its response, so the next request can overtake it.
+    let mut lines: Vec<_> = lines.iter().map(by).collect();
+    lines.sort();
+    assert_eq!(lines, [two, one, one]);
 }

@@ -3,6 +3,7 @@
 //! It has no cleanup to miss when it is killed. Its mounts and the OCI runtime's state exist only in its
 //! mount namespace, and the container stays in its cgroup, which the holder kills and removes.
 
+mod cgroups;
 mod config;
 pub(crate) mod init;
 mod mounts;

@@ -25,6 +25,8 @@ const APP_PREFIX: &str = "FLEET_KEEPER_ENV_";
 /// One container.
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub struct Spec {
+    /// The holder's name for the keeper and its cgroups.
+    pub name: String,
     /// Holds the writable layer, the exec socket and the exit status. The keeper creates it; the caller
     /// removes it.
     pub directory: PathBuf,

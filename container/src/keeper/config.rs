@@ -5,7 +5,8 @@ use std::path::{Path, PathBuf};
 use serde_json::{Value, json};
 
 use super::{
-    mounts::{Bundle, CGROUPS, ROOTFS, SYSFS},
+    cgroups::CGROUPS,
+    mounts::{Bundle, ROOTFS, SYSFS},
     security,
     user::User,
 };

@@ -3,8 +3,7 @@
 use std::{
     collections::BTreeSet,
     ffi::CString,
-    fs::{self, File},
-    io,
+    fs, io,
     os::unix::fs::{DirBuilderExt as _, chown, symlink},
     path::{Path, PathBuf},
 };
@@ -18,13 +17,13 @@ use rustix::{
     },
 };
 
+use super::cgroups::{self, CGROUPS};
 use crate::{Error, IDS_PER_CONTAINER, Spec, error::Context as _, sys};
 
 /// Empty on the host; each keeper mounts its own tmpfs here. The bundle cannot be in the data
 /// directory, because the OCI runtime opens it as the container's root user.
 const BUNDLE: &str = "/run/fleet-keeper";
 
-pub(super) const CGROUPS: &str = "/sys/fs/cgroup";
 pub(super) const ROOTFS: &str = "rootfs";
 pub(super) const SYSFS: &str = "sys";
 
@@ -44,7 +43,9 @@ impl Bundle {
         ))?;
         mount_layer_store(spec)?;
         mount_overlay(spec)?;
-        protect_cgroups().context(format!("use the cgroups in {CGROUPS}"))?;
+        cgroups::allow_reading(&spec.name)
+            .and_then(|()| cgroups::make_read_only())
+            .context(format!("use the cgroups in {CGROUPS}"))?;
         if spec.network.is_none() {
             // A user namespace may mount sysfs only for its own network namespace.
             mount_new("sysfs", SYSFS, MountFlags::empty(), "").context("mount sysfs")?;
@@ -93,13 +94,6 @@ fn mount_new(kind: &str, target: &str, flags: MountFlags, options: &str) -> io::
         flags,
         CString::new(options)?.as_c_str(),
     )?)
-}
-
-/// With read-only cgroups, runc in rootless mode leaves the container in the keeper's cgroup. It would
-/// otherwise create one that the holder does not know; since version 1.2 it refuses to join one that has
-/// processes.
-fn protect_cgroups() -> io::Result<()> {
-    sys::set_read_only(&File::open(CGROUPS)?.into(), None)
 }
 
 fn create_writable_layer(spec: &Spec) -> io::Result<()> {

@@ -10,7 +10,7 @@ use std::{
 use rustix::process::Pid;
 use serde_json::Value;
 
-use super::mounts::{Bundle, CGROUPS};
+use super::{cgroups::CGROUPS, mounts::Bundle};
 use crate::{Error, error::Context as _, spec::node_path};
 
 /// Each keeper has its own state directory, so the id need not be unique.

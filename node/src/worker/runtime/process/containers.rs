@@ -116,6 +116,7 @@ impl Containers {
         });
         let layers = container.layers.iter().filter_map(|path| path.file_name());
         Ok(Spec {
+            name: name.to_string(),
             argv: argv(container, &env)?,
             env,
             stop_signal: image.stop_signal.as_deref().map(stop_signal).transpose()?,

@@ -1,0 +1,37 @@
+//! Prepares the keeper's cgroups, which the holder made, for use by the container.
+
+use std::{
+    fs::{self, File},
+    io,
+    os::unix::fs::PermissionsExt as _,
+    path::Path,
+};
+
+use crate::sys;
+
+pub(super) const CGROUPS: &str = "/sys/fs/cgroup";
+
+/// Lets the container read its limits. The holder creates cgroups with mode 0700, named after the
+/// process. In the hierarchies that it does not use, the keeper is in other cgroups, which stay unchanged.
+pub(super) fn allow_reading(name: &str) -> io::Result<()> {
+    for line in fs::read_to_string("/proc/self/cgroup")?.lines() {
+        let membership = line
+            .split_once(':')
+            .and_then(|(_, rest)| rest.split_once(":/"));
+        let Some((controllers, path)) = membership else {
+            continue;
+        };
+        let directory = Path::new(CGROUPS).join(controllers).join(path);
+        if directory.file_name() == Some(name.as_ref()) && directory.exists() {
+            fs::set_permissions(directory, fs::Permissions::from_mode(0o755))?;
+        }
+    }
+    Ok(())
+}
+
+/// Must be called in the keeper's mount namespace. With read-only cgroups, runc in rootless mode leaves
+/// the container in the keeper's cgroup. It would otherwise create one that the holder does not know, and
+/// recent versions refuse to join one that has processes.
+pub(super) fn make_read_only() -> io::Result<()> {
+    sys::set_read_only(&File::open(CGROUPS)?.into(), None)
+}

@@ -10,7 +10,6 @@
 //!   takes 1 ms where cloning a large agent takes 28 (engineering/runtime.md).
 //! - No call on the loop waits for a child: not for its exec, its output, its exit or its tree.
 //! - An id is started at most once per Start; an exit is reported when nothing of its tree is left.
-//!   The exception is a process that collides with its port redirect: it is started once more.
 //! - If the holder is killed, its processes live on, and the next holder adopts exactly those whose
 //!   pid, start time and boot id match the record.
 //!

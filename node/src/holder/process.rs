@@ -18,7 +18,6 @@ use super::{
     identity::Identity,
     logs::Log,
     poll::Token,
-    port_redirect::AttachedRedirect,
     record,
     spec::{Exit, ExitStatus, Phase, ProcessId, ProcessInfo, ProcessSpec, Restart},
 };
@@ -46,8 +45,6 @@ pub(super) struct Process {
     pub(super) tenure_over: bool,
     pub(super) main: Option<Main>,
     pub(super) cgroup: Option<Cgroup>,
-    /// `None` after adoption, although the redirect stays in effect.
-    pub(super) redirect: Option<AttachedRedirect>,
     pub(super) fifos: Fifos,
     pub(super) log: Log,
     pub(super) outputs: [Option<(OwnedFd, Token)>; 2],
@@ -111,7 +108,7 @@ pub(super) enum Until {
 impl Process {
     pub(super) fn new(spec: ProcessSpec, fifos: Fifos, log: Log) -> Self {
         Self {
-            hash: hash(convert::spec_to_wire(&spec)),
+            hash: hash(&convert::spec_to_wire(&spec)),
             spec,
             phase: Phase::Starting,
             ready: false,
@@ -124,7 +121,6 @@ impl Process {
             tenure_over: false,
             main: None,
             cgroup: None,
-            redirect: None,
             fifos,
             log,
             outputs: [None, None],
@@ -233,8 +229,6 @@ impl Process {
 }
 
 /// Equal for equal specs: the encoding writes maps in order.
-fn hash(mut spec: HeldSpec) -> Vec<u8> {
-    // A Start that is repeated after an upgrade must match a process started without this field.
-    spec.port_redirect = None;
+fn hash(spec: &HeldSpec) -> Vec<u8> {
     Sha256::digest(spec.encode_to_vec()).to_vec()
 }

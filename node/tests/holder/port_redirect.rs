@@ -96,25 +96,18 @@ async fn other_programs_get_the_same_results_as_without_a_redirect() {
     let [(_a, from), (_b, to), (_c, other)] = [host; 3].map(|host| reserve(host).unwrap());
     let other_port = format!("bind_port({other})");
     let cases = [
-        ("assigned", "bind_port($to) or exit 1", 1),
+        ("assigned", "bind_port($to) or exit 1"),
         (
             "udp",
             "bind_port($from, SOCK_DGRAM); bind_port($to) or exit 1",
-            1,
         ),
-        ("other", &other_port, 1),
+        ("other", &other_port),
         (
             "assigned-first",
             "bind_port($to) or exit 1; bind_port($from)",
-            1,
-        ),
-        (
-            "fixed-first",
-            "bind_port($from); bind_port($to) or exit 1",
-            2,
         ),
     ];
-    for (name, script, starts) in cases {
+    for (name, script) in cases {
         for landlock in [true, false] {
             let spec = |variant: &str| {
                 let name = format!("{name}-{landlock}-{variant}");
@@ -130,13 +123,8 @@ async fn other_programs_get_the_same_results_as_without_a_redirect() {
             let process = run(&holder, spec("redirected")).await;
             let exit = process.exit.as_ref().unwrap();
             assert_eq!(
-                (exit.status, process.starts),
-                (ExitStatus::Code(0), starts),
-                "{process:?}"
-            );
-            assert!(
-                exit.last_lines.ends_with(&expected),
-                "{process:?}, expected {expected:?}"
+                (exit.status, &exit.last_lines),
+                (ExitStatus::Code(0), &expected)
             );
         }
     }
@@ -150,17 +138,13 @@ async fn the_redirect_survives_the_holder() {
     };
     let (_reserved, to) = reserve("127.0.0.1").unwrap();
     let script = r#"$SIG{USR1} = sub { bind_port($from) }; print "waiting\n"; sleep 1 while 1"#;
-    let mut spec = frontend("f-1", "127.0.0.1", 80, to, script);
-    let pid = holder.client.start(spec.clone()).await.unwrap().pid;
+    let spec = frontend("f-1", "127.0.0.1", 80, to, script);
+    let pid = holder.client.start(spec).await.unwrap().pid;
     printed(&holder, "f-1", "waiting").await;
     holder.crash().await;
     holder.recover().await;
     super::harness::kill(pid.unwrap(), "USR1");
     assert_eq!(printed(&holder, "f-1", "port ").await, to.to_string());
-
-    // An agent of another version repeats the request without the field.
-    spec.port_redirect = None;
-    holder.client.start(spec).await.unwrap();
     assert_eq!(info(&holder, "f-1").await.pid, pid);
     holder.finish().await;
 }

@@ -4,7 +4,7 @@
 //! if type == SOCK_STREAM {
 //!     if port == to { direct = 1 }
 //!     if port == from {
-//!         if direct == 0 { redirected = 1; port = to; return ALLOW }
+//!         if direct == 0 { port = to; return ALLOW }
 //!         if confined { return EACCES }
 //!     }
 //! }
@@ -36,9 +36,8 @@ const FLAGS: u8 = 3;
 const USER_PORT: i16 = 24;
 const SOCKET_TYPE: i16 = 32;
 
-// Offsets in the map's value.
+// Offset in the map's value.
 const DIRECT: i16 = 0;
-const REDIRECTED: i16 = 1;
 
 const PSEUDO_MAP_VALUE: u8 = 2;
 /// `bpf_set_retval`. Every kernel whose Landlock restricts ports has it.
@@ -48,11 +47,10 @@ const ALLOW: i32 = 1;
 
 pub(super) fn assemble(ports: PortRedirect, confined: bool, flags: RawFd) -> Vec<Instruction> {
     let (from, to) = (i32::from(ports.from.to_be()), i32::from(ports.to.to_be()));
-    let set_flag = |flag| encode(STORE_CONSTANT_U8, FLAGS, 0, flag, 1);
+    let set_direct = encode(STORE_CONSTANT_U8, FLAGS, 0, DIRECT, 1);
     let exit = encode(EXIT, 0, 0, 0, 0);
 
     let rewrite = [
-        set_flag(REDIRECTED),
         assign(SCRATCH, to),
         encode(STORE_U32, ARGUMENT, SCRATCH, USER_PORT, 0),
         exit,
@@ -68,7 +66,7 @@ pub(super) fn assemble(ports: PortRedirect, confined: bool, flags: RawFd) -> Vec
     }
 
     let mut stream = vec![encode(LOAD_U32, SCRATCH, ARGUMENT, USER_PORT, 0)];
-    stream.extend(if_equal(SCRATCH, to, &[set_flag(DIRECT)]));
+    stream.extend(if_equal(SCRATCH, to, &[set_direct]));
     stream.extend(if_equal(SCRATCH, from, &fixed_port));
 
     let mut program = vec![

@@ -4,11 +4,10 @@
 
 use std::{
     io,
-    os::fd::{AsRawFd as _, FromRawFd as _, OwnedFd, RawFd},
+    os::fd::{AsRawFd as _, FromRawFd as _, OwnedFd},
 };
 
 const MAP_CREATE: u32 = 0;
-const MAP_LOOKUP_ELEM: u32 = 1;
 const PROG_LOAD: u32 = 5;
 const PROG_ATTACH: u32 = 8;
 
@@ -26,42 +25,12 @@ pub(in crate::holder) enum Hook {
     Bind6 = 9,
 }
 
-/// An array map with one value of `SIZE` bytes, initially zero.
-pub(in crate::holder) struct Map<const SIZE: usize>(OwnedFd);
-
-impl<const SIZE: usize> Map<SIZE> {
-    pub(in crate::holder) fn create() -> io::Result<Self> {
-        let (key_size, entries) = (4, 1);
-        let attributes = [MAP_TYPE_ARRAY, key_size, SIZE as u32, entries];
-        // SAFETY: the attributes contain no pointer, and the result is a new descriptor.
-        Ok(Self(unsafe {
-            OwnedFd::from_raw_fd(bpf(MAP_CREATE, attributes)?)
-        }))
-    }
-
-    pub(in crate::holder) fn fd(&self) -> RawFd {
-        self.0.as_raw_fd()
-    }
-
-    pub(in crate::holder) fn read(&self) -> io::Result<[u8; SIZE]> {
-        #[repr(C)]
-        struct Attributes {
-            map: RawFd,
-            padding: u32,
-            key: u64,
-            value: u64,
-        }
-        let (key, mut value) = (0_u32, [0; SIZE]);
-        let attributes = Attributes {
-            map: self.fd(),
-            padding: 0,
-            key: &raw const key as u64,
-            value: &raw mut value as u64,
-        };
-        // SAFETY: the key and the value have the sizes that the map was created with.
-        unsafe { bpf(MAP_LOOKUP_ELEM, attributes) }?;
-        Ok(value)
-    }
+/// Creates an array map with one value of one byte, initially zero.
+pub(in crate::holder) fn create_flag() -> io::Result<OwnedFd> {
+    let (key_size, value_size, entries) = (4, 1, 1);
+    let attributes = [MAP_TYPE_ARRAY, key_size, value_size, entries];
+    // SAFETY: the attributes contain no pointer, and the result is a new descriptor.
+    Ok(unsafe { OwnedFd::from_raw_fd(bpf(MAP_CREATE, attributes)?) })
 }
 
 /// Loads a program and attaches it to a v2 cgroup. It stays attached until the cgroup is removed.

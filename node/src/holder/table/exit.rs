@@ -20,9 +20,6 @@ use super::{
 /// its status only then. Some inits look every two seconds.
 const REAPED_WITHIN: Duration = Duration::from_secs(5);
 
-/// A later exit is not attributed to a collision with the port redirect.
-const RETRY_WITHIN: Duration = Duration::from_secs(300);
-
 impl Table {
     /// Reaps every child that has ended: main processes, and orphans of their trees, which come to
     /// us because we are the subreaper.
@@ -171,37 +168,7 @@ impl Table {
         }
     }
 
-    /// Starts a process again if its redirect took a port that it needs. Returns whether it did.
-    fn retry_without_redirect(&mut self, id: &ProcessId, now: Now) -> bool {
-        let Some(process) = self.processes.get_mut(id) else {
-            return false;
-        };
-        let collided = process
-            .redirect
-            .take()
-            .is_some_and(|redirect| redirect.collided());
-        let is_recent = process
-            .started
-            .is_some_and(|started| now.mono - started.mono < RETRY_WITHIN);
-        if !collided || !is_recent || process.told_to_stop || self.shutting_down.is_some() {
-            return false;
-        }
-        tracing::info!(%id, "process binds both ports; restarting it without the port redirect");
-        process.spec.port_redirect = None;
-        // The lease of a singleton may have expired while its tree was cleared.
-        let tenured = process.spec.tenured;
-        if self.admit(id, tenured, now).is_err() {
-            return false;
-        }
-        self.launch(id, now)
-            .inspect_err(|error| tracing::error!(%id, %error, "process cannot be started again"))
-            .is_ok()
-    }
-
     fn after_exit(&mut self, id: &ProcessId, now: Now) {
-        if self.retry_without_redirect(id, now) {
-            return;
-        }
         let Some(process) = self.processes.get_mut(id) else {
             return;
         };

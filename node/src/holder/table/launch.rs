@@ -10,7 +10,7 @@ use super::{
         identity::Identity,
         logs::Stream,
         poll::Source,
-        port_redirect::{AttachedRedirect, LANDLOCK_PORTS_ABI},
+        port_redirect::{self, LANDLOCK_PORTS_ABI},
         process::{ExecFailure, Main, Process},
         sandbox,
         spawn::{self, Failed, Gifts, Step},
@@ -56,7 +56,7 @@ impl Table {
             None => None,
         };
         let mut sandbox = process.spec.sandbox.clone();
-        process.redirect = self.redirect_port(process, &mut sandbox);
+        self.redirect_port(process, &mut sandbox);
         process.fifos.make(process.spec.user, process.spec.notify)?;
         self.open_fifos(process)?;
         // Before the clone: should this holder die between the two, the next one finds the cgroup.
@@ -111,21 +111,22 @@ impl Table {
     }
 
     /// Attaches the port redirect and, only if that succeeds, lets `sandbox` allow the fixed port.
-    fn redirect_port(&self, process: &Process, sandbox: &mut Sandbox) -> Option<AttachedRedirect> {
-        let (id, ports) = (&process.spec.id, process.spec.port_redirect?);
-        if !self.capabilities.port_redirect || ports.from == ports.to {
-            return None;
-        }
+    fn redirect_port(&self, process: &Process, sandbox: &mut Sandbox) {
+        let ports = process
+            .spec
+            .port_redirect
+            .filter(|ports| self.capabilities.port_redirect && ports.from != ports.to);
+        let (Some(ports), Some(cgroup)) = (ports, &process.cgroup) else {
+            return;
+        };
         let confined =
             sandbox.landlock.is_some() && self.capabilities.landlock_abi >= LANDLOCK_PORTS_ABI;
-        // A failure is not fatal: a process that uses $PORT needs no redirect.
-        let redirect = AttachedRedirect::attach(process.cgroup.as_ref()?, ports, confined)
-            .inspect_err(|error| tracing::warn!(%id, %error, "cannot redirect the fixed port"))
-            .ok()?;
-        if let Some(rules) = &mut sandbox.landlock {
+        if let Err(error) = port_redirect::attach(cgroup, ports, confined) {
+            // Not fatal: a process that uses $PORT needs no redirect.
+            tracing::warn!(id = %process.spec.id, %error, "cannot redirect the fixed port");
+        } else if let Some(rules) = &mut sandbox.landlock {
             rules.bind_tcp.push(ports.from);
         }
-        Some(redirect)
     }
 
     /// The variables of the spec and those that tell of the gifts.

@@ -215,7 +215,7 @@ impl ProcessRuntime {
                 process.cwd.clone_from(directory);
                 let ports = spec.manifest_port.zip(spec.port);
                 process.port_redirect = ports
-                    .filter(|(from, to)| step.is_none() && from != to)
+                    .filter(|_| step.is_none() && !command::names_port(command))
                     .map(|(from, to)| holder::PortRedirect { from, to });
                 process
             }

@@ -73,6 +73,17 @@ fn is_plain(line: &str) -> bool {
     !joined && !first.contains(['=', '<', '>']) && !SHELL_WORDS.contains(&first)
 }
 
+/// Whether the command passes the assigned port on, so that it needs no port redirect.
+pub(super) fn names_port(command: &Command) -> bool {
+    let texts = match command {
+        Command::Line(line) => std::slice::from_ref(line),
+        Command::Words(words) => words,
+    };
+    texts
+        .iter()
+        .any(|text| text.contains("$PORT") || text.contains("${PORT}"))
+}
+
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]

@@ -201,19 +201,19 @@ impl Client {
         };
         let mut chunks = self.within_stall(client.fetch(request)).await?.into_inner();
         let mut expected = object.size;
-        let mut first = true;
+let mut announced = None;
         while let Some(chunk) = self.within_stall(chunks.message()).await? {
+let found = *announced.get_or_insert(chunk.total);
+if chunk.data.is_empty() { continue; }
             // The name of a layer does not determine its size: versions of zstd differ.
             if incoming.written() == 0 && chunk.data.starts_with(&layer::MARKER) {
-                expected = chunk.total;
+                expected = found;
             }
-            let found = if first { chunk.total } else { expected };
             let after = incoming.written() + chunk.data.len() as u64;
             if found != expected || after > expected {
                 let found = found.max(after);
                 return Err(Failure::Size { expected, found }.into());
             }
-            first = false;
             incoming.write(chunk.data).await.map_err(Ended::Store)?;
         }
         if incoming.written() < expected {

@@ -201,10 +201,12 @@ impl Client {
         };
         let mut chunks = self.within_stall(client.fetch(request)).await?.into_inner();
         let mut expected = object.size;
-let mut announced = None;
+        let mut announced = None;
         while let Some(chunk) = self.within_stall(chunks.message()).await? {
-let found = *announced.get_or_insert(chunk.total);
-if chunk.data.is_empty() { continue; }
+            let found = *announced.get_or_insert(chunk.total);
+            if chunk.data.is_empty() {
+                continue;
+            }
             // The name of a layer does not determine its size: versions of zstd differ.
             if incoming.written() == 0 && chunk.data.starts_with(&layer::MARKER) {
                 expected = found;

@@ -313,3 +313,21 @@ async fn callers_that_want_the_same_fetch_it_once() {
     assert_eq!(asked.lock().unwrap().len(), 1);
     assert!(client.turns.is_empty());
 }
+
+#[tokio::test]
+async fn a_layer_is_fetched_whatever_its_compressed_size() {
+    let (holder, world) = (World::new(), World::new());
+    let mut blob = Vec::new();
+    layer::encode(&world.content[..], &world.object.digest, &mut blob).unwrap();
+    let stored = holder.store.put(&blob[..]).unwrap();
+    assert_ne!(stored.size, world.object.size);
+    let address = serve(Service::new(holder.store.clone())).await;
+    Client::new(worker())
+        .fetch(&world.object, &[address], &world.store)
+        .await
+        .unwrap();
+    assert_eq!(
+        world.store.size(&world.object.digest).unwrap(),
+        Some(stored.size)
+    );
+}

@@ -175,7 +175,10 @@ impl<H: Hands> Shell<H> {
         self.tasks.spawn(async move {
             let outcome = act.await;
             if let Outcome::NotStopped { reason }
-| Outcome::FetchFailed { reason, hopeless: false }
+            | Outcome::FetchFailed {
+                reason,
+                hopeless: false,
+            }
             | Outcome::NotCleaned { reason }
             | Outcome::NotRevived { reason } = &outcome
             {

@@ -29,6 +29,8 @@ pub(super) struct Story {
 enum Rung {
     Placed,
     Fetching,
+    /// A fetch has failed and is repeated.
+    Retrying,
     Started,
 }
 
@@ -83,6 +85,7 @@ fn here<'a>(
 fn rung(frontend: &Frontend) -> Rung {
     match frontend.observed.phase {
         Phase::Assigned => Rung::Placed,
+        Phase::Fetching if !frontend.observed.reason.is_empty() => Rung::Retrying,
         Phase::Fetching => Rung::Fetching,
         // One that ended before it was started was never started.
         _ if frontend.observed.pid.is_none() => Rung::Placed,
@@ -97,6 +100,9 @@ fn sentences(state: &State, frontend: &Frontend, before: Rung, reached: Rung) ->
     let mut sentences = Vec::new();
     if before < Rung::Fetching && reached == Rung::Fetching {
         sentences.push(format!("Fetching artefact {build}"));
+    }
+    if before < Rung::Retrying && reached == Rung::Retrying {
+        sentences.push(format!("Retrying: {}", frontend.observed.reason));
     }
     if before < Rung::Started && reached == Rung::Started {
         sentences.push(format!("Fetched artefact {build}"));

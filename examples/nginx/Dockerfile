@@ -1,0 +1,2 @@
+FROM nginx:stable
+COPY public /usr/share/nginx/html

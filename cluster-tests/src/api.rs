@@ -125,6 +125,21 @@ impl Api {
         Ok(client.list(request).await?.into_inner().processes)
     }
 
+    pub async fn newest_build(&self, app: &str) -> Result<v1::Build> {
+        let mut client = v1::builds_client::BuildsClient::new(self.channel.clone());
+        let request = v1::ListBuildsRequest {
+            app: app.to_owned(),
+            ..Default::default()
+        };
+        let builds = led(async || client.list(request.clone()).await).await?;
+        builds
+            .into_inner()
+            .builds
+            .into_iter()
+            .next()
+            .context("the app has no build")
+    }
+
     /// The newest page of events.
     pub async fn events(&self) -> Result<Vec<v1::Event>> {
         let mut client = v1::events_client::EventsClient::new(self.channel.clone());

@@ -19,6 +19,7 @@ pub struct Cli {
     program: PathBuf,
     home: PathBuf,
     dir: PathBuf,
+    stdin: PathBuf,
     variables: Vec<(String, String)>,
 }
 
@@ -38,6 +39,7 @@ impl Cli {
             program: program.to_path_buf(),
             home: home.to_path_buf(),
             dir: home.to_path_buf(),
+            stdin: PathBuf::from("/dev/null"),
             variables: Vec::new(),
         }
     }
@@ -47,6 +49,15 @@ impl Cli {
     pub fn in_dir(&self, dir: &Path) -> Cli {
         Cli {
             dir: dir.to_path_buf(),
+            ..self.clone()
+        }
+    }
+
+    /// The same user with a file as standard input.
+    #[must_use]
+    pub fn with_stdin(&self, file: &Path) -> Cli {
+        Cli {
+            stdin: file.to_path_buf(),
             ..self.clone()
         }
     }
@@ -72,7 +83,7 @@ impl Cli {
     pub async fn run(&self, arguments: &[&str]) -> Result<Output> {
         let began = Instant::now();
         let command = format!("fleet {}", arguments.join(" "));
-        let child = self.command(arguments).output();
+        let child = self.command(arguments)?.output();
         let output = tokio::time::timeout(COMMAND_TIMEOUT, child)
             .await
             .with_context(|| format!("`{command}` did not end within {COMMAND_TIMEOUT:?}"))?
@@ -112,13 +123,13 @@ impl Cli {
     /// Starts a command whose end is awaited, or brought about, elsewhere.
     pub fn spawn(&self, arguments: &[&str]) -> Result<Child> {
         let command = format!("fleet {}", arguments.join(" "));
-        self.command(arguments)
+        self.command(arguments)?
             .kill_on_drop(true)
             .spawn()
             .with_context(|| format!("starting `{command}`"))
     }
 
-    fn command(&self, arguments: &[&str]) -> Command {
+    fn command(&self, arguments: &[&str]) -> Result<Command> {
         let mut command = Command::new(&self.program);
         command
             .args(arguments)
@@ -128,10 +139,10 @@ impl Cli {
             .env("TZ", "UTC")
             .env_remove("FLEET_APP")
             .envs(self.variables.iter().map(|(name, value)| (name, value)))
-            .stdin(Stdio::null())
+            .stdin(std::fs::File::open(&self.stdin)?)
             .stdout(Stdio::piped())
             .stderr(Stdio::piped());
-        command
+        Ok(command)
     }
 }
 

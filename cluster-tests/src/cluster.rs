@@ -61,6 +61,11 @@ impl Cluster {
         Cluster::start_in(Self::unfounded(Some(lan))?, count).await
     }
 
+    /// One node whose data directory is below `parent`.
+    pub async fn start_below(parent: &Path) -> Result<Cluster> {
+        Cluster::start_in(Self::unfounded_below(parent, None)?, 1).await
+    }
+
     async fn start_in(mut cluster: Cluster, count: usize) -> Result<Cluster> {
         cluster.found(&["node", "init", "--domain", DOMAIN]).await?;
         for _ in 1..count {
@@ -82,12 +87,16 @@ impl Cluster {
     }
 
     fn unfounded(lan: Option<Lan>) -> Result<Cluster> {
+        Self::unfounded_below(&std::env::temp_dir(), lan)
+    }
+
+    fn unfounded_below(parent: &Path, lan: Option<Lan>) -> Result<Cluster> {
         let binaries = binaries()?;
         // Frontends run as users of their own and must reach their code below it.
         let root = tempfile::Builder::new()
             .prefix("fleet-")
             .permissions(Permissions::from_mode(0o755))
-            .tempdir()?;
+            .tempdir_in(parent)?;
         let path = root.path().to_path_buf();
         let home = path.join("home");
         std::fs::create_dir_all(&home)?;

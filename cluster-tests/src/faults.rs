@@ -38,9 +38,7 @@ pub async fn power_off(node: &Node) -> Result<()> {
 
 /// Stops a process in its tracks until the value is dropped or [`Frozen::thaw`]ed.
 pub fn freeze(node: &Node, role: Role) -> Result<Frozen> {
-    let process = node.process(role)?;
-    process.signal(Signal::STOP)?;
-    Ok(Frozen { process })
+    Frozen::new(node.process(role)?)
 }
 
 /// A process under SIGSTOP.
@@ -50,6 +48,11 @@ pub struct Frozen {
 }
 
 impl Frozen {
+    pub fn new(process: Process) -> Result<Frozen> {
+        process.signal(Signal::STOP)?;
+        Ok(Frozen { process })
+    }
+
     pub fn thaw(self) {}
 }
 

@@ -220,7 +220,7 @@ async fn latency(contender: &Contender) -> Result<f64> {
         .unwrap_or_default())
 }
 
-fn median(mut samples: Vec<f64>) -> Option<f64> {
+pub(crate) fn median(mut samples: Vec<f64>) -> Option<f64> {
     samples.sort_unstable_by(f64::total_cmp);
     samples.get(samples.len() / 2).copied()
 }

@@ -13,6 +13,6 @@ mod cut;
 mod lan;
 mod thread;
 
-pub use self::alone::alone;
+pub use self::alone::{alone, rerun_alone};
 pub use self::cut::{Cut, Fault};
 pub use self::lan::{Lan, Seat};

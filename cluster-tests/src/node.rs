@@ -202,6 +202,20 @@ impl Node {
         process::with_role(&self.processes(), Role::Frontend)
     }
 
+    /// The top cgroup of this node in each hierarchy.
+    pub fn cgroups(&self) -> Result<BTreeSet<PathBuf>> {
+        let of_ingress = self.process(Role::Ingress)?.cgroups();
+        Ok(of_ingress.iter().filter_map(|dir| own_group(dir)).collect())
+    }
+
+    /// The top cgroup of this node in the v2 hierarchy. Each frontend has one below it, named by its id.
+    pub fn unified_cgroup(&self) -> Result<PathBuf> {
+        let mut cgroups = self.cgroups()?.into_iter();
+        cgroups
+            .find(|dir| dir.join("cgroup.controllers").exists())
+            .context("the node has no v2 cgroup")
+    }
+
     /// What the daemon wrote, newest last: the context of every failure.
     pub fn last_log_lines(&self) -> String {
         let text = std::fs::read_to_string(&self.log).unwrap_or_default();
@@ -254,7 +268,13 @@ impl Node {
         );
         for group in &groups {
             // A process that is being reaped holds its group for a moment.
-            let removed = wait::blocking(wait::GENEROUS, || remove_tree(group));
+            let removed = wait::blocking(wait::GENEROUS, || {
+                // Processes in containers do not name the data directory.
+                for process in process::in_cgroup(group) {
+                    drop(process.kill());
+                }
+                remove_tree(group)
+            });
             ensure!(removed, "the cgroup {} cannot be removed", group.display());
         }
         Ok(())

@@ -23,7 +23,7 @@ pub enum Role {
     Holder,
     Control,
     Ingress,
-    /// Anything else that runs from or for the node's directory.
+    /// Anything else that runs from or for the node's directory. For a container it is the keeper.
     Frontend,
 }
 
@@ -195,6 +195,16 @@ pub fn of_node(dir: &Path) -> Vec<Process> {
     found
 }
 
+/// The processes in a cgroup and in those below it.
+pub fn in_cgroup(cgroup: &Path) -> Vec<Process> {
+    let pids = fs::read_to_string(cgroup.join("cgroup.procs")).unwrap_or_default();
+    let own = pids.lines().filter_map(|pid| look(pid.parse().ok()?));
+    let entries = fs::read_dir(cgroup).into_iter().flatten().flatten();
+    let below = entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()));
+    own.chain(below.flat_map(|entry| in_cgroup(&entry.path())))
+        .collect()
+}
+
 /// The processes of one role; of frontends only the first of each tree.
 pub fn with_role(all: &[Process], role: Role) -> Vec<Process> {
     all.iter()
@@ -252,7 +262,10 @@ fn role_of(argv: &[String]) -> Role {
         "ingress" => Some(Role::Ingress),
         _ => None,
     });
-    subcommand.unwrap_or(Role::Agent)
+    subcommand.unwrap_or(match argv.get(1) {
+        Some(word) if !word.starts_with('-') => Role::Frontend,
+        _ => Role::Agent,
+    })
 }
 
 fn belongs(pid: i32, dir: &Path) -> bool {

@@ -78,7 +78,7 @@ impl Repository {
     }
 }
 
-fn copy_tree(source: &Path, target: &Path) -> Result<()> {
+pub(crate) fn copy_tree(source: &Path, target: &Path) -> Result<()> {
     std::fs::create_dir_all(target)?;
     for entry in std::fs::read_dir(source)? {
         let entry = entry?;

@@ -3,7 +3,7 @@
 //! `./dev bench failover [TRIALS]` is how long a dead leader is noticed, beside etcd, `./dev bench
 //! autoscale [--seed N]` what autoscalers cost and miss under simulated load (the same bytes everywhere),
 //! and `./dev bench ingress [WORD]` what requests of all kinds cost, beside haproxy and nginx; with a
-//! word only the rows whose name contains it.
+//! word only the rows whose name contains it. `./dev bench images [WORD]` measures container images.
 //!
 //! Wall time means little on a shared machine, so the figure is processor time of the proxy per
 //! request, all proxies in front of the same frontends, in legs that alternate (A B B A). What has no
@@ -16,7 +16,7 @@
 )]
 
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
@@ -24,7 +24,10 @@ use anyhow::{Context as _, Result, bail, ensure};
 use fleet_cluster_tests::app::{self, Shop};
 use fleet_cluster_tests::cluster::Cluster;
 use fleet_cluster_tests::process::{self, Process, Role};
-use fleet_cluster_tests::{binaries, failover, ingress_bench, planning, wait, workload};
+use fleet_cluster_tests::programs::installed;
+use fleet_cluster_tests::{
+    binaries, failover, images, images_bench, ingress_bench, netns, planning, wait, workload,
+};
 use fleet_proto::v1;
 use fleet_sim::campaign::{self, Campaign};
 use fleet_sim::contender::Contender;
@@ -48,6 +51,7 @@ async fn main() -> Result<()> {
         Some("failover") => return failovers().await,
         Some("autoscale") => return autoscale(),
         Some("ingress") => return ingress().await,
+        Some("images") => return container_images().await,
         _ => {}
     }
     let cluster = Cluster::start(3).await?;
@@ -196,6 +200,19 @@ async fn ingress() -> Result<()> {
     }
     let load = std::fs::read_to_string("/proc/loadavg").unwrap_or_default();
     println!("  load of the machine at the end: {}", load.trim());
+    Ok(())
+}
+
+async fn container_images() -> Result<()> {
+    let only = std::env::args().nth(2).unwrap_or_default();
+    images::check_machine()?;
+    images::base_image(images_bench::BASE)?;
+    if netns::rerun_alone(&["images", &only])? {
+        return Ok(());
+    }
+    images_bench::measure(&only, |line| println!("{line}")).await?;
+    let load = std::fs::read_to_string("/proc/loadavg").unwrap_or_default();
+    println!("load of the machine at the end: {}", load.trim());
     Ok(())
 }
 
@@ -356,14 +373,6 @@ async fn start(
     .await?;
     proxy.processes = process::of_node(&dir);
     Ok(Some(proxy))
-}
-
-fn installed(name: &str) -> Option<PathBuf> {
-    let path = std::env::var_os("PATH").unwrap_or_default();
-    std::env::split_paths(&path)
-        .chain([PathBuf::from("/usr/sbin")])
-        .map(|dir| dir.join(name))
-        .find(|program| program.is_file())
 }
 
 async fn frontends(cluster: &Cluster) -> Result<Vec<SocketAddr>> {

@@ -1,5 +1,6 @@
 //! `./dev demo`: three nodes on this machine, an app released three times under steady load, things
-//! killed meanwhile, and a surge that its count follows. Prints what it saw, and fails if a request did.
+//! killed meanwhile, and a surge that its count follows; then an app with a Dockerfile.
+//! Prints what it saw, and fails if a request did.
 
 #![allow(clippy::print_stdout, reason = "the table is what this program is for")]
 
@@ -11,6 +12,7 @@ use clap::Parser;
 use fleet_cluster_tests::app::{self, Shop};
 use fleet_cluster_tests::cluster::Cluster;
 use fleet_cluster_tests::history::History;
+use fleet_cluster_tests::images::{self, Project, Registry};
 use fleet_cluster_tests::process::Role;
 use fleet_cluster_tests::sampler::Sampler;
 use fleet_cluster_tests::scaling::{self, Counts};
@@ -100,6 +102,7 @@ async fn demo(arguments: &Arguments) -> Result<()> {
         "stop the load",
         &format!("{} requests sent", history.sent()),
     );
+    container(&cluster, &mut table).await?;
     table.end();
     summary(&history, &back);
     let verdict = verdict(&history);
@@ -107,6 +110,10 @@ async fn demo(arguments: &Arguments) -> Result<()> {
         explain(&cluster, &shop)?;
         cluster.keep();
     } else {
+        // Unlike a kill, this removes the firewall rules for containers.
+        for node in &mut cluster.nodes {
+            node.stop().await?;
+        }
         cluster.end()?;
         println!("nothing was left behind: no process, no directory");
     }
@@ -365,6 +372,38 @@ async fn scale(cluster: &Cluster, count: u32) -> Result<()> {
         Ok(())
     })
     .await
+}
+
+/// Deploys `examples/hello`, then a change of one line under load.
+async fn container(cluster: &Cluster, table: &mut Table) -> Result<()> {
+    const STEP: &str = "deploy an app with a Dockerfile";
+    if let Err(reason) = images::check_machine() {
+        table.row(STEP, &format!("skipped: {reason}"));
+        return Ok(());
+    }
+    let registry = Registry::start().await?;
+    let hello = Project::example(cluster, "hello").await?;
+    // A mirror could fall back to Docker Hub, and the demo stays on this machine.
+    hello.replace("Dockerfile", "busybox", &registry.add_base("busybox")?)?;
+    hello.deploy().await?;
+    table.row(STEP, &format!("GET /: {}", hello.get("web", "/").await?));
+
+    let before = images::layer_blobs(&cluster.nodes)?;
+    let load = hello.load(RATE);
+    hello.replace("index.html", "Hello", "Hello again")?;
+    hello.deploy().await?;
+    hello.expect_page("Hello again").await?;
+    let history = load.stop().await?;
+    ensure!(history.failed() == 0, "{history}");
+    let mut new = images::layer_blobs(&cluster.nodes)?;
+    new.retain(|name, _| !before.contains_key(name));
+    let (bytes, sent) = (new.values().sum::<u64>(), history.sent());
+    let seen = format!(
+        "{} new layer of {bytes} bytes; 0 of {sent} requests failed",
+        new.len()
+    );
+    table.row("change one line and deploy again", &seen);
+    Ok(())
 }
 
 fn summary(history: &History, rollback: &Switch) {

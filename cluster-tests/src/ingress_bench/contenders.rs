@@ -1,7 +1,7 @@
 //! The proxies, each with one worker thread and the same hosts.
 
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
@@ -11,6 +11,7 @@ use super::backend::Backend;
 use super::entry::Certificate;
 use super::{load, lone};
 use crate::cluster::Cluster;
+use crate::programs::installed;
 use crate::wait;
 use crate::workload;
 
@@ -172,12 +173,4 @@ fn nginx(
          return 404; }}\n}}\n"
     );
     Ok((configuration, &["-e", "stderr", "-c"]))
-}
-
-fn installed(name: &str) -> Option<PathBuf> {
-    let path = std::env::var_os("PATH").unwrap_or_default();
-    std::env::split_paths(&path)
-        .chain([PathBuf::from("/usr/sbin")])
-        .map(|dir| dir.join(name))
-        .find(|program| program.is_file())
 }

@@ -1,4 +1,4 @@
-//! A test in a network of its own, for tests that measure it.
+//! A test in a network of its own, for tests that measure it or must not reach other machines.
 
 use std::process::Command;
 
@@ -17,21 +17,30 @@ const CONGESTION_CONTROL: &str = "reno";
 /// # Errors
 /// When it fails there, or no network can be made.
 pub fn alone(test: &str) -> Result<bool> {
+    rerun_alone(&["--exact", test, "--nocapture", "--test-threads=1"])
+}
+
+/// Like [`alone`], for any arguments of this program. Its mounts are not visible outside, but propagate
+/// between the processes it starts, as on a machine with systemd.
+pub fn rerun_alone(arguments: &[&str]) -> Result<bool> {
     if std::env::var_os(ALONE).is_some() {
         return Ok(false);
     }
     let program = std::env::current_exe().context("finding this test")?;
     let prepare = format!(
         "ip link set lo up && echo {CONGESTION_CONTROL} >/proc/sys/net/ipv4/tcp_congestion_control \
-         && exec \"$0\" \"$@\""
+         && mount --make-rshared / && exec \"$0\" \"$@\""
     );
     let status = Command::new("unshare")
-        .args(["--net", "sh", "-c", &prepare])
+        .args(["--net", "--mount", "sh", "-c", &prepare])
         .arg(program)
-        .args(["--exact", test, "--nocapture", "--test-threads=1"])
+        .args(arguments)
         .env(ALONE, "1")
         .status()
         .context("starting unshare (util-linux)")?;
-    ensure!(status.success(), "{test} failed in a network of its own");
+    ensure!(
+        status.success(),
+        "{arguments:?} failed in a network of its own"
+    );
     Ok(true)
 }

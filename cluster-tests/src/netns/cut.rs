@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 
-use super::lan::{Lan, ip_in, run};
+use super::lan::{Lan, ip_in};
 use crate::node::Node;
+use crate::programs::run;
 use crate::wait;
 
 /// Packets from one node to another are lost, silently and in this direction only.

@@ -5,9 +5,10 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::process::Command;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Context as _, Result, ensure};
 
 use super::thread;
+use crate::programs::run;
 
 /// A test process may have more than one network.
 static MADE: AtomicU32 = AtomicU32::new(0);
@@ -184,15 +185,4 @@ pub(super) fn ip(arguments: &[&str]) -> Result<()> {
 
 pub(super) fn ip_in(inside: [&str; 2], arguments: &[&str]) -> Result<()> {
     run(Command::new("ip").args(inside).args(arguments)).map(drop)
-}
-
-pub(super) fn run(command: &mut Command) -> Result<String> {
-    let output = command
-        .output()
-        .with_context(|| format!("running {command:?}"))?;
-    if !output.status.success() {
-        let errors = String::from_utf8_lossy(&output.stderr);
-        bail!("{command:?}: {}", errors.trim());
-    }
-    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }

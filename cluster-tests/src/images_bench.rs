@@ -1,0 +1,53 @@
+//! `./dev bench images`. docs/testing.md describes the measurements.
+
+mod density;
+mod deploy;
+mod requests;
+
+use anyhow::{Result, ensure};
+
+use crate::cluster::Cluster;
+use crate::images::{Project, Registry};
+
+/// The base image of `examples/nginx`, which all measurements deploy.
+pub const BASE: &str = "nginx:stable";
+
+const NAMES: [&str; 3] = ["deploy", "requests", "density"];
+
+/// Runs the measurements whose name contains `only`, each in a new cluster.
+pub async fn measure(only: &str, mut print: impl FnMut(&str)) -> Result<()> {
+    let chosen: Vec<_> = NAMES
+        .into_iter()
+        .filter(|name| name.contains(only))
+        .collect();
+    ensure!(
+        !chosen.is_empty(),
+        "no measurement matches {only:?}; choose from: {}",
+        NAMES.join(", ")
+    );
+    for name in chosen {
+        let mut cluster = Cluster::start(1).await?;
+        let registry = Registry::start_mirror(&cluster, BASE).await?;
+        let app = Project::example(&cluster, "nginx").await?;
+        let lines = match name {
+            "deploy" => deploy::measure(&mut cluster, &registry, &app).await?,
+            "requests" => requests::measure(&mut cluster, &app).await?,
+            _ => density::measure(&cluster, &app).await?,
+        };
+        print(&format!("{name}: {}", lines.join("\n  ")));
+        cluster.end()?;
+    }
+    Ok(())
+}
+
+/// Adds a node with the label `role=run`, for `nodeSelectorLabels`.
+async fn add_second_node(cluster: &mut Cluster) -> Result<()> {
+    cluster.join_one().await?;
+    cluster.ready().await?;
+    let label = ["node", "labels", "set", &cluster.nodes[1].name, "role=run"];
+    cluster.cli.ok(&label).await.map(drop)
+}
+
+fn median(samples: impl IntoIterator<Item = f64>) -> f64 {
+    crate::ingress_bench::median(samples.into_iter().collect()).unwrap_or(f64::NAN)
+}

@@ -1,0 +1,137 @@
+//! The time from a one-line change until a second node serves it, with fleet and with a registry.
+
+use std::net::{Ipv4Addr, SocketAddr};
+use std::process::Stdio;
+use std::time::Instant;
+
+use anyhow::{Context as _, Result, ensure};
+
+use super::{BASE, add_second_node, median};
+use crate::cluster::Cluster;
+use crate::images::{Buildah, DEADLINE, Project, Registry, layer_blobs};
+use crate::programs::run;
+use crate::{wait, workload};
+
+const ROUNDS: usize = 5;
+
+/// Stands for an app's dependencies: 500 MB in 2,000 files that compress to a third.
+const DEPENDENCIES: &str = "RUN mkdir /deps && for i in $(seq 2000); do \
+    { dd if=/dev/urandom bs=80000 count=1; dd if=/dev/zero bs=170000 count=1; } >/deps/$i 2>/dev/null; done";
+
+struct Sample {
+    seconds: f64,
+    /// Everything on loopback, including heartbeats and polling.
+    traffic: f64,
+}
+
+pub(super) async fn measure(
+    cluster: &mut Cluster,
+    registry: &Registry,
+    app: &Project,
+) -> Result<Vec<String>> {
+    app.replace("Dockerfile", "COPY", &format!("{DEPENDENCIES}\nCOPY"))?;
+    app.append(
+        "convox.yml",
+        "    scale: 1\n    nodeSelectorLabels: {role: run}\n",
+    )?;
+    // The first node gets the layer cache, and with it all later builds.
+    app.cli.ok(&["build"]).await?;
+    add_second_node(cluster).await?;
+    app.cli.ok(&["releases", "promote"]).await?;
+    let baseline = Baseline {
+        builder: Buildah::new()?,
+        runner: Buildah::new()?,
+        base: registry.add_base(BASE)?,
+        reference: format!("{}/app", registry.address()),
+    };
+    baseline.deploy(app, "Hello").await?;
+    rustix::fs::sync();
+
+    let before = layer_blobs(&cluster.nodes)?;
+    let (mut own, mut other) = (Vec::new(), Vec::new());
+    for round in 0..ROUNDS {
+        let page = format!("version {round}");
+        app.write("public/index.html", &page)?;
+        let finish = start_sample()?;
+        let served = async { app.expect_page(&page).await.and_then(|()| finish()) };
+        own.push(tokio::try_join!(served, app.deploy())?.0);
+        app.running(1).await?;
+        other.push(baseline.deploy(app, &page).await?);
+    }
+    let mut new = layer_blobs(&cluster.nodes)?;
+    new.retain(|name, _| !before.contains_key(name));
+
+    let seconds = |samples: &[Sample]| median(samples.iter().map(|sample| sample.seconds));
+    let row = |name: &str, samples: &[Sample]| {
+        let kilobytes = median(samples.iter().map(|sample| sample.traffic)) / 1e3;
+        format!(
+            "{name:<32} {:.2} s, {kilobytes:.0} kB of traffic in total",
+            seconds(samples)
+        )
+    };
+    Ok(vec![
+        format!(
+            "a one-line change in a 500 MB image until a second node serves it, median of {ROUNDS}"
+        ),
+        row("fleet deploy", &own),
+        row("buildah build, push, pull, run", &other),
+        format!("ratio {:.2}", seconds(&own) / seconds(&other)),
+        format!(
+            "{ROUNDS} deploys stored {} layers, {} bytes in total",
+            new.len(),
+            new.values().sum::<u64>()
+        ),
+    ])
+}
+
+/// Two image stores with a registry between them.
+struct Baseline {
+    builder: Buildah,
+    runner: Buildah,
+    base: String,
+    reference: String,
+}
+
+impl Baseline {
+    async fn deploy(&self, app: &Project, page: &str) -> Result<Sample> {
+        let finish = start_sample()?;
+        let destination = format!("docker://{}", self.reference);
+        self.builder.publish(&app.dir, &self.base, &destination)?;
+        let pull = ["from", "--name=web", "--pull-always", "--tls-verify=false"];
+        run(self.runner.command(&pull).arg(&self.reference))?;
+        // The container ends when its standard input is closed, which `wait` does.
+        let start = ["run", "--network=host", "web", "sh", "-c", "nginx && cat"];
+        let mut start = self.runner.command(&start);
+        let mut container = start.stdin(Stdio::piped()).stdout(Stdio::null()).spawn()?;
+        let address = SocketAddr::from((Ipv4Addr::LOCALHOST, 80));
+        let sample = wait::until("the baseline to serve", DEADLINE, async || {
+            let exchange = workload::get(address, "localhost", "/").await;
+            let body = exchange.body().unwrap_or_default();
+            ensure!(body.contains(page), "{exchange:?}");
+            finish()
+        })
+        .await;
+        container.wait()?;
+        run(&mut self.runner.command(&["rm", "web"]))?;
+        sample
+    }
+}
+
+/// Returns the function that ends the measurement.
+fn start_sample() -> Result<impl Fn() -> Result<Sample>> {
+    let (began, before) = (Instant::now(), loopback_bytes()?);
+    Ok(move || {
+        Ok(Sample {
+            seconds: began.elapsed().as_secs_f64(),
+            traffic: loopback_bytes()? - before,
+        })
+    })
+}
+
+fn loopback_bytes() -> Result<f64> {
+    let table = std::fs::read_to_string("/proc/net/dev")?;
+    let bytes = table
+        .lines()
+        .find_map(|line| line.trim().strip_prefix("lo:")?.split_whitespace().next());
+    Ok(bytes.context("no loopback device")?.parse()?)
+}

@@ -1,0 +1,128 @@
+//! CPU time per request to the same nginx binary, in a container and as a plain process.
+
+use std::path::PathBuf;
+use std::process::Command;
+
+use anyhow::{Context as _, Result, ensure};
+
+use super::{BASE, add_second_node, median};
+use crate::cluster::Cluster;
+use crate::images::{Project, base_image};
+use crate::node::Node;
+use crate::process::Role;
+use crate::programs::run;
+use crate::workload;
+
+const ROUNDS: usize = 7;
+const REQUESTS: usize = 10_000;
+const CONNECTIONS: usize = 16;
+
+const MANIFEST: &str = "services:
+  container: &service
+    command: [/bin/sh, serve.sh]
+    port: 8080
+    scale: 1
+    nodeSelectorLabels: {role: run}
+  plain:
+    <<: *service
+    build: {manifest: none}
+";
+
+const SERVE: &str = r#"dir=$(mktemp -d)
+cat >"$dir/nginx.conf" <<CONF
+daemon off; master_process off; user nobody root; pid pid;
+events {}
+http {
+    access_log off; keepalive_requests 1000000;
+    $(printf '%s_temp_path temp; ' client_body proxy fastcgi uwsgi scgi)
+    server { listen $PORT; return 200 hello; }
+}
+CONF
+exec usr/sbin/nginx -e stderr -p "$dir" -c nginx.conf
+"#;
+
+pub(super) async fn measure(cluster: &mut Cluster, app: &Project) -> Result<Vec<String>> {
+    add_second_node(cluster).await?;
+    extract_nginx(app)?;
+    app.write("convox.yml", MANIFEST)?;
+    app.write("serve.sh", SERVE)?;
+    app.append("Dockerfile", "COPY serve.sh /\n")?;
+    app.deploy().await?;
+    let mut lines = vec![format!(
+        "CPU time per request of ingress, keeper and nginx, median of {ROUNDS}"
+    )];
+    let worker = &cluster.nodes[1];
+    for (name, ingress) in [
+        ("the same node", worker),
+        ("another node", &cluster.nodes[0]),
+    ] {
+        let (mut container, mut plain) = (Vec::new(), Vec::new());
+        for _ in 0..ROUNDS {
+            container.push(cost(app, "container", ingress, worker).await?);
+            plain.push(cost(app, "plain", ingress, worker).await?);
+        }
+        let (container, plain) = (median(container), median(plain));
+        lines.push(format!(
+            "ingress on {name}: container {container:.1} us, plain process {plain:.1} us ({:.2} x)",
+            container / plain
+        ));
+    }
+    Ok(lines)
+}
+
+/// The base image is made of this distribution's packages, so its binary also runs outside a container.
+fn extract_nginx(app: &Project) -> Result<()> {
+    let image = base_image(BASE)?;
+    let manifest: serde_json::Value =
+        serde_json::from_slice(&std::fs::read(image.join("manifest.json"))?)?;
+    let digest = manifest["layers"][0]["digest"]
+        .as_str()
+        .context("the image has no layer")?;
+    let layer = image.join(digest.trim_start_matches("sha256:"));
+    run(Command::new("tar")
+        .arg("-xf")
+        .arg(layer)
+        .arg("usr/sbin/nginx")
+        .current_dir(&app.dir))
+    .map(drop)
+}
+
+/// Microseconds per request.
+async fn cost(app: &Project, service: &str, ingress: &Node, worker: &Node) -> Result<f64> {
+    let frontends = app.running(2).await?;
+    let frontend = frontends
+        .iter()
+        .find(|frontend| frontend.service == service);
+    let mut cgroups = ingress.process(Role::Ingress)?.cgroups();
+    let unified = ingress.unified_cgroup()?;
+    cgroups.retain(|cgroup| cgroup.starts_with(&unified));
+    cgroups.push(
+        worker
+            .unified_cgroup()?
+            .join(&frontend.context("no frontend")?.id),
+    );
+
+    let before = cpu_time(&cgroups)?;
+    let history = workload::burst(
+        ingress.http(),
+        &app.host(service),
+        "/",
+        CONNECTIONS,
+        REQUESTS,
+    )
+    .await;
+    ensure!(history.failed() == 0, "{history}");
+    Ok((cpu_time(&cgroups)? - before) / REQUESTS as f64)
+}
+
+fn cpu_time(cgroups: &[PathBuf]) -> Result<f64> {
+    let mut micros = 0.0;
+    for cgroup in cgroups {
+        let stat = std::fs::read_to_string(cgroup.join("cpu.stat"))?;
+        let usage = stat
+            .lines()
+            .find_map(|line| line.strip_prefix("usage_usec "));
+        micros += usage.context("cpu.stat has no usage")?.parse::<f64>()?;
+    }
+    Ok(micros)
+}

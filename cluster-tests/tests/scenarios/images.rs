@@ -1,0 +1,41 @@
+//! Apps that run from container images.
+
+mod builds;
+mod crashes;
+mod examples;
+mod full_disk;
+mod gate;
+mod lifecycle;
+mod prebuilt;
+mod resources;
+
+use anyhow::{Context as _, Result, ensure};
+use fleet_cluster_tests::workload::Running;
+use fleet_cluster_tests::{images, netns};
+
+const BUSYBOX: &str = "busybox";
+
+/// Runs the calling test in its own network and mount namespaces, where it can neither reach a real
+/// registry nor change the machine's firewall. `base` is the base image that it uses.
+#[allow(clippy::print_stderr, reason = "a skipped test reports why")]
+fn isolated(base: &str, scenario: impl Future<Output = Result<()>>) -> Result<()> {
+    if let Err(reason) = images::check_machine() {
+        eprintln!("SKIPPED: {reason:#}");
+        return Ok(());
+    }
+    images::base_image(base)?;
+    let thread = std::thread::current();
+    // A wrong name would select no test, and that passes.
+    let test = thread.name().filter(|name| name.starts_with("images::"));
+    if netns::alone(test.context("the thread is not named after the test")?)? {
+        return Ok(());
+    }
+    tokio::runtime::Runtime::new()?.block_on(scenario)
+}
+
+async fn expect_no_failures(load: Running) -> Result<()> {
+    load.more(20).await?;
+    let history = load.stop().await?;
+    ensure!(history.failed() == 0, "{history}");
+    Ok(())
+}

@@ -1,0 +1,251 @@
+//! `kill -9` during a build, a pull, an unpack or a start: the deploy ends with complete layers, nothing
+//! leaks, and a running container is not affected. `FLEET_LONG=1` tries all combinations.
+
+use anyhow::{Context as _, Result, bail, ensure};
+use fleet_cluster_tests::cluster::Cluster;
+use fleet_cluster_tests::faults::{self, Frozen};
+use fleet_cluster_tests::images::{Buildah, DEADLINE, Project, Registry};
+use fleet_cluster_tests::node::Node;
+use fleet_cluster_tests::process::{Process, Role};
+use fleet_cluster_tests::wait;
+use tokio::process::Child;
+
+use super::gate::Gate;
+use super::resources::{Resources, partial_layers};
+use super::{BUSYBOX, expect_no_failures, isolated};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Phase {
+    Build,
+    Pull,
+    Unpack,
+    Start,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Victim {
+    Agent,
+    Holder,
+    Control,
+    /// Of the container that is starting; in other phases, of the one that it is going to replace.
+    Keeper,
+    /// The process that builds or pulls.
+    Builder,
+}
+
+#[test]
+fn during_a_build() -> Result<()> {
+    isolated(
+        BUSYBOX,
+        campaign(Phase::Build, &[Victim::Agent, Victim::Builder]),
+    )
+}
+
+#[test]
+fn during_a_pull() -> Result<()> {
+    isolated(
+        BUSYBOX,
+        campaign(Phase::Pull, &[Victim::Holder, Victim::Control]),
+    )
+}
+
+#[test]
+fn during_an_unpack() -> Result<()> {
+    isolated(BUSYBOX, campaign(Phase::Unpack, &[Victim::Agent]))
+}
+
+#[test]
+fn during_a_start() -> Result<()> {
+    isolated(
+        BUSYBOX,
+        campaign(Phase::Start, &[Victim::Keeper, Victim::Holder]),
+    )
+}
+
+async fn campaign(phase: Phase, usual: &[Victim]) -> Result<()> {
+    use Victim::{Agent, Builder, Control, Holder, Keeper};
+    let victims = match (std::env::var_os("FLEET_LONG"), phase) {
+        (None, _) => usual,
+        (_, Phase::Build | Phase::Pull) => &[Agent, Holder, Control, Keeper, Builder],
+        (_, Phase::Unpack | Phase::Start) => &[Agent, Holder, Control, Keeper],
+    };
+    let mut cluster = Cluster::start(1).await?;
+    let registry = Registry::start_mirror(&cluster, BUSYBOX).await?;
+    let bystander = Project::example(&cluster, "hello").await?;
+    bystander.append("fleet.yml", "    scale: 1\n")?;
+    bystander.deploy().await?;
+    let running = bystander.running(1).await?;
+    let load = bystander.load(20);
+    let node = &mut cluster.nodes[0];
+    let (keepers, idle) = (subcommands(node, "keep"), Resources::of(node)?);
+
+    let app = Project::create(&cluster, "target").await?;
+    app.write("fleet.yml", &manifest(&format!("image: busybox, {IDLE}")))?;
+    app.deploy().await?;
+    let node = &mut cluster.nodes[0];
+    let busy = Resources::of(node)?;
+    for kind in ["cgroups", "mount namespaces", "network devices"] {
+        ensure!(
+            busy.grown_since(&idle).contains(&kind),
+            "the leak check misses {kind}: {busy:?}"
+        );
+    }
+
+    for victim in victims {
+        let crashed = crash(node, &app, &registry, phase, *victim).await;
+        crashed.with_context(|| format!("{victim:?} killed; {}", node.last_log_lines()))?;
+        busy.expect_no_leak(node)
+            .await
+            .with_context(|| format!("{victim:?} killed"))?;
+    }
+    app.scale(0).await?;
+    idle.expect_no_leak(node).await?;
+    ensure!(
+        subcommands(node, "keep") == keepers,
+        "the bystander's keeper was replaced"
+    );
+    ensure!(
+        bystander.running(1).await?[0].id == running[0].id,
+        "the bystander was replaced"
+    );
+    expect_no_failures(load).await?;
+    cluster.end()
+}
+
+const IDLE: &str = "command: httpd -f -p 8080";
+
+fn manifest(keys: &str) -> String {
+    format!("services:\n  web: {{port: 8080, scale: 1, {keys}}}\n")
+}
+
+/// Deploys a new version, kills the victim in the given phase, and checks the result.
+async fn crash(
+    node: &mut Node,
+    app: &Project,
+    registry: &Registry,
+    phase: Phase,
+    victim: Victim,
+) -> Result<()> {
+    // An unpack can end between two looks at it.
+    for attempt in 0..10 {
+        let version = format!("{victim:?}-{attempt}");
+        app.running(1).await?;
+        let gate = prepare(app, registry, phase, &version).await?;
+        let keepers = subcommands(node, "keep");
+        let mut deploy = app.cli.spawn(&["deploy", "--timeout", "170s"])?;
+        let Some(frozen) = hold(node, phase, &gate, &keepers, &mut deploy).await? else {
+            let output = deploy.wait_with_output().await?;
+            ensure!(output.status.success(), "{output:?}");
+            continue;
+        };
+        kill(node, victim).await?;
+        drop(frozen);
+        gate.open();
+
+        let output = deploy.wait_with_output().await?;
+        if !output.status.success() {
+            // Only the loss of the deploy's own process may fail it.
+            let own =
+                victim == Victim::Builder || (phase, victim) == (Phase::Start, Victim::Keeper);
+            ensure!(own && output.status.code() == Some(1), "{output:?}");
+            app.deploy().await?;
+        }
+        return app.expect_page(&format!("{version} intact")).await;
+    }
+    bail!("no deploy was seen in the phase {phase:?}")
+}
+
+/// Writes a version with a new layer of random files, which the container verifies before it listens.
+async fn prepare(app: &Project, registry: &Registry, phase: Phase, version: &str) -> Result<Gate> {
+    let limit = if phase == Phase::Pull { 500_000 } else { 0 };
+    let gate = Gate::start(registry.address(), limit).await?;
+    let files = if phase == Phase::Unpack { 2000 } else { 100 };
+    let pause = match phase {
+        Phase::Build => format!("wget -qO- http://{}/v2/", gate.address),
+        _ => "true".to_owned(),
+    };
+    let dockerfile = format!(
+        "FROM busybox
+WORKDIR /{version}
+RUN for i in $(seq {files}); do head -c 16384 /dev/urandom >$i; done && {pause} && md5sum * >/sums
+CMD md5sum -cs /sums && echo {version} intact >index.html; exec httpd -f -p 8080
+"
+    );
+    app.write("Dockerfile", &dockerfile)?;
+    let source = if phase == Phase::Pull {
+        let destination = format!("docker://{}/target", registry.address());
+        Buildah::new()?.publish(&app.dir, &registry.add_base(BUSYBOX)?, &destination)?;
+        format!("image: '{}/target'", gate.address)
+    } else {
+        "build: .".to_owned()
+    };
+    app.write("fleet.yml", &manifest(&source))?;
+    Ok(gate)
+}
+
+/// Waits for the phase and keeps the deploy in it, with the gate or by freezing the returned processes.
+/// Returns `None` if the deploy ended first.
+async fn hold(
+    node: &Node,
+    phase: Phase,
+    gate: &Gate,
+    keepers: &[Process],
+    deploy: &mut Child,
+) -> Result<Option<Vec<Frozen>>> {
+    wait::until(&format!("the phase {phase:?}"), DEADLINE, async || {
+        if deploy.try_wait()?.is_some() {
+            return Ok(None);
+        }
+        let mut frozen = Vec::new();
+        match phase {
+            Phase::Build | Phase::Pull => ensure!(gate.is_reached(), "no client is at the gate"),
+            Phase::Unpack => {
+                ensure!(
+                    !partial_layers(node).is_empty(),
+                    "no layer is being unpacked"
+                );
+                frozen.push(faults::freeze(node, Role::Agent)?);
+                ensure!(!partial_layers(node).is_empty(), "the layer is complete");
+            }
+            Phase::Start => {
+                let new = subcommands(node, "keep")
+                    .into_iter()
+                    .find(|keeper| !keepers.contains(keeper));
+                frozen.push(Frozen::new(new.context("no new keeper")?)?);
+            }
+        }
+        Ok(Some(frozen))
+    })
+    .await
+}
+
+async fn kill(node: &mut Node, victim: Victim) -> Result<()> {
+    let newest = |name| {
+        let processes = subcommands(node, name).into_iter();
+        processes
+            .max_by_key(|process| process.started)
+            .with_context(|| format!("no `fleetd {name}` runs"))
+    };
+    // Between fork and exec a child looks like its parent.
+    let process = wait::until("the victim", DEADLINE, async || match victim {
+        Victim::Agent => node.process(Role::Agent),
+        Victim::Holder => node.process(Role::Holder),
+        Victim::Control => node.process(Role::Control),
+        Victim::Keeper => newest("keep"),
+        Victim::Builder => newest("build-image"),
+    })
+    .await?;
+    process.kill()?;
+    faults::gone(&process).await?;
+    if victim == Victim::Agent {
+        node.start().await?;
+    }
+    Ok(())
+}
+
+/// The node's `fleetd NAME` processes.
+fn subcommands(node: &Node, name: &str) -> Vec<Process> {
+    let mut processes = node.frontends();
+    processes.retain(|process| process.argv.get(1).is_some_and(|word| word == name));
+    processes
+}

@@ -1,0 +1,65 @@
+//! Each example app is deployed, changed, rolled back and scaled under load, and no request fails.
+
+use anyhow::{Result, ensure};
+use fleet_cluster_tests::cluster::Cluster;
+use fleet_cluster_tests::images::{Project, Registry};
+
+use super::{expect_no_failures, isolated};
+
+const RATE: u32 = 200;
+
+#[test]
+fn express() -> Result<()> {
+    exercise("express", "node:20-slim", "server.js")
+}
+
+#[test]
+fn flask() -> Result<()> {
+    exercise("flask", "python:3.11-slim", "app.py")
+}
+
+#[test]
+fn go() -> Result<()> {
+    exercise("go", "golang:1", "main.go")
+}
+
+#[test]
+fn nginx() -> Result<()> {
+    exercise("nginx", "nginx:stable", "public/index.html")
+}
+
+#[test]
+fn sinatra() -> Result<()> {
+    exercise("sinatra", "ruby:3.1", "app.rb")
+}
+
+fn exercise(name: &str, base: &str, source: &str) -> Result<()> {
+    isolated(base, async {
+        let cluster = Cluster::start(2).await?;
+        let _registry = Registry::start_mirror(&cluster, base).await?;
+        let app = Project::example(&cluster, name).await?;
+        app.deploy().await?;
+        app.expect_page("Hello from").await?;
+        let load = app.load(RATE);
+
+        app.replace(source, "Hello from", "Changed")?;
+        app.deploy().await?;
+        app.expect_page("Changed").await?;
+
+        app.cli.ok(&["releases", "rollback"]).await?;
+        app.expect_page("Hello from").await?;
+
+        // Containers that share a node listen on the same fixed port.
+        let frontends = app.scale(4).await?;
+        for node in &cluster.nodes {
+            ensure!(
+                frontends.iter().any(|frontend| frontend.node == node.name),
+                "{frontends:?}"
+            );
+        }
+        load.more(RATE as usize).await?;
+        app.scale(2).await?;
+        expect_no_failures(load).await?;
+        cluster.end()
+    })
+}

@@ -1,0 +1,89 @@
+//! A full disk fails a build, a pull or an unpack with a specific error, and affects nothing else.
+
+use std::fs::File;
+use std::path::Path;
+use std::process::Command;
+
+use anyhow::{Result, ensure};
+use fleet_cluster_tests::cluster::Cluster;
+use fleet_cluster_tests::images::{Buildah, Project, Registry};
+use fleet_cluster_tests::process::Role;
+use fleet_cluster_tests::programs::run;
+use rustix::fs::{FallocateFlags, fallocate, statvfs};
+
+use super::resources::Resources;
+use super::{BUSYBOX, expect_no_failures, isolated};
+
+#[test]
+fn only_the_operation_fails() -> Result<()> {
+    isolated(BUSYBOX, async {
+        let scratch = tempfile::tempdir()?;
+        let (image, disk) = (scratch.path().join("ext4"), tempfile::tempdir()?);
+        run(Command::new("mkfs.ext4")
+            .args(["-q", "-m0"])
+            .arg(&image)
+            .arg("2G"))?;
+        run(Command::new("mount")
+            .args(["-o", "loop"])
+            .arg(&image)
+            .arg(disk.path()))?;
+        let result = scenario(disk.path()).await;
+        run(Command::new("umount").arg("--lazy").arg(disk.path()))?;
+        result
+    })
+}
+
+async fn scenario(disk: &Path) -> Result<()> {
+    let cluster = Cluster::start_below(disk).await?;
+    let node = &cluster.nodes[0];
+    let registry = Registry::start_mirror(&cluster, BUSYBOX).await?;
+    let app = Project::example(&cluster, "hello").await?;
+    app.deploy().await?;
+    let (control, resources) = (node.process(Role::Control)?, Resources::of(node)?);
+    let load = app.load(20);
+    let expect_full = async |command: &[&str]| app.cli.refused(1, &["disk is full"], command).await;
+
+    app.write("index.html", "pulled")?;
+    let reference = format!("{}/hello", registry.address());
+    Buildah::new()?.publish(
+        &app.dir,
+        &registry.add_base(BUSYBOX)?,
+        &format!("docker://{reference}"),
+    )?;
+    app.write("index.html", "built, but not unpacked")?;
+    app.cli.ok(&["build"]).await?;
+
+    // Less than the 10 % that fleet keeps free for its state.
+    let filler = fill(disk, 5)?;
+    expect_full(&["releases", "promote"]).await?;
+    expect_full(&["release", "create", "--image", &reference]).await?;
+    app.write("index.html", "after the disk was full")?;
+    expect_full(&["deploy"]).await?;
+    app.cli.ok(&["apps", "create", "other"]).await?;
+    drop(filler);
+
+    // There is enough space to begin, and the build itself uses it up.
+    let filler = fill(disk, 12)?;
+    let endless = "RUN while head -c 1000000 /dev/zero >>/large; do sleep 0.05; done; false\n";
+    app.append("Dockerfile", endless)?;
+    expect_full(&["deploy"]).await?;
+    app.replace("Dockerfile", endless, "")?;
+    app.expect_page("Hello").await?;
+    drop(filler);
+
+    app.deploy().await?;
+    app.expect_page("after the disk was full").await?;
+    resources.expect_no_leak(node).await?;
+    ensure!(control.is_alive(), "the control process has ended");
+    expect_no_failures(load).await?;
+    cluster.end()
+}
+
+/// Leaves `percent` of the file system free until the file is dropped.
+fn fill(disk: &Path, percent: u64) -> Result<File> {
+    let space = statvfs(disk)?;
+    let blocks = space.f_bavail - space.f_blocks * percent / 100;
+    let file = tempfile::tempfile_in(disk)?;
+    fallocate(&file, FallocateFlags::empty(), 0, blocks * space.f_frsize)?;
+    Ok(file)
+}

@@ -1,0 +1,69 @@
+//! A TCP proxy that holds responses back, to keep a build or a pull at a known point.
+
+use std::net::SocketAddr;
+
+use anyhow::Result;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
+
+#[derive(Clone, Copy, Default)]
+struct State {
+    reached: bool,
+    open: bool,
+}
+
+pub(super) struct Gate {
+    pub(super) address: SocketAddr,
+    state: watch::Sender<State>,
+    accepting: JoinHandle<()>,
+}
+
+impl Gate {
+    /// Until the gate is opened, each connection receives at most `limit` bytes from `server`.
+    pub(super) async fn start(server: SocketAddr, limit: u64) -> Result<Gate> {
+        let listener = TcpListener::bind("127.0.0.1:0").await?;
+        let state = watch::Sender::new(State::default());
+        Ok(Gate {
+            address: listener.local_addr()?,
+            state: state.clone(),
+            accepting: tokio::spawn(async move {
+                while let Ok((client, _)) = listener.accept().await {
+                    tokio::spawn(forward(client, server, limit, state.clone()));
+                }
+            }),
+        })
+    }
+
+    pub(super) fn is_reached(&self) -> bool {
+        self.state.borrow().reached
+    }
+
+    pub(super) fn open(&self) {
+        self.state.send_modify(|state| state.open = true);
+    }
+}
+
+impl Drop for Gate {
+    fn drop(&mut self) {
+        self.accepting.abort();
+    }
+}
+
+async fn forward(
+    client: TcpStream,
+    server: SocketAddr,
+    limit: u64,
+    state: watch::Sender<State>,
+) -> Result<()> {
+    let (mut requests, mut to_client) = client.into_split();
+    let (mut responses, mut to_server) = TcpStream::connect(server).await?.into_split();
+    tokio::spawn(async move { tokio::io::copy(&mut requests, &mut to_server).await });
+    if tokio::io::copy(&mut (&mut responses).take(limit), &mut to_client).await? == limit {
+        state.send_modify(|state| state.reached = true);
+        state.subscribe().wait_for(|state| state.open).await?;
+        tokio::io::copy(&mut responses, &mut to_client).await?;
+    }
+    Ok(to_client.shutdown().await?)
+}

@@ -1,0 +1,97 @@
+//! Health checks, init containers, automatic rollback and draining with containers.
+
+use anyhow::{Result, ensure};
+use fleet_cluster_tests::cluster::Cluster;
+use fleet_cluster_tests::images::{DEADLINE, Project, Registry};
+use fleet_cluster_tests::wait;
+use fleet_proto::v1::ProcessStatus;
+
+use super::{BUSYBOX, expect_no_failures, isolated};
+
+/// The server listens even if the check fails, so a TCP check would pass.
+const HEALTHCHECK: &str = "HEALTHCHECK --interval=1s CMD test ! -e /sick\n";
+
+/// The init container requires its own image, which has no `/www`.
+const FAULTS: &str = r#"    command: [sh, -c, 'test "$FAIL" != start && exec httpd -f -p 8080 -h /www; echo no config; exit 7']
+    initContainer:
+      image: busybox
+      command: [sh, -c, 'test ! -e /www -a "$FAIL" != init || { echo no schema; exit 3; }']
+"#;
+
+#[test]
+fn broken_releases_are_rolled_back() -> Result<()> {
+    isolated(BUSYBOX, async {
+        let cluster = Cluster::start(1).await?;
+        let _registry = Registry::start_mirror(&cluster, BUSYBOX).await?;
+        let app = Project::example(&cluster, "hello").await?;
+        app.append("fleet.yml", FAULTS)?;
+        app.deploy().await?;
+        let good = app.scale(1).await?.remove(0).release_id;
+        let load = app.load(50);
+        let faults = [
+            ("FAIL=init", &["status 3", "no schema"]),
+            ("FAIL=start", &["status 7", "no config"]),
+        ];
+        for (variable, reasons) in faults {
+            app.cli.ok(&["env", "set", variable]).await?;
+            app.cli
+                .refused(1, reasons, &["releases", "promote"])
+                .await?;
+            let frontends = app.running(1).await?;
+            ensure!(frontends[0].release_id == good, "{variable}: {frontends:?}");
+        }
+        expect_no_failures(load).await?;
+        cluster.end()
+    })
+}
+
+#[test]
+fn the_healthcheck_of_the_image_decides_health() -> Result<()> {
+    isolated(BUSYBOX, async {
+        let cluster = Cluster::start(1).await?;
+        let _registry = Registry::start_mirror(&cluster, BUSYBOX).await?;
+        let app = Project::example(&cluster, "hello").await?;
+        app.write(
+            "fail",
+            "#!/bin/sh\ntouch /sick\nprintf 'Content-Type: text/plain\\n\\n'\n",
+        )?;
+        app.append("Dockerfile", "COPY --chmod=755 fail /www/cgi-bin/\n")?;
+        app.append("Dockerfile", HEALTHCHECK)?;
+        app.cli.ok(&["env", "recycling", "prod", "OFF"]).await?;
+        app.deploy().await?;
+        app.get("web", "/cgi-bin/fail").await?;
+        let api = cluster.api(0)?;
+        wait::until("an unhealthy frontend", DEADLINE, async || {
+            let frontends = api.frontends("hello").await?;
+            let mut statuses = frontends.iter().map(|frontend| frontend.status());
+            ensure!(
+                statuses.any(|status| status == ProcessStatus::Unhealthy),
+                "{frontends:?}"
+            );
+            Ok(())
+        })
+        .await?;
+        cluster.end()
+    })
+}
+
+#[test]
+fn a_drain_moves_containers() -> Result<()> {
+    isolated(BUSYBOX, async {
+        let cluster = Cluster::start(2).await?;
+        let _registry = Registry::start_mirror(&cluster, BUSYBOX).await?;
+        let app = Project::example(&cluster, "hello").await?;
+        app.append("fleet.yml", "    scale: 1\n")?;
+        app.deploy().await?;
+        let drained = app.running(1).await?.remove(0).node;
+        let load = app.load(50);
+        cluster
+            .cli
+            .ok(&["node", "drain", &drained, "--wait"])
+            .await?;
+        let frontends = app.running(1).await?;
+        ensure!(frontends[0].node != drained, "{frontends:?}");
+        expect_no_failures(load).await?;
+        cluster.end()
+    })
+}

@@ -208,14 +208,6 @@ impl Node {
         Ok(of_ingress.iter().filter_map(|dir| own_group(dir)).collect())
     }
 
-    /// The top cgroup of this node in the v2 hierarchy. Each frontend has one below it, named by its id.
-    pub fn unified_cgroup(&self) -> Result<PathBuf> {
-        let mut cgroups = self.cgroups()?.into_iter();
-        cgroups
-            .find(|dir| dir.join("cgroup.controllers").exists())
-            .context("the node has no v2 cgroup")
-    }
-
     /// What the daemon wrote, newest last: the context of every failure.
     pub fn last_log_lines(&self) -> String {
         let text = std::fs::read_to_string(&self.log).unwrap_or_default();

@@ -205,16 +205,18 @@ pub fn in_cgroup(cgroup: &Path) -> Vec<Process> {
         .collect()
 }
 
-/// The processes of one role; of frontends only the first of each tree.
+/// The processes of one role, without their children. The agent's probes of the machine are not frontends.
 pub fn with_role(all: &[Process], role: Role) -> Vec<Process> {
+    let is_helper = |process: &Process| {
+        let parent = all.iter().find(|other| other.pid == process.parent);
+        let parent = parent.map(|parent| parent.role);
+        parent == Some(role)
+            || (role, parent) == (Role::Frontend, Some(Role::Agent))
+            // It can outlive an agent that was killed.
+            || process.argv.get(1).is_some_and(|word| word == "keep-probe")
+    };
     all.iter()
-        .filter(|process| process.role == role)
-        .filter(|process| {
-            role != Role::Frontend
-                || !all
-                    .iter()
-                    .any(|other| other.role == role && other.pid == process.parent)
-        })
+        .filter(|process| process.role == role && !is_helper(process))
         .cloned()
         .collect()
 }

@@ -1,6 +1,5 @@
 //! CPU time per request to the same nginx binary, in a container and as a plain process.
 
-use std::path::PathBuf;
 use std::process::Command;
 
 use anyhow::{Context as _, Result, ensure};
@@ -9,7 +8,6 @@ use super::{BASE, add_second_node, median};
 use crate::cluster::Cluster;
 use crate::images::{Project, base_image};
 use crate::node::Node;
-use crate::process::Role;
 use crate::programs::run;
 use crate::workload;
 
@@ -89,40 +87,29 @@ fn extract_nginx(app: &Project) -> Result<()> {
 
 /// Microseconds per request.
 async fn cost(app: &Project, service: &str, ingress: &Node, worker: &Node) -> Result<f64> {
-    let frontends = app.running(2).await?;
-    let frontend = frontends
-        .iter()
-        .find(|frontend| frontend.service == service);
-    let mut cgroups = ingress.process(Role::Ingress)?.cgroups();
-    let unified = ingress.unified_cgroup()?;
-    cgroups.retain(|cgroup| cgroup.starts_with(&unified));
-    cgroups.push(
-        worker
-            .unified_cgroup()?
-            .join(&frontend.context("no frontend")?.id),
-    );
-
-    let before = cpu_time(&cgroups)?;
-    let history = workload::burst(
-        ingress.http(),
-        &app.host(service),
-        "/",
-        CONNECTIONS,
-        REQUESTS,
-    )
-    .await;
+    // The frontend of the other service is idle.
+    let used = || anyhow::Ok(cpu_time(ingress, "ingress")? + cpu_time(worker, "f-")?);
+    let (host, before) = (app.host(service), used()?);
+    let history = workload::burst(ingress.http(), &host, "/", CONNECTIONS, REQUESTS).await;
     ensure!(history.failed() == 0, "{history}");
-    Ok((cpu_time(&cgroups)? - before) / REQUESTS as f64)
+    Ok((used()? - before) / REQUESTS as f64)
 }
 
-fn cpu_time(cgroups: &[PathBuf]) -> Result<f64> {
+/// Microseconds used by the node's cgroups whose name starts with `prefix`.
+fn cpu_time(node: &Node, prefix: &str) -> Result<f64> {
+    let mut hierarchies = node.cgroups()?.into_iter();
+    let top = hierarchies.find(|top| top.join("cgroup.controllers").exists());
     let mut micros = 0.0;
-    for cgroup in cgroups {
-        let stat = std::fs::read_to_string(cgroup.join("cpu.stat"))?;
-        let usage = stat
-            .lines()
-            .find_map(|line| line.strip_prefix("usage_usec "));
-        micros += usage.context("cpu.stat has no usage")?.parse::<f64>()?;
+    for cgroup in std::fs::read_dir(top.context("the node has no v2 cgroup")?)? {
+        let cgroup = cgroup?;
+        if cgroup.file_name().to_string_lossy().starts_with(prefix) {
+            let stat = std::fs::read_to_string(cgroup.path().join("cpu.stat"))?;
+            let usage = stat
+                .lines()
+                .find_map(|line| line.strip_prefix("usage_usec "));
+            micros += usage.context("cpu.stat has no usage")?.parse::<f64>()?;
+        }
     }
+    ensure!(micros > 0.0, "{} has no cgroup {prefix}*", node.name);
     Ok(micros)
 }

@@ -226,15 +226,13 @@ async fn kill(node: &mut Node, victim: Victim) -> Result<()> {
             .max_by_key(|process| process.started)
             .with_context(|| format!("no `fleetd {name}` runs"))
     };
-    // Between fork and exec a child looks like its parent.
-    let process = wait::until("the victim", DEADLINE, async || match victim {
+    let process = match victim {
         Victim::Agent => node.process(Role::Agent),
         Victim::Holder => node.process(Role::Holder),
         Victim::Control => node.process(Role::Control),
         Victim::Keeper => newest("keep"),
         Victim::Builder => newest("build-image"),
-    })
-    .await?;
+    }?;
     process.kill()?;
     faults::gone(&process).await?;
     if victim == Victim::Agent {

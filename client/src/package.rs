@@ -94,17 +94,25 @@ fn pack_tree(mut tree: impl Tree, options: &Options) -> Result<Packed, Failure> 
     let selection = Selection::new(&tree, &builds, &mut report);
     let mut entries = tree.list(&selection, &mut report)?;
     selection.add_required(&mut entries);
-    if let Some(manifest) = &manifest {
-        manifest.add_to(&mut entries);
-    }
+    let rewritten = manifest.as_ref().is_some_and(|m| m.add_to(&mut entries));
     checks::check(&entries, &mut report);
     let inputs = manifest.map(|manifest| {
         manifest.into_inputs(
             |path| matches!(entries.get(path), Some(Entry::File(_))),
-            |path| matches!(entries.get(path), Some(Entry::Directory)),
+            |path| tree.is_directory(path) && tree::contains(&entries, path),
         )
     });
-    let write = || writer::write(&entries, tree.modified());
+    let modified = tree.modified();
+    let write = || {
+        // These bytes must not change between versions: a restore needs the same digest again.
+        if !selection.has_dockerfile() {
+            if !rewritten && let Some(archive) = tree.into_archive() {
+                return writer::unchanged(archive);
+            }
+            entries.retain(|_, entry| !matches!(entry, Entry::Directory));
+        }
+        writer::write(&entries, modified)
+    };
     Ok(Packed {
         package: report.problems.is_empty().then(write).transpose()?,
         inputs,

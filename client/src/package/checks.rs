@@ -53,7 +53,9 @@ pub(super) fn link_problem(path: &Path, target: &Path) -> Option<Failure> {
     };
     let (path, target) = (path.display(), target.display());
     let problem = Failure::invalid(format!("{path} is a link to {target}, which {why}"));
-    Some(problem.hint(format!("add it to .dockerignore, or {fix}")))
+    Some(problem.hint(format!(
+        "add it to .dockerignore (for a Git object, mark it export-ignore), or {fix}"
+    )))
 }
 
 fn is_lfs_pointer(content: &Content) -> io::Result<bool> {
@@ -93,7 +95,8 @@ fn limit_problems(entries: &Entries) -> impl Iterator<Item = Failure> {
             path.display()
         ));
     }
-    let hint = "add what the app does not need to .dockerignore";
+    let hint =
+        "add what the app does not need to .dockerignore (for a Git object, mark it export-ignore)";
     problems
         .into_iter()
         .map(move |what| Failure::invalid(what).hint(hint))

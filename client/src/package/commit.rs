@@ -60,6 +60,8 @@ impl<'a> CommitTree<'a> {
 }
 
 impl Tree for CommitTree<'_> {
+    const ALWAYS_FILTERED: bool = false;
+
     fn read(&self, path: &Path) -> Result<Option<Vec<u8>>, Failure> {
         let Some(object) = self.commit.object(path)?.filter(|object| !object.is_tree) else {
             return Ok(None);
@@ -85,6 +87,10 @@ impl Tree for CommitTree<'_> {
             ));
         }
         self.export(Path::new(""), None, selection)
+    }
+
+    fn into_archive(self) -> Option<Scratch> {
+        self.archives.into_iter().next()
     }
 
     fn modified(&self) -> u64 {

@@ -6,11 +6,11 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
 use super::checks::{MAX_ENTRIES, link_problem};
-use super::git;
 use super::gitignore::GitRules;
 use super::report::{Report, names};
 use super::selection::Selection;
 use super::tree::{Content, Entries, Entry, Tree, check_text_size};
+use super::{Scratch, git};
 use crate::failure::Failure;
 
 const VERSION_CONTROL: &[&str] = &[".git", ".hg", ".svn", ".jj"];
@@ -30,6 +30,8 @@ impl DirectoryTree {
 }
 
 impl Tree for DirectoryTree {
+    const ALWAYS_FILTERED: bool = true;
+
     fn read(&self, path: &Path) -> Result<Option<Vec<u8>>, Failure> {
         let file = self.root.join(path);
         let unreadable = |error| Failure::unreadable(path, &error).hint("make it readable");
@@ -74,6 +76,10 @@ impl Tree for DirectoryTree {
         Ok(walk.entries)
     }
 
+    fn into_archive(self) -> Option<Scratch> {
+        None
+    }
+
     fn modified(&self) -> u64 {
         0
     }
@@ -97,7 +103,7 @@ impl Walk<'_> {
     fn start(&mut self, path: &Path, real: &Path) -> io::Result<()> {
         if git::is_ignored(real) {
             self.report.warnings.push(format!(
-                "Git ignores all of {}; only the ignore files inside it apply",
+                "Git ignores all of {}; only the rules for particular files in it apply",
                 real.display()
             ));
         }

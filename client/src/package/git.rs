@@ -13,6 +13,9 @@ use crate::subprocess::output_with_input;
 /// The mode of a submodule in Git's listings.
 const SUBMODULE: &[u8] = b"160000";
 
+/// A file name that only a pattern for all names matches.
+pub(super) const ANY_NAME: &str = "0z0z0z0z";
+
 /// A commit of the repository around a directory.
 #[derive(Debug)]
 pub(crate) struct Commit {
@@ -222,8 +225,25 @@ fn paths(listing: &[u8], mode: &[u8]) -> Vec<PathBuf> {
 
 /// Whether the repository around a directory ignores it as a whole. The path is canonical.
 pub(super) fn is_ignored(directory: &Path) -> bool {
+    let ignored = |path: &Path| {
+        stdout(in_work_tree(directory, ["check-ignore", "--quiet"]).arg(path)).is_some()
+    };
+    // `dist/*` with exceptions is a list of allowed files, unless they are only like `.gitkeep`.
+    let keeps_nothing = || {
+        let kept = ["ls-files", "-co", "--exclude-standard", ".", ":!.*"];
+        stdout(&mut in_work_tree(directory, kept)).is_some_and(|paths| paths.is_empty())
+    };
     top_level(directory).is_some_and(|top| top != directory)
-        && stdout(in_work_tree(directory, ["check-ignore", "--quiet"]).arg(directory)).is_some()
+        && (ignored(directory) || (ignored(&directory.join(ANY_NAME)) && keeps_nothing()))
+}
+
+/// The global excludes and `info/exclude` of a work tree; without Git, their usual places.
+pub(super) fn exclude_files(top: &Path) -> impl Iterator<Item = PathBuf> {
+    let global = printed_path(top, ["config", "--path", "core.excludesFile"])
+        .or_else(ignore::gitignore::gitconfig_excludes_path);
+    let local = printed_path(top, ["rev-parse", "--git-path", "info/exclude"])
+        .unwrap_or_else(|| top.join(".git/info/exclude"));
+    global.into_iter().chain([local])
 }
 
 /// The ignored files and directories below a directory. `None` if Git cannot list them.
@@ -248,11 +268,14 @@ pub(super) fn ignored_paths(directory: &Path) -> Option<HashSet<PathBuf>> {
 }
 
 fn top_level(directory: &Path) -> Option<PathBuf> {
-    let line = stdout(&mut in_work_tree(
-        directory,
-        ["rev-parse", "--show-toplevel"],
-    ))?;
-    std::fs::canonicalize(OsStr::from_bytes(line.strip_suffix(b"\n")?)).ok()
+    printed_path(directory, ["rev-parse", "--show-toplevel"])?
+        .canonicalize()
+        .ok()
+}
+
+fn printed_path<const N: usize>(directory: &Path, arguments: [&str; N]) -> Option<PathBuf> {
+    let line = stdout(&mut in_work_tree(directory, arguments))?;
+    Some(directory.join(OsStr::from_bytes(line.strip_suffix(b"\n")?)))
 }
 
 /// Runs Git on the repository that contains the directory. Hooks set `GIT_DIR`, with which Git

@@ -24,25 +24,25 @@ pub(super) enum GitRules {
 impl GitRules {
     /// The rules for the directory where a walk starts.
     pub(super) fn at(directory: &Path) -> io::Result<Self> {
-        // The user named this directory (`fleet deploy dist`), so the repository's rules, which
-        // would leave nothing of it, do not apply.
-        if git::is_ignored(directory) {
-            return Self::Files(Vec::new()).with_file(directory, ".gitignore");
-        }
-        if let Some(paths) = git::ignored_paths(directory) {
+        // The user named this directory (`fleet deploy dist`), so the rules that would leave
+        // nothing of it do not apply.
+        let exempt = git::is_ignored(directory).then_some(directory);
+        if exempt.is_none()
+            && let Some(paths) = git::ignored_paths(directory)
+        {
             return Ok(Self::Listed(Rc::new(paths)));
         }
+        let mut rules = Self::Files(Vec::new());
         let parents: Vec<&Path> = directory.ancestors().collect();
-        let Some(top) = parents.iter().position(|parent| is_repository(parent)) else {
-            return Self::Files(Vec::new()).with_file(directory, ".gitignore");
-        };
-        let (global, _) = GitignoreBuilder::new(parents[top]).build_global();
-        let mut rules = Self::Files(vec![Rc::new(global)]);
-        rules = rules.with_file(parents[top], ".git/info/exclude")?;
-        for parent in parents[..=top].iter().rev() {
-            rules = rules.with_file(parent, ".gitignore")?;
+        if let Some(top) = parents.iter().position(|parent| is_repository(parent)) {
+            for file in git::exclude_files(parents[top]) {
+                rules = rules.with_file(parents[top], file, exempt)?;
+            }
+            for parent in parents[1..=top].iter().rev() {
+                rules = rules.with_file(parent, ".gitignore", exempt)?;
+            }
         }
-        Ok(rules)
+        rules.with_file(directory, ".gitignore", None)
     }
 
     /// The rules for a subdirectory. A submodule or nested repository has its own.
@@ -50,7 +50,7 @@ impl GitRules {
         if is_repository(directory) {
             return Self::at(directory);
         }
-        self.clone().with_file(directory, ".gitignore")
+        self.clone().with_file(directory, ".gitignore", None)
     }
 
     pub(super) fn ignores(&self, path: &Path, is_directory: bool) -> bool {
@@ -64,16 +64,25 @@ impl GitRules {
         }
     }
 
-    fn with_file(mut self, directory: &Path, name: &str) -> io::Result<Self> {
+    /// Skips the patterns that ignore all of `exempt`.
+    fn with_file(
+        mut self,
+        directory: &Path,
+        name: impl AsRef<Path>,
+        exempt: Option<&Path>,
+    ) -> io::Result<Self> {
         let path = directory.join(name);
         if let Self::Files(files) = &mut self
             && path.is_file()
         {
             let bytes = std::fs::read(&path)
-                .map_err(|error| io::Error::other(format!("{name}: {error}")))?;
+                .map_err(|error| io::Error::other(format!("{}: {error}", path.display())))?;
             let text = String::from_utf8_lossy(&bytes);
             let mut builder = GitignoreBuilder::new(directory);
             for line in text.trim_start_matches('\u{feff}').lines() {
+                if exempt.is_some_and(|exempt| ignores_all(directory, line, exempt)) {
+                    continue;
+                }
                 // As in Git, an invalid pattern matches nothing.
                 let _ = builder.add_line(None, line);
             }
@@ -81,6 +90,19 @@ impl GitRules {
         }
         Ok(self)
     }
+}
+
+/// Whether a pattern, relative to `base`, ignores everything in a directory below `base`.
+fn ignores_all(base: &Path, pattern: &str, directory: &Path) -> bool {
+    // `.*` matches a directory such as `.output`, but is also meant for the `.env` in it.
+    if pattern.trim_end().trim_start_matches("**/") == ".*" {
+        return false;
+    }
+    let file = directory.join(git::ANY_NAME);
+    GitignoreBuilder::new(base)
+        .add_line(None, pattern)
+        .and_then(|builder| builder.build())
+        .is_ok_and(|rule| rule.matched_path_or_any_parents(file, false).is_ignore())
 }
 
 fn is_repository(directory: &Path) -> bool {

@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use super::Options;
 use super::report::names;
-use super::tree::{Entries, Tree, ensure_file, normalize};
+use super::tree::{Entries, Entry, Tree, ensure_file, normalize};
 use crate::failure::Failure;
 
 /// The cluster uses the first of these that an archive has.
@@ -68,12 +68,13 @@ impl Manifest {
         Err(missing(&tree.name(), options, nearby(tree)))
     }
 
-    /// Puts it where the cluster looks for it.
-    pub(super) fn add_to(&self, entries: &mut Entries) {
-        if self.path != NAMES[0] {
-            entries.remove(Path::new(NAMES[0]));
-        }
-        ensure_file(entries, Path::new(self.packed_as), self.text.as_bytes());
+    /// Puts it where the cluster looks for it. Returns whether that changed the entries.
+    pub(super) fn add_to(&self, entries: &mut Entries) -> bool {
+        let removed = self.path != NAMES[0] && entries.remove(Path::new(NAMES[0])).is_some();
+        let path = Path::new(self.packed_as);
+        let listed = matches!(entries.get(path), Some(Entry::File(_)));
+        ensure_file(entries, path, self.text.as_bytes());
+        removed || !listed
     }
 
     /// Skips whatever is malformed or leaves the source.

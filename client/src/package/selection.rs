@@ -13,7 +13,7 @@ const IGNORE_FILE: &str = ".dockerignore";
 #[derive(Default)]
 pub(super) struct Selection {
     contexts: Vec<Context>,
-    /// Applies to plain processes, and to paths outside all contexts.
+    /// Applies wherever no Dockerfile has an ignore file.
     root_rules: DockerIgnore,
     /// Dockerfiles and their ignore files, with content. The builder needs the ignore files
     /// because the artefact holds more than any one context.
@@ -24,42 +24,43 @@ pub(super) struct Selection {
 
 struct Context {
     directory: PathBuf,
-    /// A path belongs to the context if none of them excludes it.
-    rules: Vec<DockerIgnore>,
+    /// `None`: the root rules apply.
+    rules: Option<DockerIgnore>,
 }
 
 impl Selection {
-    pub(super) fn new(tree: &impl Tree, builds: &BTreeSet<Build>, report: &mut Report) -> Self {
-        let root_file = read(tree, IGNORE_FILE.into(), report);
-        let mut selection = Self {
-            root_rules: parse(Path::new(""), root_file.as_ref(), report),
-            ..Self::default()
-        };
+    pub(super) fn new<T: Tree>(tree: &T, builds: &BTreeSet<Build>, report: &mut Report) -> Self {
+        let mut selection = Self::default();
         for build in builds.iter().filter(|b| tree.is_directory(&b.context)) {
             selection.add_context(tree, build, report);
+        }
+        if !selection.has_dockerfile() {
+            // Following a linked context would change the digest of an existing build.
+            selection.contexts.clear();
+        }
+        if selection.has_dockerfile() || T::ALWAYS_FILTERED {
+            let file = read(tree, IGNORE_FILE.into(), report);
+            selection.root_rules = parse(Path::new(""), file.as_ref(), report).unwrap_or_default();
         }
         selection
     }
 
     fn add_context(&mut self, tree: &impl Tree, build: &Build, report: &mut Report) {
         let directory = build.context.clone();
-        let dockerfile = build
-            .dockerfile
-            .clone()
-            .and_then(|path| read(tree, path, report));
-        let ignore_file = dockerfile
-            .as_ref()
-            .and_then(|(path, _)| read(tree, path.with_added_extension("dockerignore"), report))
-            .or_else(|| read(tree, directory.join(IGNORE_FILE), report));
-        let mut rules = vec![parse(&directory, ignore_file.as_ref(), report)];
-        if let Some((path, bytes)) = dockerfile {
+        let mut rules = None;
+        if let Some((path, bytes)) = build.dockerfile.clone().and_then(|p| read(tree, p, report)) {
+            let ignore_file = read(tree, path.with_added_extension("dockerignore"), report)
+                .or_else(|| read(tree, directory.join(IGNORE_FILE), report));
+            rules = parse(&directory, ignore_file.as_ref(), report);
             self.copied.extend(copy_sources(&directory, &bytes));
             self.required.insert(path, bytes);
             self.required.extend(ignore_file);
-        } else {
-            rules.push(self.root_rules.clone());
         }
         self.contexts.push(Context { directory, rules });
+    }
+
+    pub(super) fn has_dockerfile(&self) -> bool {
+        !self.required.is_empty()
     }
 
     pub(super) fn includes(&self, path: &Path) -> bool {
@@ -80,7 +81,7 @@ impl Selection {
         if contexts.peek().is_none() {
             return excludes(&self.root_rules);
         }
-        contexts.all(|context| context.rules.iter().any(&excludes))
+        contexts.all(|context| excludes(context.rules.as_ref().unwrap_or(&self.root_rules)))
     }
 
     /// Whether a context or a Dockerfile is in this directory or below. A link to such a directory
@@ -116,9 +117,12 @@ fn read(tree: &impl Tree, path: PathBuf, report: &mut Report) -> Option<(PathBuf
     Some((path, bytes))
 }
 
-fn parse(context: &Path, file: Option<&(PathBuf, Vec<u8>)>, report: &mut Report) -> DockerIgnore {
+fn parse(
+    context: &Path,
+    file: Option<&(PathBuf, Vec<u8>)>,
+    report: &mut Report,
+) -> Option<DockerIgnore> {
     file.and_then(|(path, bytes)| report.record(DockerIgnore::parse(context, path, bytes)))
-        .unwrap_or_default()
 }
 
 /// Understands only instructions on one line, which is enough for a warning.

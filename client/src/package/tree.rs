@@ -5,8 +5,8 @@ use std::fs::File;
 use std::io::{self, Read, Seek as _, SeekFrom};
 use std::path::{Component, Path, PathBuf};
 
-use super::Report;
 use super::selection::Selection;
+use super::{Report, Scratch};
 use crate::failure::Failure;
 
 /// The largest manifest, Dockerfile or ignore file.
@@ -14,6 +14,9 @@ const MAX_TEXT: u64 = 1 << 20;
 
 /// Paths are relative to the root of the tree, which is the empty path.
 pub(super) trait Tree {
+    /// Whether `.dockerignore` applies even if no service has a Dockerfile.
+    const ALWAYS_FILTERED: bool;
+
     /// Reads a small file, following links. `None` if there is no such file.
     fn read(&self, path: &Path) -> Result<Option<Vec<u8>>, Failure>;
 
@@ -24,6 +27,9 @@ pub(super) trait Tree {
     fn top_level(&self) -> Vec<PathBuf>;
 
     fn list(&mut self, selection: &Selection, report: &mut Report) -> Result<Entries, Failure>;
+
+    /// The archive that was listed, if there is one.
+    fn into_archive(self) -> Option<Scratch>;
 
     /// The modification time of all entries, in seconds since the epoch.
     fn modified(&self) -> u64;
@@ -81,6 +87,14 @@ pub(super) fn ensure_file(entries: &mut Entries, path: &Path, bytes: &[u8]) {
     if !matches!(entries.get(path), Some(Entry::File(_))) {
         entries.insert(path.into(), Entry::File(Content::Memory(bytes.into())));
     }
+}
+
+/// Whether a path other than the root is an entry, is implied by one, or is behind a link.
+pub(super) fn contains(entries: &Entries, path: &Path) -> bool {
+    path != ""
+        && entries.iter().any(|(name, entry)| {
+            name.starts_with(path) || (matches!(entry, Entry::Link(_)) && path.starts_with(name))
+        })
 }
 
 /// Refuses a file that is too large for [`Tree::read`].

@@ -33,6 +33,12 @@ pub(super) fn write(entries: &Entries, modified: u64) -> Result<Package, Failure
         .map_err(|error| Failure::failed(format!("cannot write the archive: {error}")))
 }
 
+pub(super) fn unchanged(archive: Scratch) -> Result<Package, Failure> {
+    File::open(archive.path())
+        .and_then(|file| package(&file, Location::Temporary(archive)))
+        .map_err(|error| Failure::failed(format!("cannot read the archive: {error}")))
+}
+
 /// Hashes a complete archive.
 pub(super) fn package(mut file: &File, location: Location) -> io::Result<Package> {
     file.rewind()?;

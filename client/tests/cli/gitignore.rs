@@ -98,3 +98,25 @@ async fn an_ignored_directory_can_be_released_by_name() {
     ]);
     assert_eq!(uploaded(&repository, &[]).await, ["app", "fleet.yml"]);
 }
+
+#[tokio::test]
+async fn other_rules_apply_inside_an_ignored_directory() {
+    for whole in ["shop/", "shop/*", "/shop/**", "*", "shop/*\n!.gitignore"] {
+        let repository = monorepo();
+        repository.write(&[
+            (".gitignore", &format!(".env\n{whole}\n*.log\nvendor/")),
+            ("home/git/ignore", &format!("*.swp\n{whole}")),
+            ("shop/.gitignore", ""),
+            ("shop/new/shop/page", ""),
+        ]);
+        let expected = [".gitignore", "fleet.yml", "new/page", "new/shop/page"];
+        assert_eq!(uploaded(&repository, &[]).await, expected, "{whole}");
+    }
+}
+
+#[tokio::test]
+async fn a_list_of_allowed_files_applies() {
+    let repository = monorepo();
+    repository.write(&[(".gitignore", "*\n!*/\n!page")]);
+    assert_eq!(uploaded(&repository, &[]).await, KEPT[1..]);
+}

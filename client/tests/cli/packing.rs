@@ -78,6 +78,46 @@ async fn each_context_has_its_own_ignore_file() {
 }
 
 #[tokio::test]
+async fn a_context_without_an_ignore_file_has_the_root_rules() {
+    let project = Project::new(&[
+        ("fleet.yml", "services: {web: {build: web}}"),
+        (".dockerignore", "**/.env"),
+        ("web/.env", ""),
+        ("web/Dockerfile", ""),
+    ])
+    .await;
+    for source in SOURCES {
+        assert_eq!(
+            project.paths(source).await,
+            ".dockerignore fleet.yml web/Dockerfile"
+        );
+    }
+}
+
+#[tokio::test]
+async fn an_app_without_a_dockerfile_keeps_its_digest() {
+    let project = Project::new(&[
+        ("fleet.yml", "services: {a: {build: web}, b: {build: link}}"),
+        (".dockerignore", "log/*"),
+        ("log/old", ""),
+        ("web/.dockerignore", "app"),
+        ("web/app", ""),
+    ])
+    .await;
+    let repository = &project.repository;
+    repository.link("link", "web");
+    repository.commit();
+    assert_eq!(
+        project.paths(".").await,
+        ".dockerignore fleet.yml link web/.dockerignore web/app"
+    );
+    project.paths("HEAD").await;
+    let archive = repository.git(&["archive", "HEAD"]);
+    assert_eq!(project.script().blobs[1].1, archive.as_bytes());
+    assert_eq!(project.script().checks[1].directories, ["link", "web"]);
+}
+
+#[tokio::test]
 async fn a_file_is_packed_if_any_service_needs_it() {
     let project = Project::new(&[
         (
@@ -139,7 +179,7 @@ async fn linked_manifests_dockerfiles_and_contexts_are_followed() {
 
 #[tokio::test]
 async fn all_problems_are_reported_before_the_upload() {
-    let project = Project::new(&[MANIFEST, (".dockerignore", "unused")]).await;
+    let project = Project::new(&[MANIFEST, ("Dockerfile", ""), (".dockerignore", "unused")]).await;
     for (path, target) in [
         ("py", "/bin/sh"),
         ("up", "../x"),
@@ -285,7 +325,7 @@ async fn a_tag_that_hides_a_branch_is_reported() {
 
 #[tokio::test]
 async fn equal_content_is_one_artefact_and_keeps_the_executable_bit() {
-    let project = Project::new(&[MANIFEST, ("run", "")]).await;
+    let project = Project::new(&[MANIFEST, ("Dockerfile", ""), ("run", "")]).await;
     let repository = &project.repository;
     repository.git(&["update-index", "--chmod=+x", "run"]);
     repository.git(&["commit", "-qm", "executable"]);
@@ -305,6 +345,6 @@ async fn equal_content_is_one_artefact_and_keeps_the_executable_bit() {
             .entries()
             .unwrap()
             .map(|e| e.unwrap().header().mode().unwrap());
-        assert_eq!(modes.collect::<Vec<_>>(), [0o644, 0o755]);
+        assert_eq!(modes.collect::<Vec<_>>(), [0o644, 0o644, 0o755]);
     }
 }

@@ -58,7 +58,7 @@ async fn a_git_object_becomes_a_release_once() {
         .map(|byte| format!("{byte:02x}"))
         .collect();
     assert_eq!(*sha256, digest);
-    assert_eq!(names(bytes), ["fleet.yml"]);
+    assert_eq!(names(bytes), ["pax_global_header", "fleet.yml"]);
     let build = &script.builds[0];
     assert_eq!(
         (build.name.as_str(), build.commit.as_str()),

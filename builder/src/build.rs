@@ -10,7 +10,8 @@ mod syntax;
 
 use crate::cache::Cache;
 use crate::error::Error;
-use crate::{Built, Dockerfile, Job, log};
+use crate::{Built, Dockerfile, Job, log, output};
+pub(crate) use buildah::remove_secrets;
 use inputs::Inputs;
 
 /// The builder of this machine with its version, or why there is none.
@@ -46,5 +47,16 @@ pub(crate) fn build(job: &Job, cache: &Cache, spec: &Dockerfile) -> Result<Built
     }
     let (version, adapted) = for_buildah?;
     log(format_args!("Building with {version}"));
-    buildah::build(&Inputs::write(job, spec, adapted.text)?, cache)
+    adapted.warnings.iter().for_each(log);
+    let spec = Dockerfile {
+        target: adapted.target,
+        ..spec.clone()
+    };
+    let built = buildah::build(&Inputs::write(job, &spec, adapted.text)?, cache)?;
+    buildah::warn_of_base_volumes(
+        &text,
+        version,
+        &output::parse_config(&built.config)?.volumes,
+    );
+    Ok(built)
 }

@@ -23,8 +23,8 @@ pub(crate) struct Cache {
     _lock: File,
 }
 
-/// Removes idle entries, and the least recently used ones while the disk is nearly full. Does
-/// nothing while a job runs; jobs prune when they start.
+/// Removes the secrets of killed builds, idle entries, and the least recently used ones while the
+/// disk is nearly full. Does nothing while a job runs; jobs prune when they start.
 pub fn prune(cache: &Path) -> io::Result<()> {
     let lock = match File::open(cache) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
@@ -74,6 +74,7 @@ fn prune_except(cache: &Path, keep: Option<&Path>) -> io::Result<()> {
     let pressure = usage_above(HIGH_USAGE)?;
     let mut entries = Vec::new();
     for path in list(cache)? {
+        crate::build::remove_secrets(&path)?;
         entries.push((path.metadata()?.modified()?, path));
     }
     entries.sort();

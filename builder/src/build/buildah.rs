@@ -3,6 +3,7 @@
 mod adapt;
 mod export;
 mod registries;
+mod stages;
 mod storage;
 
 use std::fmt;
@@ -13,10 +14,12 @@ use rustix::process::{Resource, getrlimit};
 use super::inputs::{IGNORE_FILE, Inputs, LOGINS};
 use super::{mounts, process};
 use crate::cache::Cache;
-use crate::error::Error;
+use crate::error::{At as _, Error};
 use crate::{Built, log, pull, sha256};
 pub(super) use adapt::adapt;
+pub(super) use stages::warn_of_base_volumes;
 use storage::Storage;
+pub(crate) use storage::remove_secrets;
 
 const OLDEST: Version = Version(1, 28, 0);
 
@@ -119,6 +122,15 @@ fn run_steps(inputs: &Inputs, storage: &Storage, tag: &str) -> Result<Vec<String
     } else {
         "--pull=missing"
     });
+    if stages::has_variable_base(&inputs.text) {
+        command.arg("--skip-unused-stages=false");
+    }
+    if inputs.text.contains(adapt::LINKS) {
+        let links = inputs.directory.join("links");
+        std::fs::create_dir(&links).at(&links)?;
+        std::os::unix::fs::symlink("/", links.join("root")).at(&links)?;
+        command.arg(format!("--volume={}:{}:ro", links.display(), adapt::LINKS));
+    }
     inputs.add_arguments(&mut command, tag);
 
     let mut images = Vec::new();

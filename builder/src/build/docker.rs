@@ -14,6 +14,12 @@ pub(super) fn version() -> Option<String> {
         "docker",
         &["version", "--format=Docker {{.Server.Version}}"],
     )
+    .filter(|version| !has_current_syntax(version) || has_buildx())
+}
+
+/// Since version 23, BuildKit needs this plugin. Builds do not see the plugins in `~/.docker`.
+fn has_buildx() -> bool {
+    process::probe("docker", &["--config=/nonexistent", "buildx", "version"]).is_some()
 }
 
 /// Engines before version 23 lack heredocs and `--link`.

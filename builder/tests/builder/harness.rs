@@ -113,7 +113,13 @@ impl Node {
             ])
             .args([std::env::current_exe().unwrap(), members])
             .env_clear()
-            .env("PATH", "/usr/sbin:/usr/bin:/sbin:/bin")
+            .env(
+                "PATH",
+                format!(
+                    "{}:/usr/sbin:/usr/bin:/sbin:/bin",
+                    self.path("bin").display()
+                ),
+            )
             .env(
                 "DOCKER_HOST",
                 format!("unix://{}", self.path("no-engine").display()),

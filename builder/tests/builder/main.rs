@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, clippy::print_stderr)]
 
 mod builds;
+mod compatibility;
 mod failures;
 mod harness;
 mod pulls;

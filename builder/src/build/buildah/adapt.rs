@@ -9,7 +9,7 @@ use std::time::SystemTime;
 
 use sha2::{Digest as _, Sha256};
 
-use super::Version;
+use super::{Version, stages};
 use crate::build::inputs::display_name;
 use crate::build::syntax::{self, Instruction};
 use crate::error::Error;
@@ -20,6 +20,10 @@ const HEREDOCS: Version = Version(1, 39, 0);
 const LINK: Version = Version(1, 41, 0);
 /// Has secrets as variables, and notices changes in all kinds of bind mounts.
 const COMPLETE_MOUNTS: Version = Version(1, 44, 0);
+const KEEPS_MOUNT_TARGETS: Version = Version(1, 31, 0);
+/// Exists only during `RUN` and holds `root`, a link to `/`. Older versions of buildah delete each
+/// mount target after the step, with the image's files in it. They miss a target behind this link.
+pub(super) const LINKS: &str = "/dev/.fleet";
 const KEYWORDS: &str = "ADD ARG CMD COPY ENTRYPOINT ENV EXPOSE FROM HEALTHCHECK LABEL MAINTAINER \
     ONBUILD RUN SHELL STOPSIGNAL USER VOLUME WORKDIR";
 const FLAGS: [(&str, Version); 4] = [
@@ -31,8 +35,11 @@ const FLAGS: [(&str, Version); 4] = [
 
 pub(crate) struct Adapted {
     pub text: String,
-    /// An instruction was rewritten.
+    /// The stage to build, spelled as in `text`.
+    pub target: Option<String>,
+    /// The build needs a workaround.
     pub emulated: bool,
+    pub warnings: Vec<String>,
 }
 
 struct Adapter<'a> {
@@ -41,6 +48,7 @@ struct Adapter<'a> {
     stage: String,
     /// By stage name. A relative path depends on the base image.
     workdirs: BTreeMap<String, PathBuf>,
+    warnings: Vec<String>,
 }
 
 pub(crate) fn adapt(spec: &Dockerfile, text: &str, version: Version) -> Result<Adapted, Error> {
@@ -49,28 +57,34 @@ pub(crate) fn adapt(spec: &Dockerfile, text: &str, version: Version) -> Result<A
         version,
         stage: String::new(),
         workdirs: BTreeMap::new(),
+        warnings: Vec::new(),
     };
     let mut lines: Vec<_> = text.lines().map(str::to_owned).collect();
-    let mut emulated = false;
+    let mut names = stages::Names::default();
     for instruction in syntax::parse(text) {
         adapter.track_workdir(&instruction);
-        let rewritten = adapter
-            .rewrite(&instruction)
-            .map_err(|problem| Error::Dockerfile {
-                file: display_name(spec, &spec.file),
-                line: instruction.lines.start + 1,
-                problem,
-            })?;
+        let rewritten =
+            adapter
+                .rewrite(&instruction, &names)
+                .map_err(|problem| Error::Dockerfile {
+                    file: display_name(spec, &spec.file),
+                    line: instruction.lines.start + 1,
+                    problem,
+                })?;
+        names.add(&instruction);
         if let Some(rewritten) = rewritten {
             let lines = &mut lines[instruction.lines];
             lines.fill(String::new());
             lines[0] = rewritten;
-            emulated = true;
         }
     }
+    let target = spec.target.as_deref().map(|name| names.spell(name));
+    stages::defer_volumes(text, version, target, &mut lines);
     Ok(Adapted {
         text: lines.join("\n") + "\n",
-        emulated,
+        target: target.map(str::to_owned),
+        emulated: text.lines().ne(&lines) || stages::has_variable_base(text),
+        warnings: adapter.warnings,
     })
 }
 
@@ -93,7 +107,11 @@ impl Adapter<'_> {
     }
 
     /// `None`: the instruction stays as it is.
-    fn rewrite(&self, instruction: &Instruction) -> Result<Option<String>, String> {
+    fn rewrite(
+        &mut self,
+        instruction: &Instruction,
+        names: &stages::Names,
+    ) -> Result<Option<String>, String> {
         // buildah notices this only after it has run all earlier steps.
         let keyword = &instruction.keyword;
         if !KEYWORDS.split(' ').any(|known| known == keyword) {
@@ -108,6 +126,7 @@ impl Adapter<'_> {
         }
         let mut flags = Vec::new();
         for flag in &instruction.flags {
+            let flag = &names.spell_in_flag(flag);
             let (name, value) = flag.split_once('=').unwrap_or((flag, ""));
             let too_new = FLAGS
                 .iter()
@@ -117,6 +136,9 @@ impl Adapter<'_> {
                 ("--link", _) if self.version < LINK => {}
                 ("--network", "host" | "default") if too_new => {}
                 ("--mount", _) if self.version < COMPLETE_MOUNTS => flags.push(self.mount(value)?),
+                ("--chmod", _) if value.contains(['+', '-', '=']) && !value.contains('$') => {
+                    return Err(self.unsupported("a symbolic --chmod", "use an octal mode"));
+                }
                 _ if too_new || matches!(name, "--security" | "--keep-git-dir") => {
                     let feature = format!("{} {name}", instruction.keyword);
                     return Err(self.unsupported(&feature, "remove the option"));
@@ -127,10 +149,14 @@ impl Adapter<'_> {
             }
         }
         let mut rest = vec![instruction.arguments.clone()];
+        if keyword == "FROM" {
+            let base = syntax::split_word(&instruction.arguments).0;
+            rest[0].replace_range(..base.len(), names.spell(base));
+        }
         rest.extend_from_slice(&instruction.heredoc_lines);
         let rest = if rest.len() > 1 && self.version < HEREDOCS {
             self.inline_heredocs(&instruction.keyword, &rest)?
-        } else if flags != instruction.flags {
+        } else if flags != instruction.flags || rest[0] != instruction.arguments {
             rest.join("\n")
         } else {
             return Ok(None);
@@ -156,8 +182,9 @@ impl Adapter<'_> {
         Ok(format!(r#"eval "$(printf %b '{escaped}')""#))
     }
 
-    fn mount(&self, value: &str) -> Result<String, String> {
+    fn mount(&mut self, value: &str) -> Result<String, String> {
         let (mut kind, mut source, mut from_stage) = (None, "", false);
+        let mut target = None;
         let mut options = Vec::new();
         for option in value.split(',') {
             let (name, value) = option.split_once('=').unwrap_or((option, ""));
@@ -170,19 +197,24 @@ impl Adapter<'_> {
                 "env" => {
                     return Err(self.unsupported("a secret with env=", "read it from /run/secrets"));
                 }
-                "target" | "dst" | "destination" if !value.starts_with(['/', '$', '"', '\'']) => {
-                    let workdir = self
-                        .workdirs
-                        .get(&self.stage)
-                        .filter(|path| path.is_absolute());
-                    let workdir = workdir.ok_or_else(|| {
-                        self.unsupported("a relative mount target", "use an absolute path")
-                    })?;
-                    option = format!("{name}={}", workdir.join(value).display());
+                // Steps run one at a time, and buildah does not release all of its locks.
+                "sharing" => continue,
+                "target" | "dst" | "destination" => {
+                    target = Some(value);
+                    option = format!("{name}={}", self.mount_target(value)?);
                 }
                 _ => {}
             }
             options.push(option);
+        }
+        if let Some(target) = target
+            && self.version < KEEPS_MOUNT_TARGETS
+            && !matches!(kind, Some("cache" | "tmpfs"))
+        {
+            self.warnings.push(format!(
+                "warning: if the mount target {target} does not exist, {} leaves it in the image, empty",
+                self.version
+            ));
         }
         if kind.is_none() {
             options.insert(0, "type=bind".to_owned());
@@ -197,6 +229,24 @@ impl Adapter<'_> {
             options.push(format!("consistency={:.16x}", hash.finalize()));
         }
         Ok(format!("--mount={}", options.join(",")))
+    }
+
+    fn mount_target(&self, value: &str) -> Result<String, String> {
+        let mut target = value.to_owned();
+        if !value.starts_with(['/', '$', '"', '\'']) {
+            let workdir = self
+                .workdirs
+                .get(&self.stage)
+                .filter(|path| path.is_absolute());
+            let workdir = workdir.ok_or_else(|| {
+                self.unsupported("a relative mount target", "use an absolute path")
+            })?;
+            target = workdir.join(value).display().to_string();
+        }
+        if self.version < KEEPS_MOUNT_TARGETS {
+            target = format!("{LINKS}/root{target}");
+        }
+        Ok(target)
     }
 
     fn hash_source(&self, source: &str, hash: &mut Sha256) -> io::Result<()> {
@@ -224,7 +274,7 @@ impl Adapter<'_> {
 
     fn unsupported(&self, feature: &str, remedy: &str) -> String {
         format!(
-            "{} does not support {feature}; {remedy}, or run a Docker engine on the worker",
+            "{} does not support {feature}; {remedy}, or run a Docker engine with buildx on the worker",
             self.version
         )
     }

@@ -23,12 +23,8 @@ const DIRTY: &str = "dirty";
 const MAX_AGE: Duration = Duration::from_hours(30 * 24);
 const BUILDS_PER_PRUNE: u32 = 10;
 /// buildah syncs files in these directories many times in each step, also in a cached one.
-const METADATA: [&str; 4] = [
-    "run",
-    "root/overlay-containers",
-    "root/overlay-images",
-    "root/overlay-layers",
-];
+/// `overlay-containers` is left out: it can hold upper directories, which fail on an overlay.
+const METADATA: [&str; 3] = ["run", "root/overlay-images", "root/overlay-layers"];
 
 pub(super) struct Storage<'a> {
     inputs: &'a Inputs<'a>,
@@ -177,6 +173,18 @@ impl<'a> Storage<'a> {
         }
         Ok(())
     }
+}
+
+/// Removes the copies of secrets that a killed build left in an entry of the cache.
+pub(crate) fn remove_secrets(entry: &Path) -> std::io::Result<()> {
+    let containers = entry.join("root/overlay-containers");
+    if !containers.is_dir() {
+        return Ok(());
+    }
+    cache::list(&containers)?
+        .iter()
+        .filter(|path| path.is_dir())
+        .try_for_each(|path| cache::remove(&path.join("userdata/secrets")))
 }
 
 fn read(path: &Path) -> String {

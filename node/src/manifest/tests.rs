@@ -1,5 +1,6 @@
 #![allow(clippy::unwrap_used)]
 
+mod containers;
 mod examples;
 mod generated;
 mod malformed;

@@ -291,7 +291,12 @@ async fn sigterm_to_the_holder_ends_everything() {
 /// The holder as a worker uses it.
 async fn worker(holder: &Holder) -> ProcessRuntime {
     let data_dir = holder.dir.path().to_owned();
-    ProcessRuntime::new(holder.client.clone(), data_dir, UIDS)
+    let containers = runtime::ContainerSettings {
+        ids: 0x4000_0000..0x5000_0000,
+        network: fleet_container::network::Settings { range: None },
+        fleetd: env!("CARGO_BIN_EXE_fleetd").into(),
+    };
+    ProcessRuntime::new(holder.client.clone(), data_dir, UIDS, containers)
         .await
         .unwrap()
 }
@@ -301,8 +306,12 @@ fn frontend(holder: &Holder, line: &str) -> FrontendSpec {
     std::fs::create_dir(&code).unwrap();
     FrontendSpec {
         id: FrontendKey(4711),
-        code,
-        command: runtime::Command::Line(line.to_owned()),
+        program: runtime::Program::Process {
+            directory: code.clone(),
+            code,
+            command: runtime::Command::Line(line.to_owned()),
+        },
+        manifest_port: None,
         env: BTreeMap::new(),
         port: None,
         limits: runtime::Limits::default(),

@@ -48,6 +48,8 @@ fn a_web_service_with_everything() {
         Some(Build {
             path: "./web".to_owned(),
             manifest: "Dockerfile.web".to_owned(),
+            secrets: [].into(),
+            target: None,
             args: [
                 ("COMMIT".to_owned(), "${COMMIT}".to_owned()),
                 ("MODE".to_owned(), "fast=1".to_owned())

@@ -59,8 +59,15 @@ fn order(attempt: u32, commands: &[(&str, &str)]) -> BuildOrder {
             source: assignment(1).artefact,
             commands: commands.collect(),
             created: 1_500_000_000,
+            images: Vec::new(),
+            registries: Vec::new(),
+            known_layers: [].into(),
         }),
     }
+}
+
+fn artefact(ended: &Ended) -> &super::Packed {
+    ended.end.as_ref().unwrap().artefact.as_ref().unwrap()
 }
 
 async fn ended(builds: &Builds, key: &BuildKey) -> Arc<Ended> {
@@ -81,7 +88,7 @@ async fn commands_run_one_after_the_other_and_what_they_left_is_packed() {
         let builds = place.agent();
         builds.obey(vec![order(1, &[("", "one"), ("web", "two")])]);
         let ended = ended(&builds, &key(1)).await;
-        let made = ended.end.as_ref().unwrap();
+        let made = artefact(&ended);
         let mut entries = Vec::new();
         let mut tar = tar::Archive::new(fs::File::open(&made.file).unwrap());
         for entry in tar.entries().unwrap() {
@@ -122,7 +129,7 @@ async fn another_agent_goes_on_and_does_not_begin_anew() {
     builds.obey(vec![order(1, &[("", "one")])]);
     let second = ended(&builds, &key(1)).await;
     assert_eq!(place.unpacked(), 1);
-    let digest = |ended: &Ended| ended.end.as_ref().unwrap().object.digest.clone();
+    let digest = |ended: &Ended| artefact(ended).object.digest.clone();
     assert_eq!(digest(&first), digest(&second));
 }
 

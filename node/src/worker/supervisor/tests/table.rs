@@ -136,7 +136,10 @@ fn a_late_start_is_ended_with_what_its_checks_saw() {
     let now = clock::now();
     let assignment = assignment(1);
     let mut health = Health::starting();
-    health.observe(Err("answered with status 503".into()));
+    health.observe(
+        Err("answered with status 503".into()),
+        &assignment(1).health.kind,
+    );
     let stage = Stage::Running(Running {
         health,
         probe: ProbeState::InFlight,

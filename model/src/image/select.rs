@@ -45,6 +45,8 @@ pub struct BuildOptions {
 
 #[derive(Debug, Default)]
 pub struct Selection {
+    /// The manifest with the working directories of its plain processes.
+    pub manifest: Manifest,
     pub images: Vec<BuildImage>,
     /// All reasons why the build cannot be created.
     pub problems: Vec<Rejection>,
@@ -56,7 +58,10 @@ pub fn select(state: &State, input: &BuildInput<'_>) -> Selection {
     let mut selector = Selector {
         state,
         input,
-        selection: Selection::default(),
+        selection: Selection {
+            manifest: input.manifest.clone(),
+            ..Selection::default()
+        },
     };
     for (name, service) in &input.manifest.services {
         if let Err(mut problem) = selector.add(name, service) {
@@ -155,7 +160,19 @@ impl Selector<'_> {
         if build.command.is_some() {
             return plain("build.command makes it a plain process");
         }
+        if service.command.is_some() && self.predates_images(name, service) {
+            let file = source_path(&format!("{}/{}", build.path, build.manifest));
+            if let Some(file) = file.filter(|file| self.input.tree.is_file(file)) {
+                self.selection.notices.push(format!(
+                    "service {name} stays a plain process; to build {file}, set build.manifest to ./{}", build.manifest
+                ));
+            }
+            return Ok(None);
+        }
         let context = self.context(build)?;
+        if let Some(service) = self.selection.manifest.services.get_mut(name) {
+            service.runtime.directory = Some(context.clone());
+        }
         if build.manifest == NO_DOCKERFILE {
             return plain("build.manifest is none");
         }
@@ -167,14 +184,6 @@ impl Selector<'_> {
                 true => plain(&missing),
                 false => Err(invalid(missing, "build.manifest is relative to build.path")),
             };
-        }
-        // An app that runs as plain processes does not change by an upgrade of fleet.
-        if service.build.is_none() && service.command.is_some() && self.was_plain(name) {
-            self.selection.notices.push(format!(
-                "service {name} stays a plain process, as in the last build; to use the \
-                 Dockerfile, add `build: .` to the service"
-            ));
-            return Ok(None);
         }
         self.require(build.secrets.iter().map(String::as_str), "build.secrets")?;
         Ok(Some(Dockerfile {
@@ -212,13 +221,19 @@ impl Selector<'_> {
         args
     }
 
-    /// Whether the last complete build that has this service runs it without an image.
-    fn was_plain(&self, name: &ServiceName) -> bool {
+    /// Version 0.1.0 ran every service as a plain process in the root of the source, and recorded no
+    /// directory. An upgrade must not change that, so it lasts until the service's `build` changes.
+    fn predates_images(&self, name: &ServiceName, service: &Service) -> bool {
         let builds = builds_newest_first(self.state, &self.input.environment.app);
-        let last = builds.into_iter().find(|build| {
-            build.status == BuildStatus::Complete && build.manifest.services.contains_key(name)
-        });
-        last.is_some_and(|build| build.image_of(name).is_none())
+        let last = builds
+            .into_iter()
+            .filter(|build| build.status == BuildStatus::Complete)
+            .find_map(|build| Some((build, build.manifest.services.get(name)?)));
+        last.is_some_and(|(build, before)| {
+            build.image_of(name).is_none()
+                && before.runtime.directory.is_none()
+                && before.build == service.build
+        })
     }
 
     fn variable(&self, name: &str) -> Option<&str> {
@@ -246,7 +261,10 @@ impl Selector<'_> {
 
     fn check_images(&mut self) {
         let Selection {
-            images, problems, ..
+            images,
+            problems,
+            notices,
+            ..
         } = &mut self.selection;
         if images.len() > MOST_IMAGES {
             let message = format!(
@@ -266,6 +284,14 @@ impl Selector<'_> {
                 message,
                 "remove `image` from a service, or omit --image",
             ));
+        }
+        let builds = images.iter().any(|image| image.source.needs() == BUILDER);
+        if !builds && !self.input.options.args.is_empty() {
+            notices
+                .push("--build-args has no effect: no service is built from a Dockerfile".into());
+        }
+        if !images.is_empty() {
+            problems.extend(super::check_upgraded(self.state).err());
         }
         problems.extend(check_workers(self.state, images));
     }

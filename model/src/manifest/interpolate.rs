@@ -130,13 +130,7 @@ fn interpolate(service: &mut Service, variables: &Variables) -> Result<(), Strin
         .iter_mut()
         .flat_map(|a| [&mut a.label, &mut a.value]);
     let selector = service.node_selector.values_mut();
-    let directory = service.runtime.directory.as_mut();
-    for text in image
-        .chain(build)
-        .chain(directory)
-        .chain(labels)
-        .chain(selector)
-    {
+    for text in image.chain(build).chain(labels).chain(selector) {
         *text = with(text, variables);
     }
     Ok(())

@@ -77,7 +77,7 @@ pub struct Service {
 /// Settings that apply either to plain processes or to containers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RuntimeOptions {
-    /// Where in the artefact a plain process starts; `None` is the root.
+    /// Where in the artefact a plain process starts; `None` is the root. Set when the build is created.
     pub directory: Option<String>,
     /// `initContainer.image`.
     pub init_image: Option<String>,

@@ -39,11 +39,11 @@ impl Shop {
     fn equip(&mut self, node: u64, names: &[&str]) {
         let capability = |name: &&str| Capability {
             name: (*name).to_owned(),
-            enforced: true,
-            detail: String::new(),
+            enforced: names.contains(name),
+            detail: "missing".to_owned(),
         };
         let facts = Facts {
-            capabilities: names.iter().map(capability).collect(),
+            capabilities: BOTH.iter().map(capability).collect(),
             ..Facts::default()
         };
         self.commit(Command::RecordFacts {
@@ -168,13 +168,13 @@ fn all_problems_are_reported_together() {
         "service c: the source has no file Dockerfile.typo",
         "service d: image shop:${TAG} needs variables that are not set: TAG",
         "service e: it has no command, and the source has no file Dockerfile",
-        "no worker can build a Dockerfile",
+        "no worker can build a Dockerfile (n1: missing)",
     ];
     assert_eq!(problems(&selection), expected);
 }
 
 #[test]
-fn a_plain_process_stays_one_until_the_manifest_names_the_dockerfile() {
+fn a_service_from_before_images_stays_as_it_is_until_its_build_changes() {
     let mut shop = Shop::with([BOTH; 3]);
     shop.commit(build_of("aaaa111", 1));
     shop.copy(1);
@@ -190,6 +190,39 @@ fn a_plain_process_stays_one_until_the_manifest_names_the_dockerfile() {
     assert_eq!((unnamed.images.len(), unnamed.notices.len()), (0, 1));
     let named = shop.select(&[(name, built(".", "Dockerfile"))], &["Dockerfile"]);
     assert_eq!((named.images.len(), named.notices.len()), (1, 0));
+}
+
+#[test]
+fn a_new_plain_process_starts_in_its_directory_and_uses_a_dockerfile_once_there_is_one() {
+    let mut shop = Shop::with([BOTH; 3]);
+    let services = [("web", built("./web", "Dockerfile"))];
+    let manifest = shop.select(&services, &["web/app.py"]).manifest;
+    let service = manifest.services.values().next().unwrap();
+    assert_eq!(service.runtime.directory.as_deref(), Some("web"));
+    let Command::CreateBuild(new) = build_of("aaaa111", 1) else {
+        unreachable!()
+    };
+    shop.commit(Command::CreateBuild(NewBuild {
+        manifest: manifest.into(),
+        ..new
+    }));
+    shop.copy(1);
+    assert_eq!(shop.select(&services, &["web/Dockerfile"]).images.len(), 1);
+}
+
+#[test]
+fn images_are_refused_until_all_control_nodes_are_upgraded() {
+    let mut shop = Shop::with([BOTH; 3]);
+    shop.commit(Command::RecordFacts {
+        node: NodeId(3),
+        facts: Facts::default(),
+    });
+    let refused = shop.select(&[("web", pulled("nginx"))], &[]);
+    assert_eq!(
+        problems(&refused),
+        ["node n3 runs a version of fleetd without images"]
+    );
+    assert!(shop.select(&[("web", web())], &[]).problems.is_empty());
 }
 
 #[test]

@@ -11,7 +11,7 @@ use fleet_model::{
     Command, State,
     build::Build,
     ids::{Digest, NodeId},
-    node::{Node, Role},
+    node::{Lease, Node, Role},
     plan::copies::{self, Lacking},
 };
 use fleet_proto::internal::{HasRequest, blobs_client::BlobsClient};
@@ -110,6 +110,21 @@ pub(super) async fn fetch(
     let client = blobs::Client::new(context.node.trust.clone());
     client.fetch(&object, &addresses, &context.blobs).await?;
     Ok(())
+}
+
+/// The layers that a new build need not send. One that only an unreachable node holds, or that this
+/// node's disk has lost, is sent again.
+pub(super) fn available_layers<'a>(context: &Context, state: &'a State) -> BTreeSet<&'a Digest> {
+    let reachable = |node: &Node| {
+        node.id != context.id()
+            && node.mute.is_none()
+            && !matches!(node.lease, Lease::Suspect | Lease::Lost)
+    };
+    let available = copies::layers(state).into_iter().filter(|(digest, layer)| {
+        let mut holders = layer.holders.iter().filter_map(|id| state.nodes.get(id));
+        holders.any(reachable) || context.blobs.has(digest)
+    });
+    available.map(|(digest, _)| digest).collect()
 }
 
 /// Asks who has an object that no build names yet, for its size.

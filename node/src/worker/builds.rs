@@ -111,13 +111,7 @@ impl Builds {
             source,
             publish,
         });
-        let cache = root.with_file_name(BUILDER_CACHE);
-        tokio::spawn(async move {
-            tokio::select! {
-                () = run(shared, inbox) => {}
-                () = prune(cache) => {}
-            }
-        });
+        tokio::spawn(run(shared, inbox));
         Ok(Self {
             orders: Arc::new(orders),
             view,
@@ -161,7 +155,15 @@ async fn run<W: Workshop, S: Source>(
     mut orders: watch::Receiver<Option<Orders>>,
 ) {
     let mut running: BTreeMap<BuildKey, JoinHandle<()>> = BTreeMap::new();
-    while orders.changed().await.is_ok() {
+    loop {
+        match tokio::time::timeout(PRUNE_EVERY, orders.changed()).await {
+            Ok(Ok(())) => {}
+            Ok(Err(_)) => return,
+            Err(_) => {
+                prune(&shared.root).await;
+                continue;
+            }
+        }
         let wanted = orders.borrow_and_update().clone().unwrap_or_default();
         let named: BTreeSet<&BuildKey> = wanted.iter().map(|order| &order.key).collect();
         for (key, task) in running.extract_if(.., |key, _| !named.contains(key)) {
@@ -173,6 +175,9 @@ async fn run<W: Workshop, S: Source>(
             });
         }
         sweep(&shared, &named).await;
+        if wanted.is_empty() {
+            prune(&shared.root).await;
+        }
         for order in &wanted {
             if !running.contains_key(&order.key) {
                 let task = make::make(shared.clone(), order.clone());
@@ -182,14 +187,11 @@ async fn run<W: Workshop, S: Source>(
     }
 }
 
-/// Removes old entries from the builder's cache, also on a worker that gets no more builds.
-async fn prune(cache: PathBuf) {
-    loop {
-        tokio::time::sleep(PRUNE_EVERY).await;
-        let cache = cache.clone();
-        if let Err(error) = blocking(move || fleet_builder::prune(&cache)).await {
-            tracing::warn!(%error, "could not prune the build cache");
-        }
+/// Removes old entries from the builder's cache, and the secrets that a killed build left there.
+async fn prune(root: &Path) {
+    let cache = root.with_file_name(BUILDER_CACHE);
+    if let Err(error) = blocking(move || fleet_builder::prune(&cache)).await {
+        tracing::warn!(%error, "could not prune the build cache");
     }
 }
 

@@ -61,7 +61,7 @@ impl Builds for Api {
             },
         )?;
         let mut layers = Vec::new();
-        for layer in images::new_layers(&state, &options) {
+        for layer in images::new_layers(&self.0, &state, &options) {
             layers.push((layer.clone(), self.obtain(&state, layer).await?));
         }
         let command = Command::CreateBuild(NewBuild {
@@ -70,7 +70,7 @@ impl Builds for Api {
             message: asked.message,
             digest,
             size,
-            manifest: Arc::new(manifest),
+            manifest: Arc::new(selection.manifest),
             holder: self.0.id(),
             environment: environment.as_ref().map(|key| key.name.clone()),
             description: asked.description,
@@ -114,7 +114,9 @@ impl Builds for Api {
         request: Request<v1::CheckBuildRequest>,
     ) -> Result<Response<v1::CheckBuildResponse>, Status> {
         let state = self.0.read(false).await.map_err(unread)?;
-        let checked = tokio::task::spawn_blocking(move || images::check(&state, message(request)));
+        let context = self.0.clone();
+        let checked =
+            tokio::task::spawn_blocking(move || images::check(&context, &state, message(request)));
         let checked = checked
             .await
             .map_err(|_| Status::internal("checking the build panicked"))?;
@@ -207,8 +209,11 @@ impl Api {
         let (store, asked) = (self.0.blobs.clone(), digest.clone());
         let here = blobs::receive::blocking(move || store.confirm(&asked)).await;
         if !here.map_err(|error| unreadable(digest, &error))? {
-            copies::fetch(&self.0, state, digest)
+            // In a task of its own: a large layer takes longer than the client waits before it retries.
+            let (context, state, wanted) = (self.0.clone(), state.clone(), digest.clone());
+            tokio::spawn(async move { copies::fetch(&context, &state, &wanted).await })
                 .await
+                .map_err(|_| Status::internal("fetching the artefact panicked"))?
                 .map_err(|error| {
                     let hint = "upload it again: fleet release create does both";
                     let detail = detail("BLOB_MISSING", hint);

@@ -7,6 +7,7 @@ use fleet_model::{
     build::BuildStep,
     command::{BuildReport, Built},
     ids::{BuildId, Digest, NodeId},
+    plan::copies,
 };
 use fleet_proto::internal::{BuildEnded, Object, build_ended::End};
 use prost::Message as _;
@@ -31,6 +32,7 @@ pub(in crate::control) async fn settle(
     ended: BuildEnded,
 ) -> Result<(), Status> {
     let report = understood(context, node, ended)
+        .map(|report| with_orphaned_layers(context, report))
         .map(within_limit)
         .ok_or_else(|| Status::invalid_argument("the end of a build step is unreadable"))?;
     while is_news(context, &report) {
@@ -58,6 +60,21 @@ pub(in crate::control) async fn settle(
         }
     }
     Ok(())
+}
+
+/// Adds the layers that the worker did not send because a build had them that is now destroyed.
+fn with_orphaned_layers(context: &Context, mut report: BuildReport) -> BuildReport {
+    let state = context.snapshot();
+    let stored = copies::layers(&state);
+    for digest in report.images.iter().flat_map(|image| &image.layers) {
+        if !stored.contains_key(digest)
+            && report.layers.iter().all(|(sent, _)| sent != digest)
+            && let Ok(Some(size)) = context.blobs.size(digest)
+        {
+            report.layers.push((digest.clone(), size));
+        }
+    }
+    report
 }
 
 /// A report that does not fit into a log entry fails its build.

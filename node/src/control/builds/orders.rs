@@ -8,7 +8,6 @@ use fleet_model::{
     ids::{BuildId, EnvironmentKey, NodeId},
     image::{BuildImage, ImageSource},
     manifest::SourceStep,
-    plan::copies,
 };
 use fleet_proto::internal::{
     BuildCommand, BuildOrder, BuildOrders, ImageOrder, image_order::Source,
@@ -18,7 +17,7 @@ use crate::control::{
     Context,
     assignments::{artefact, command},
     convert::Stored as _,
-    registries,
+    copies, registries,
 };
 
 /// What a worker was last told. All else of an order is fixed with build and attempt, but for the
@@ -74,8 +73,8 @@ fn order(context: &Context, state: &State, build: &Build, step: &BuildStep) -> B
     };
     if !order.images.is_empty() {
         order.registries = registries::access(context, state);
-        order.known_layers = copies::layers(state)
-            .keys()
+        order.known_layers = copies::available_layers(context, state)
+            .iter()
             .map(ToString::to_string)
             .collect();
     }

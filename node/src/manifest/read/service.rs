@@ -36,12 +36,11 @@ pub(super) fn read(key: &Key, name: &ServiceName, node: &Node) -> Result<Service
     let singleton = fields.flag("singleton").unwrap_or(false);
     let agent = agent(&fields);
     let liveness = checks::liveness(&fields)?;
-    let build = fields.get("build").map(build).transpose()?;
     Ok(Service {
         command: run(&fields, "command")?,
         image: fields.text("image"),
-        runtime: runtime(&fields, build.as_ref()),
-        build,
+        runtime: runtime(&fields),
+        build: fields.get("build").map(build).transpose()?,
         internal: internal || internal_router,
         health: Health {
             grpc: fields.flag("grpcHealthEnabled").unwrap_or(false),
@@ -97,15 +96,13 @@ pub(super) fn read(key: &Key, name: &ServiceName, node: &Node) -> Result<Service
     })
 }
 
-fn runtime(fields: &Fields<'_>, build: Option<&Build>) -> RuntimeOptions {
+fn runtime(fields: &Fields<'_>) -> RuntimeOptions {
     let security = fields
         .get("securityContext")
         .map(security::read)
         .transpose();
-    // After a build step, the command starts in the root of what the step left.
-    let directory = build.filter(|build| build.command.is_none() && build.path != ".");
     RuntimeOptions {
-        directory: directory.map(|build| build.path.clone()),
+        directory: None,
         init_image: fields.within("initContainer").text("image"),
         overrides_healthcheck: fields.get("health").is_some()
             || fields.flag("grpcHealthEnabled") == Some(true),

@@ -12,15 +12,6 @@ fn context_is_another_name_for_path() {
 }
 
 #[test]
-fn a_plain_process_starts_in_its_directory_unless_it_has_a_build_step() {
-    assert_eq!(with("build: web").runtime.directory.as_deref(), Some("web"));
-    assert_eq!(
-        with("build: {path: web, command: make}").runtime.directory,
-        None
-    );
-}
-
-#[test]
 fn a_security_context_is_read_in_the_spellings_of_convox_and_kubernetes() {
     for (profile, capability) in [
         ("Unconfined", "NET_RAW"),

@@ -340,10 +340,10 @@ impl End {
         }
     }
 
-    /// Explains the likely cause when a plain process could not bind a port.
+    /// Explains the likely cause when a process in the node's network could not bind a port.
     fn with_port_hint(mut self, assignment: &Assignment) -> Self {
         let unbound = self.exit.as_ref().is_some_and(Exit::failed_to_bind);
-        if unbound && assignment.wants_port && assignment.image.is_none() {
+        if unbound && assignment.wants_port && assignment.container_port().is_none() {
             self.reason
                 .push_str(" (it could not open its port: make it listen on $PORT)");
         }

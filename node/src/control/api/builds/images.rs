@@ -9,7 +9,6 @@ use fleet_model::{
     ids::Digest,
     image::{BuildImage, BuildInput, BuildOptions, ImageSource, Selection, SourceTree, select},
     manifest::{Manifest, names_in},
-    plan::copies,
 };
 use fleet_proto::v1::{self, build_options};
 use tonic::Status;
@@ -18,7 +17,9 @@ use super::MANIFEST_HINT;
 use crate::{
     blobs::archive::Listing,
     control::{
+        Context,
         api::resolve,
+        copies,
         refusal::{invalid, rejected},
     },
     image, manifest,
@@ -46,10 +47,14 @@ pub(super) fn options(wire: Option<v1::BuildOptions>) -> Result<BuildOptions, St
 }
 
 /// The layers of an uploaded image that no build has yet.
-pub(super) fn new_layers<'a>(state: &State, options: &'a BuildOptions) -> BTreeSet<&'a Digest> {
-    let stored = copies::layers(state);
+pub(super) fn new_layers<'a>(
+    context: &Context,
+    state: &State,
+    options: &'a BuildOptions,
+) -> BTreeSet<&'a Digest> {
+    let stored = copies::available_layers(context, state);
     let layers = options.uploaded.iter().flat_map(|image| &image.layers);
-    layers.filter(|layer| !stored.contains_key(layer)).collect()
+    layers.filter(|layer| !stored.contains(layer)).collect()
 }
 
 /// The images of a new build, or its first problem.
@@ -72,6 +77,7 @@ pub(super) fn accept(state: &State, input: &BuildInput<'_>) -> Result<Selection,
 }
 
 pub(super) fn check(
+    context: &Context,
     state: &State,
     asked: v1::CheckBuildRequest,
 ) -> Result<v1::CheckBuildResponse, Status> {
@@ -112,7 +118,7 @@ pub(super) fn check(
     };
     Ok(v1::CheckBuildResponse {
         problems: problems.into_iter().map(shown).collect(),
-        missing_layers: new_layers(state, options)
+        missing_layers: new_layers(context, state, options)
             .into_iter()
             .map(Digest::to_string)
             .collect(),

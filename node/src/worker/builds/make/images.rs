@@ -64,6 +64,7 @@ pub(super) async fn make<W: Workshop, S: Source>(
     write_job(&job, &file).map_err(io_failed)?;
     let process = shared.workshop.make_image(key, number, &file, limits());
     let (copy, exit) = run(shared, key, number, &name, process, copy).await?;
+    fs::remove_file(&file).map_err(io_failed)?;
     let reason = match fleet_builder::result(&job.output).map_err(io_failed)? {
         Some(Ok(built)) => return add(made, built).map(|()| copy).map_err(io_failed),
         Some(Err(reason)) if !exit.out_of_memory => format!("{name} failed: {reason}"),

@@ -138,7 +138,7 @@ fn a_late_start_is_ended_with_what_its_checks_saw() {
     let mut health = Health::starting();
     health.observe(
         Err("answered with status 503".into()),
-        &assignment(1).health.kind,
+        &assignment.health.kind,
     );
     let stage = Stage::Running(Running {
         health,

@@ -4,6 +4,9 @@
 
 #![allow(clippy::print_stdout, reason = "the table is what this program is for")]
 
+#[path = "fleet-demo/table.rs"]
+mod table;
+
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
@@ -19,6 +22,8 @@ use fleet_cluster_tests::scaling::{self, Counts};
 use fleet_cluster_tests::surge::Surge;
 use fleet_cluster_tests::workload::{Load, Running};
 use fleet_cluster_tests::{binaries, census, faults, wait};
+
+use self::table::Table;
 
 /// Requests per second, over both ingresses.
 const RATE: u32 = 200;
@@ -465,38 +470,4 @@ fn explain(cluster: &Cluster, shop: &Shop) -> Result<()> {
         println!("  fleetd stop --data-dir {}", node.dir.display());
     }
     Ok(())
-}
-
-/// Prints each step when it is done, with the time since the one before.
-struct Table {
-    began: Instant,
-    last: Instant,
-}
-
-impl Table {
-    fn start() -> Table {
-        println!("{:<42} {:>8}  seen", "step", "took");
-        println!("{} {}  {}", "-".repeat(42), "-".repeat(8), "-".repeat(60));
-        Table {
-            began: Instant::now(),
-            last: Instant::now(),
-        }
-    }
-
-    fn row(&mut self, step: &str, seen: &str) {
-        println!(
-            "{step:<42} {:>6.1} s  {seen}",
-            self.last.elapsed().as_secs_f64()
-        );
-        self.last = Instant::now();
-    }
-
-    fn end(&self) {
-        println!("{} {}  {}", "-".repeat(42), "-".repeat(8), "-".repeat(60));
-        println!(
-            "{:<42} {:>6.1} s\n",
-            "all of it",
-            self.began.elapsed().as_secs_f64()
-        );
-    }
 }

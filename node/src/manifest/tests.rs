@@ -7,7 +7,7 @@ mod malformed;
 
 use fleet_model::{
     ids::ServiceName,
-    manifest::{Health, Port, Run, Scale, Scheme, Service},
+    manifest::{Health, Port, Run, RuntimeOptions, Scale, Scheme, Service},
     time::Millis,
 };
 
@@ -83,6 +83,10 @@ timers:
             },
             scale: None,
             termination_grace: Millis::seconds(10),
+            runtime: RuntimeOptions {
+                overrides_healthcheck: true,
+                ..RuntimeOptions::default()
+            },
             ..Service::new(Run::Argv(vec!["/usr/bin/python3".into(), "shop.py".into()]))
         }
     );

@@ -198,7 +198,6 @@ fn what_comes_later_is_kept_and_named() {
         [
             "agent.ports",
             "health.port",
-            "initContainer.image",
             "ports",
             "scale.autoscale.gpuUtilization",
             "scale.autoscale.queueDepth",

@@ -7,6 +7,7 @@ mod certificates;
 mod images;
 mod manifest;
 mod nodes;
+mod planned;
 mod scaling;
 mod trust;
 
@@ -43,7 +44,7 @@ pub(super) fn command() -> impl Strategy<Value = Command> {
         2 => certificates::command().boxed(),
         2 => access::command().boxed(),
         2 => promotion_command().boxed(),
-        3 => planned_command().boxed(),
+        3 => planned::command().boxed(),
         2 => (node(), vec(report(), 0..3))
             .prop_map(|(node, reports)| Command::Observe { node, reports }),
     ]
@@ -253,77 +254,6 @@ fn scale() -> impl Strategy<Value = Scale> {
                 memory_bytes,
             },
         )
-}
-
-fn planned_command() -> impl Strategy<Value = Command> {
-    let placement = (loaded(), service_name(), 0..4_u32, node(), 0..40_u64).prop_map(
-        |(loaded, service, slot, node, assumed)| Placement {
-            loaded,
-            service,
-            slot,
-            node,
-            assumed,
-        },
-    );
-    let action = prop_oneof![
-        text().prop_map(|why| Action::Withdraw { why }),
-        text().prop_map(|why| Action::Stop { why }),
-        Just(Action::Forget),
-    ];
-    let step = (frontend(), 0..40_u64, action).prop_map(|(frontend, assumed, action)| Step {
-        frontend,
-        assumed,
-        action,
-    });
-    let verdict = prop_oneof![
-        Just(Verdict::Running),
-        Just(Verdict::Gone),
-        text().prop_map(|reason| Verdict::Failed { reason }),
-    ];
-    let advance = prop_oneof![
-        Just(Advance::Switch),
-        Just(Advance::Confirmed),
-        Just(Advance::Drained),
-        text().prop_map(|reason| Advance::Fail { reason }),
-        Just(Advance::Roll),
-        Just(Advance::Settle),
-        Just(Advance::Guarded),
-        text().prop_map(|reason| Advance::Revert { reason }),
-        Just(Advance::Reverted),
-    ];
-    prop_oneof![
-        vec(placement, 0..4).prop_map(Command::Place),
-        vec(step, 0..4).prop_map(Command::Step),
-        (loaded(), 0..40_u64, verdict).prop_map(|(loaded, assumed, verdict)| {
-            Command::SettleLoaded {
-                loaded,
-                assumed,
-                verdict,
-            }
-        }),
-        (key(), 0..40_u64, 0..40_u64, advance).prop_map(|(environment, id, assumed, step)| {
-            Command::AdvanceRollout {
-                environment,
-                rollout: RolloutId(id),
-                assumed,
-                step,
-            }
-        }),
-        (loaded(), 0..40_u64, service_name(), 0..6_u32).prop_map(
-            |(loaded, assumed, service, count)| Command::Recount {
-                loaded,
-                assumed,
-                service,
-                count,
-            }
-        ),
-        nodes::moves(),
-        scaling::rescale(),
-        (key(), 0..40_u64).prop_map(|(environment, assumed)| Command::RemoveEnvironment {
-            environment,
-            assumed
-        }),
-    ]
 }
 
 pub(super) fn answer() -> impl Strategy<Value = Result<Outcome, Rejection>> {

@@ -58,7 +58,7 @@ pub(super) async fn make<W: Workshop, S: Source>(
     };
     copy.heading(&format!("{}: {action}", order.services))
         .map_err(log_failed)?;
-    let name = format!("{action} for {}", order.services);
+    let name = format!("making the image of {}", order.services);
     let io_failed = |error: io::Error| failed(format!("{name} failed: {}: {error}", own.display()));
     let file = own.join("job.json");
     write_job(&job, &file).map_err(io_failed)?;
@@ -67,7 +67,7 @@ pub(super) async fn make<W: Workshop, S: Source>(
     fs::remove_file(&file).map_err(io_failed)?;
     let reason = match fleet_builder::result(&job.output).map_err(io_failed)? {
         Some(Ok(built)) => return add(made, built).map(|()| copy).map_err(io_failed),
-        Some(Err(reason)) if !exit.out_of_memory => format!("{name} failed: {reason}"),
+        Some(Err(reason)) if !exit.out_of_memory => format!("{}: {reason}", order.services),
         Some(Err(_)) | None => format!("{name} {}", exit.sentence()),
     };
     // The error of a pull is complete; that of a RUN instruction is in its output.

@@ -53,12 +53,23 @@ pub(super) fn words(
     let Command::Line(line) = command else {
         return argv(command, environment);
     };
-    let words = shlex::split(line).ok_or_else(|| {
+    let words = shlex::split(&brace_port(line)).ok_or_else(|| {
         Error::Impossible(format!(
             "the command {line:?} has an unclosed quote or ends with a backslash"
         ))
     })?;
     argv(&Command::Words(words), environment)
+}
+
+/// Rewrites `$PORT` to `${PORT}`. It is a number, so unlike other values it cannot become code in a
+/// quoted `sh -c` script.
+fn brace_port(line: &str) -> String {
+    let mut parts = line.split("$PORT");
+    let first = parts.next().unwrap_or_default().to_owned();
+    parts.fold(first, |line, rest| {
+        let longer_name = rest.starts_with(|c: char| c.is_ascii_alphanumeric() || c == '_');
+        line + if longer_name { "$PORT" } else { "${PORT}" } + rest
+    })
 }
 
 pub(super) fn empty() -> Error {
@@ -106,6 +117,16 @@ mod tests {
             let argv = argv(&Command::Line(line.into()), &BTreeMap::new()).unwrap();
             assert_eq!(argv, ["/bin/sh", "-c", want]);
         }
+    }
+
+    #[test]
+    fn a_line_for_a_container_gets_its_port_without_a_shell() {
+        let environment = [("PORT".to_owned(), "80".to_owned())].into();
+        let line = Command::Line("serve -b \":$PORT\" $PORTS $PORT".into());
+        assert_eq!(
+            words(&line, &environment).unwrap(),
+            ["serve", "-b", ":80", "$PORTS", "80"]
+        );
     }
 
     #[test]

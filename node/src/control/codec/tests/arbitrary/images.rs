@@ -16,7 +16,9 @@ use proptest::{
 
 use super::{digest, key, service_name, text};
 
-pub(super) fn with_layers() -> BoxedStrategy<(Vec<BuildImage>, Vec<(Digest, u64)>)> {
+type Layers = Vec<(Digest, u64)>;
+
+pub(super) fn with_layers() -> BoxedStrategy<(Vec<BuildImage>, Layers)> {
     let services = || btree_set(service_name(), 0..2);
     let one = (source(), services(), services(), option::of(image())).prop_map(
         |(source, services, init_steps, image)| BuildImage {

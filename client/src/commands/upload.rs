@@ -173,7 +173,7 @@ async fn send(
     uploaded
 }
 
-/// Of bytes on their way: `None` where nobody knows how many there will be.
+/// A progress bar for a transfer; `size` is `None` if the total is unknown.
 pub(super) fn bytes_meter(size: Option<u64>) -> ProgressBar {
     let bar = ProgressBar::with_draw_target(size, ProgressDrawTarget::stderr());
     let template = match size {

@@ -19,6 +19,7 @@ pub mod check;
 pub mod command;
 pub mod environment;
 pub mod event;
+pub mod format;
 pub mod frontend;
 pub mod goal;
 pub mod health;

@@ -19,6 +19,7 @@ use crate::{
     command::{Outcome, Rejection},
     environment::{Environment, Loaded},
     event::Event,
+    format::FormatLevel,
     frontend::{Desired, Frontend},
     ids::{
         AppName, BuildId, EnvironmentKey, FrontendId, LoadedKey, NodeId, ReleaseId, RequestId,
@@ -36,6 +37,7 @@ use crate::{
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct State {
     pub cluster: Cluster,
+    pub format: FormatLevel,
     pub backups: Backups,
     /// Log index of the last applied command.
     pub index: u64,

@@ -1,0 +1,94 @@
+//! Format levels: which commands and fields the log and the state may contain.
+//!
+//! A replica that skips a command or drops a field diverges. So a command is proposed only when the
+//! cluster has reached its level, and the level is raised only when every control node supports it
+//! (docs/compatibility.md).
+
+use std::fmt;
+
+use crate::{
+    Command, State,
+    command::Built,
+    manifest::{Manifest, RuntimeOptions, Service},
+};
+
+/// A version of the replicated data. Each level includes the lower ones.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct FormatLevel(pub u32);
+
+impl FormatLevel {
+    /// fleet 0.1.0.
+    pub const V1: Self = Self(1);
+    /// fleet 0.2.0.
+    pub const V2: Self = Self(2);
+    /// The highest level that this build supports.
+    pub const LATEST: Self = Self::V2;
+
+    /// The level that a node reported. Version 0.1.0 reports none, which arrives as 0.
+    #[must_use]
+    pub fn reported(level: u32) -> Self {
+        Self(level).max(Self::V1)
+    }
+
+    #[must_use]
+    pub fn is_supported(self) -> bool {
+        (Self::V1..=Self::LATEST).contains(&self)
+    }
+}
+
+impl Default for FormatLevel {
+    fn default() -> Self {
+        Self::V1
+    }
+}
+
+impl fmt::Display for FormatLevel {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
+impl State {
+    /// The level of the cluster. Every control node supports it, and it never decreases.
+    #[must_use]
+    pub fn format_level(&self) -> FormatLevel {
+        self.format
+    }
+}
+
+impl Command {
+    /// The lowest level that carries this command with all its fields.
+    #[must_use]
+    pub fn format_level(&self) -> FormatLevel {
+        match self {
+            Self::SetRegistry(_) | Self::RemoveRegistry { .. } => FormatLevel::V2,
+            Self::CreateBuild(build) if build.images.is_empty() && build.layers.is_empty() => {
+                build.manifest.format_level()
+            }
+            Self::CreateBuild(_) => FormatLevel::V2,
+            Self::ReportBuild(report)
+                if report.end == Built::Images
+                    || !report.images.is_empty()
+                    || !report.layers.is_empty() =>
+            {
+                FormatLevel::V2
+            }
+            _ => FormatLevel::V1,
+        }
+    }
+}
+
+impl Manifest {
+    pub(crate) fn format_level(&self) -> FormatLevel {
+        let needs_v2 = |service: &Service| {
+            let mut build = service.build.iter();
+            service.runtime != RuntimeOptions::default()
+                || build.any(|build| build.target.is_some() || !build.secrets.is_empty())
+        };
+        if self.services.values().any(needs_v2) {
+            FormatLevel::V2
+        } else {
+            FormatLevel::V1
+        }
+    }
+}

@@ -11,6 +11,7 @@ pub mod holder;
 mod image;
 pub mod manifest;
 pub mod telemetry;
+pub mod version;
 pub mod worker;
 
 // What all processes of a node stand on; a crate because the ingress, a crate of its own, does too.

@@ -13,6 +13,7 @@ use tempfile::TempDir;
 use crate::api::{Api, Keys};
 use crate::binaries::{Binaries, binaries};
 use crate::cli::{Cli, Output};
+use crate::clocks;
 use crate::netns::{Lan, Seat};
 use crate::node::Node;
 use crate::wait;
@@ -59,6 +60,13 @@ impl Cluster {
     pub async fn start_apart(count: usize) -> Result<Cluster> {
         let lan = Lan::create(count)?;
         Cluster::start_in(Self::unfounded(Some(lan))?, count).await
+    }
+
+    /// The same with wall clocks that [`clocks::set`] can step.
+    pub async fn start_with_clocks(count: usize) -> Result<Cluster> {
+        let mut cluster = Self::unfounded(None)?;
+        cluster.binaries.fleetd = clocks::patch(&cluster.binaries.fleetd, &cluster.path)?;
+        Cluster::start_in(cluster, count).await
     }
 
     /// One node whose data directory is below `parent`.

@@ -12,6 +12,7 @@ pub mod attack;
 pub mod binaries;
 pub mod census;
 pub mod cli;
+pub mod clocks;
 pub mod cluster;
 pub mod etcd;
 pub mod failover;

@@ -15,6 +15,7 @@ mod local;
 mod log;
 mod masking;
 mod node;
+mod problem;
 mod process;
 mod promotion;
 mod registry;

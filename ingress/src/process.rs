@@ -232,9 +232,15 @@ impl Ingress {
             let seen = proxy.routes.observed(now_ms(proxy.started));
             observe::page(&proxy.observer, &process, &seen, server.connections.len())
         };
+        let routes = Arc::clone(&self.proxy.routes);
+        // An ingress serves its last table without the control plane, so that is no condition.
+        let unready = move || match routes.known() {
+            true => Vec::new(),
+            false => vec!["no route table yet".to_owned()],
+        };
         AbortOnDropHandle::new(tokio::spawn(async move {
             tokio::select! {
-                () = fleet_metrics::serve(address, page) => {}
+                () = fleet_metrics::serve(address, page, unready) => {}
                 () = reached(&mut phase, Phase::Closing) => {}
             }
         }))

@@ -1,4 +1,4 @@
-//! Shows the page to whoever asks, at an address of its own.
+//! Serves the metrics page and the health checks of a process, at an address of its own.
 //!
 //! Nothing is asked of who asks: whoever reaches the address reads. So the settings have none by
 //! default, and say who reaches it (docs/operating.md).
@@ -23,6 +23,12 @@ use tokio::sync::Semaphore;
 /// Where the page is.
 pub const PATH: &str = "/metrics";
 
+/// Succeeds while the process responds.
+const LIVENESS: &str = "/healthz";
+
+/// Succeeds while the process can do its work.
+const READINESS: &str = "/readyz";
+
 /// What the page says of itself.
 pub const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
@@ -35,8 +41,14 @@ const AT_ONCE: usize = 8;
 
 /// Shows what `page` writes at `address`, for as long as it is polled. An address that cannot be bound
 /// is said, and tried again: figures are never a reason for a process to end.
-pub async fn serve(address: SocketAddr, page: impl Fn() -> String + Send + Sync + 'static) {
-    let page = Arc::new(page);
+///
+/// `unready` returns the reasons why the process is not ready, if any.
+pub async fn serve(
+    address: SocketAddr,
+    page: impl Fn() -> String + Send + Sync + 'static,
+    unready: impl Fn() -> Vec<String> + Send + Sync + 'static,
+) {
+    let respond = Arc::new(move |request: Request<Incoming>| answer(&request, &page, &unready));
     let listener = bound(address).await;
     let places = Arc::new(Semaphore::new(AT_ONCE));
     let mut connections = tokio::task::JoinSet::new();
@@ -47,10 +59,10 @@ pub async fn serve(address: SocketAddr, page: impl Fn() -> String + Send + Sync 
         while connections.try_join_next().is_some() {}
         match listener.accept().await {
             Ok((stream, _)) => {
-                let page = Arc::clone(&page);
+                let respond = Arc::clone(&respond);
                 connections.spawn(async move {
                     // Who leaves early has no figures, and that is all.
-                    let _ = tokio::time::timeout(TIME, show(stream, page.as_ref())).await;
+                    let _ = tokio::time::timeout(TIME, show(stream, respond.as_ref())).await;
                     drop(place);
                 });
             }
@@ -80,9 +92,12 @@ async fn bound(address: SocketAddr) -> TcpListener {
 }
 
 /// One request on a connection; the next one makes another.
-async fn show(stream: TcpStream, page: &impl Fn() -> String) -> io::Result<()> {
+async fn show(
+    stream: TcpStream,
+    respond: &impl Fn(Request<Incoming>) -> Response<Full<Bytes>>,
+) -> io::Result<()> {
     let service = service_fn(|request: Request<Incoming>| {
-        std::future::ready(Ok::<_, Infallible>(answer(&request, page)))
+        std::future::ready(Ok::<_, Infallible>(respond(request)))
     });
     http1::Builder::new()
         .timer(TokioTimer::new())
@@ -92,11 +107,23 @@ async fn show(stream: TcpStream, page: &impl Fn() -> String) -> io::Result<()> {
         .map_err(io::Error::other)
 }
 
-fn answer<B>(request: &Request<B>, page: &impl Fn() -> String) -> Response<Full<Bytes>> {
+fn answer<B>(
+    request: &Request<B>,
+    page: &impl Fn() -> String,
+    unready: &impl Fn() -> Vec<String>,
+) -> Response<Full<Bytes>> {
     let (status, text) = match (request.method(), request.uri().path()) {
         (&Method::GET | &Method::HEAD, PATH) => (StatusCode::OK, page()),
-        (_, PATH) => (StatusCode::METHOD_NOT_ALLOWED, String::new()),
-        _ => (StatusCode::NOT_FOUND, format!("Figures are at {PATH}.\n")),
+        (&Method::GET | &Method::HEAD, LIVENESS) => (StatusCode::OK, "ok\n".to_owned()),
+        (&Method::GET | &Method::HEAD, READINESS) => match unready().as_slice() {
+            [] => (StatusCode::OK, "ok\n".to_owned()),
+            reasons => (StatusCode::SERVICE_UNAVAILABLE, reasons.join("\n") + "\n"),
+        },
+        (_, PATH | LIVENESS | READINESS) => (StatusCode::METHOD_NOT_ALLOWED, String::new()),
+        _ => (
+            StatusCode::NOT_FOUND,
+            format!("Try {PATH}, {LIVENESS} or {READINESS}.\n"),
+        ),
     };
     let mut response = Response::new(Full::from(text));
     *response.status_mut() = status;
@@ -132,10 +159,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_page_is_at_one_path_and_read_only() {
+    async fn metrics_and_health_checks_are_served_read_only() {
         let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let address = taken.local_addr().unwrap();
-        let served = tokio::spawn(serve(address, || "a 1\n".to_owned()));
+        let served = tokio::spawn(serve(
+            address,
+            || "a 1\n".to_owned(),
+            || vec!["starting".to_owned()],
+        ));
         // Somebody else has the address, and lets go of it.
         tokio::task::yield_now().await;
         drop(taken);
@@ -147,6 +178,11 @@ mod tests {
         assert!(elsewhere.starts_with("HTTP/1.1 404"), "{elsewhere}");
         let posted = ask(address, "POST /metrics").await;
         assert!(posted.starts_with("HTTP/1.1 405"), "{posted}");
+        let live = ask(address, "HEAD /healthz").await;
+        assert!(live.starts_with("HTTP/1.1 200"), "{live}");
+        let ready = ask(address, "GET /readyz").await;
+        assert!(ready.starts_with("HTTP/1.1 503"), "{ready}");
+        assert!(ready.ends_with("\r\n\r\nstarting\n"), "{ready}");
         served.abort();
     }
 }

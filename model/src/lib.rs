@@ -37,6 +37,7 @@ pub mod rollout;
 pub mod route;
 pub mod scaling;
 pub mod state;
+pub mod status;
 pub mod time;
 pub mod trust;
 

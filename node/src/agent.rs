@@ -16,6 +16,7 @@ mod progress;
 mod ready;
 mod recover;
 mod restore;
+mod status;
 mod tenants;
 
 use std::os::unix::fs::DirBuilderExt as _;
@@ -30,6 +31,7 @@ pub use self::halt::stop;
 use self::lock::Lock;
 use self::tenants::Tenants;
 use crate::config::{Identity, Node, Paths, Seat, Settings};
+use crate::status::Alarms;
 use crate::{holder, telemetry, trust, worker};
 
 /// What all parts of the agent share.
@@ -38,6 +40,7 @@ struct Agent {
     paths: Paths,
     holder: holder::Client,
     tenants: Tenants,
+    alarms: Alarms,
     /// `None` while the node belongs to no cluster.
     node: watch::Sender<Option<Arc<Node>>>,
     /// Why the cluster wants nothing of this node, while that is so.
@@ -73,6 +76,7 @@ pub async fn run(settings: Settings) -> anyhow::Result<()> {
         node: watch::Sender::new(node),
         refused: watch::Sender::default(),
         changing: Mutex::default(),
+        alarms: Alarms::default(),
     });
     let local = local::serve(agent.clone())?;
     if agent.settings.dev && agent.node.borrow().is_none() {
@@ -126,7 +130,8 @@ async fn live(agent: &Agent) -> anyhow::Result<()> {
         );
         tokio::select! {
             changed = identity.changed() => changed?,
-            ended = agent.tenants.keep(&node) => ended?,
+            ended = agent.tenants.keep(&node, &agent.alarms) => ended?,
+            () = status::publish(&node, &agent.alarms) => {}
             () = trust::keep(&node) => {}
             ended = work(agent, &node) => ended?,
         }

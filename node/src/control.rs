@@ -23,6 +23,7 @@ mod guard;
 mod guesses;
 mod membership;
 mod metrics;
+mod monitor;
 mod reconciler;
 mod refusal;
 mod registries;
@@ -83,6 +84,7 @@ pub async fn run(node: &config::Node) -> anyhow::Result<()> {
         tokio::spawn(backups::run(context.clone(), stopped.clone())),
         tokio::spawn(certificates::run(context.clone(), stopped.clone())),
         tokio::spawn(acme::run(context.clone(), stopped)),
+        tokio::spawn(monitor::run(context.clone())),
         tokio::spawn(metrics::run(context.clone())),
         tokio::spawn(node.trust.clone().watch(paths)),
     ];

@@ -10,6 +10,7 @@ pub mod framed;
 pub mod holder;
 mod image;
 pub mod manifest;
+mod status;
 pub mod telemetry;
 pub mod version;
 pub mod worker;

@@ -8,7 +8,11 @@ use clap::{Args, Subcommand};
 #[derive(Debug, Subcommand)]
 pub enum ClusterVerb {
     /// Leader, members, indices and what is wrong
-    Status,
+    Status {
+        /// Exit with 1 if there is a problem (for monitoring)
+        #[arg(long)]
+        check: bool,
+    },
     /// Write the whole state of the cluster to a file, or have it done by schedule
     Backup(BackupArgs),
     /// Found a cluster with this machine as its first node, from a backup

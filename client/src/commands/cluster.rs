@@ -9,6 +9,7 @@ use fleet_proto::v1::{ClusterStatusRequest, RotateAuthorityRequest};
 
 use crate::args::{BackupArgs, BackupVerb, CaVerb, ClusterVerb};
 use crate::connection::Connection;
+use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::output::escape;
 use crate::session::Session;
@@ -16,7 +17,7 @@ use crate::view::ClusterView;
 
 pub(super) async fn run(session: &mut Session, verb: ClusterVerb) -> Result<(), Failure> {
     match verb {
-        ClusterVerb::Status => status(session).await,
+        ClusterVerb::Status { check } => status(session, check).await,
         ClusterVerb::Ca(CaVerb::Rotate) => rotate(session).await,
         ClusterVerb::Backup(BackupArgs {
             verb: Some(BackupVerb::Schedule { every, keep, dir }),
@@ -55,7 +56,7 @@ async fn rotate(session: &mut Session) -> Result<(), Failure> {
     })
 }
 
-async fn status(session: &mut Session) -> Result<(), Failure> {
+async fn status(session: &mut Session, check: bool) -> Result<(), Failure> {
     let connection = session.connection().await?;
     let answer = connection
         .read(ClusterStatusRequest {}, |c, r| async move {
@@ -64,5 +65,13 @@ async fn status(session: &mut Session) -> Result<(), Failure> {
         .await?;
     session
         .console
-        .result(&ClusterView::from(&answer), ClusterView::text)
+        .result(&ClusterView::from(&answer), ClusterView::text)?;
+    if !check || answer.problems.is_empty() {
+        return Ok(());
+    }
+    let what = match answer.problems.len() {
+        1 => "the cluster has 1 problem".to_owned(),
+        count => format!("the cluster has {count} problems"),
+    };
+    Err(Failure::new(Exit::Failed, "UNHEALTHY", what))
 }

@@ -1,8 +1,9 @@
 use fleet_proto::v1::{ClusterMember, ClusterStatusResponse, RaftRole};
 use serde::Serialize;
 
+use super::problem::{self, ProblemView};
 use super::word;
-use crate::output::{Align, Block, Columns, escape};
+use crate::output::{Align, Block, Columns};
 
 /// `cluster status`.
 #[derive(Debug, Serialize)]
@@ -18,12 +19,14 @@ pub(crate) struct ClusterView {
     state_hash: String,
     route_generation: u64,
     version: String,
+    format_level: u32,
     ca_fingerprints: Vec<String>,
     rotation: String,
     generation: u64,
     restored_from: String,
     members: Vec<MemberView>,
     problems: Vec<String>,
+    problem_details: Vec<ProblemView>,
 }
 
 #[derive(Debug, Serialize)]
@@ -61,12 +64,14 @@ impl From<&ClusterStatusResponse> for ClusterView {
             state_hash: status.state_hash.clone(),
             route_generation: status.route_generation,
             version: status.version.clone(),
+            format_level: status.format_level.max(1),
             ca_fingerprints: status.authorities.clone(),
             rotation: status.rotation.clone(),
             generation: status.generation,
             restored_from: status.restored_from.clone(),
             members: status.members.iter().map(MemberView::from).collect(),
             problems: status.problems.clone(),
+            problem_details: status.problem_details.iter().map(Into::into).collect(),
         }
     }
 }
@@ -97,6 +102,7 @@ impl ClusterView {
         if !self.rotation.is_empty() {
             block.row("ca rotation", &*self.rotation);
         }
+        block.row("format level", self.format_level.to_string());
         block.row("route generation", self.route_generation.to_string());
         block.row(
             "answered by",
@@ -123,13 +129,7 @@ impl ClusterView {
                 matched,
             ]);
         }
-        let mut out = format!("{}\nMembers:\n{}", block.render(), members.render());
-        if !self.problems.is_empty() {
-            out.push_str("\nProblems:\n");
-            self.problems
-                .iter()
-                .for_each(|p| out.push_str(&format!(" - {}\n", escape(p))));
-        }
-        out
+        let out = format!("{}\nMembers:\n{}", block.render(), members.render());
+        out + &problem::section(&self.problem_details, &self.problems)
     }
 }

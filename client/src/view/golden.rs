@@ -243,7 +243,7 @@ fn apps_and_processes() {
 }
 
 #[test]
-fn nodes_and_the_cluster() {
+fn nodes() {
     let node = Node {
         id: 2,
         name: "b".to_owned(),
@@ -257,6 +257,7 @@ fn nodes_and_the_cluster() {
         version: "0.1.0".to_owned(),
         labels: [("zone".to_owned(), "a".to_owned())].into(),
         vote: String::new(),
+        ..Node::default()
     };
     assert_snapshot!(
         "node_list",
@@ -313,7 +314,10 @@ fn nodes_and_the_cluster() {
         "node_describe_drained",
         NodeDescriptionView::from(&drained).text()
     );
+}
 
+#[test]
+fn cluster_status() {
     let status = ClusterStatusResponse {
         cluster_id: "c0ffee".to_owned(),
         node_id: 1,
@@ -323,6 +327,7 @@ fn nodes_and_the_cluster() {
         committed_index: 120,
         applied_index: 120,
         snapshot_index: 100,
+        format_level: 2,
         state_hash: "deadbeef".to_owned(),
         route_generation: 12,
         members: vec![ClusterMember {
@@ -332,7 +337,13 @@ fn nodes_and_the_cluster() {
             raft_role: RaftRole::Voter.into(),
             matched_index: 120,
         }],
-        problems: vec!["node 3 is lost".to_owned()],
+        problems: vec!["node c: disk full".to_owned(), "node 3 is lost".to_owned()],
+        problem_details: vec![fleet_proto::v1::Problem {
+            node_id: 3,
+            kind: "DISK_FULL".to_owned(),
+            message: "node c: disk full".to_owned(),
+            since: at("2015-06-09 01:55:25Z"),
+        }],
         generation: 0,
         restored_from: String::new(),
         version: "0.1.0".to_owned(),

@@ -94,6 +94,7 @@ pub(crate) struct LocalView {
     certificate_until: String,
     #[serde(skip_serializing_if = "String::is_empty")]
     refused: String,
+    problems: Vec<String>,
     version: String,
     data_dir: String,
     processes: Vec<LocalProcessView>,
@@ -131,6 +132,7 @@ impl From<&LocalStatusResponse> for LocalView {
             certificate_expires: rfc3339(status.certificate_expires.as_ref()),
             certificate_until: stamp(status.certificate_expires.as_ref()),
             refused: status.refused.clone(),
+            problems: status.problems.clone(),
             version: status.version.clone(),
             data_dir: status.data_dir.clone(),
             processes: status
@@ -156,6 +158,9 @@ impl LocalView {
             block.row("certificate until", &*self.certificate_until);
             if !self.refused.is_empty() {
                 block.row("refused", &*self.refused);
+            }
+            for problem in &self.problems {
+                block.row("problem", &**problem);
             }
         } else {
             block.row(

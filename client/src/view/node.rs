@@ -5,6 +5,7 @@ use fleet_proto::v1::{
 };
 use serde::Serialize;
 
+use super::problem::{self, ProblemView};
 use super::word;
 use crate::output::{Align, Block, Columns, escape, rfc3339, stamp};
 
@@ -28,6 +29,8 @@ struct NodeView {
     vote: String,
     last_seen: Option<String>,
     joined: Option<String>,
+    clock_offset_ms: Option<i64>,
+    problem_details: Vec<ProblemView>,
     #[serde(skip)]
     last_seen_text: String,
     #[serde(skip)]
@@ -50,6 +53,8 @@ impl From<&Node> for NodeView {
             vote: node.vote.clone(),
             last_seen: rfc3339(node.last_seen.as_ref()),
             joined: rfc3339(node.joined.as_ref()),
+            clock_offset_ms: node.clock_offset_ms,
+            problem_details: node.problem_details.iter().map(Into::into).collect(),
             last_seen_text: stamp(node.last_seen.as_ref()),
             joined_text: stamp(node.joined.as_ref()),
         }
@@ -71,6 +76,7 @@ impl NodeList {
             ("frontends", Align::Right),
             ("address", Align::Left),
             ("last seen", Align::Left),
+            ("version", Align::Left),
         ]);
         for node in &self.0 {
             table.row(vec![
@@ -82,9 +88,11 @@ impl NodeList {
                 node.frontends.to_string(),
                 node.address.clone(),
                 node.last_seen_text.clone(),
+                node.version.clone(),
             ]);
         }
-        table.render()
+        let problems = self.0.iter().flat_map(|node| &node.problem_details);
+        table.render() + &problem::section(problems, &[])
     }
 }
 
@@ -203,13 +211,7 @@ impl NodeDescriptionView {
                 .iter()
                 .for_each(|left| out.push_str(&format!(" - {}\n", escape(left))));
         }
-        if !self.problems.is_empty() {
-            out.push_str("\nProblems:\n");
-            self.problems
-                .iter()
-                .for_each(|p| out.push_str(&format!(" - {}\n", escape(p))));
-        }
-        out
+        out + &problem::section(&self.node.problem_details, &self.problems)
     }
 
     fn properties(&self) -> Block {
@@ -242,6 +244,9 @@ impl NodeDescriptionView {
         block.row("version", &*node.version);
         block.row("joined", &*node.joined_text);
         block.row("last seen", &*node.last_seen_text);
+        if let Some(offset) = node.clock_offset_ms {
+            block.row("clock offset", format!("{offset:+} ms"));
+        }
         block.row("certificate until", &*self.certificate_until);
         block.row("frontends", node.frontends.to_string());
         block.row(

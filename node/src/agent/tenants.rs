@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use fleet_model::node::Role;
+use fleet_model::status::ProblemKind;
 use sha2::{Digest as _, Sha256};
 use tokio::sync::Mutex;
 
@@ -14,6 +15,7 @@ use crate::config::{Node, write_atomic};
 use crate::holder::{
     self, EventKind, Limits, ProcessEvent, ProcessId, ProcessInfo, ProcessSpec, Refusal, Restart,
 };
+use crate::status::Alarms;
 
 /// For control to hand leadership over and close its log.
 const CONTROL_GRACE: Duration = Duration::from_secs(10);
@@ -58,7 +60,7 @@ impl Tenants {
     }
 
     /// Keeps the tenants of `node` running until dropped; dropped, they go on.
-    pub(super) async fn keep(&self, node: &Node) -> anyhow::Result<()> {
+    pub(super) async fn keep(&self, node: &Node, alarms: &Alarms) -> anyhow::Result<()> {
         loop {
             // Events first, then the look: nothing that happens in between is missed. The stream
             // ends with the holder, and asking again starts a new one.
@@ -68,11 +70,14 @@ impl Tenants {
                         tracing::error!(
                             "the processes of this node could not be started: {error:#}"
                         );
+                        alarms.raise(ProblemKind::StartFailed, format!("{error:#}"));
                         tokio::time::sleep(RETRY).await;
                         continue;
                     }
+                    alarms.clear(ProblemKind::StartFailed);
                     while let Some(event) = events.recv().await {
                         tell(&event);
+                        super::status::record(alarms, &event);
                     }
                     tracing::warn!("lost the holder; looking for it");
                 }

@@ -17,6 +17,7 @@ mod logs;
 mod membership;
 mod nodes;
 mod page;
+mod problems;
 mod processes;
 mod progress;
 mod registries;

@@ -9,10 +9,11 @@ use fleet_model::{
 };
 use tokio::sync::watch;
 
-use super::{board::Board, codec};
+use super::{board::Board, codec, monitor::Monitor};
 use crate::{
     blobs, clock, config,
     consensus::{self, ProposeError, ReadError},
+    status::Alarms,
 };
 
 /// How long a proposal may take before its outcome is called unknown.
@@ -26,6 +27,9 @@ pub(crate) struct Context {
     pub(crate) state: watch::Receiver<State>,
     /// What the leader hears; empty elsewhere.
     pub(crate) board: Board,
+    pub(crate) monitor: Monitor,
+    /// Problems of this process. Each makes `/readyz` fail.
+    pub(crate) alarms: Alarms,
     /// What the leader's last plan waits for; empty elsewhere.
     pub(crate) waiting: watch::Sender<Arc<Vec<Waiting>>>,
     pub(crate) blobs: blobs::Store,
@@ -69,6 +73,8 @@ impl Context {
             consensus,
             state,
             board: Board::default(),
+            monitor: Monitor::default(),
+            alarms: Alarms::default(),
             waiting,
             blobs,
             clock,

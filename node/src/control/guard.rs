@@ -136,6 +136,10 @@ const RULES: &[Rule] = &[
         admitted: Admitted::Nodes(&Role::ALL),
     },
     Rule {
+        path: "/fleet.internal.NodeReports/",
+        admitted: Admitted::Nodes(&Role::ALL),
+    },
+    Rule {
         path: "/fleet.internal.WorkerSessions/",
         admitted: Admitted::Nodes(&[Role::Worker]),
     },

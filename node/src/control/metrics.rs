@@ -89,6 +89,7 @@ pub(super) async fn run(context: Arc<Context>) {
         return;
     };
     let process = Process::begins();
+    let alarms = context.alarms.clone();
     let page = move || {
         let consensus = &context.consensus;
         let told = Consensus {
@@ -99,7 +100,7 @@ pub(super) async fn run(context: Arc<Context>) {
         };
         page(&told, &context.snapshot(), &process)
     };
-    fleet_metrics::serve(address(ingress), page).await;
+    fleet_metrics::serve(address(ingress), page, move || alarms.details()).await;
 }
 
 fn page(consensus: &Consensus, state: &State, process: &Process) -> String {

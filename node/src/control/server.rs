@@ -15,7 +15,7 @@ use tonic_health::{
     server::HealthReporter,
 };
 
-use super::{Context, api, guard::Guard, sessions};
+use super::{Context, api, guard::Guard, monitor, sessions};
 use crate::blobs;
 
 /// Largest message taken. Uploads come in chunks, lists in pages, and consensus caps its own.
@@ -44,6 +44,7 @@ pub(super) async fn run(
     let routes = api::routes(&context)
         .add_service(sessions::workers(context.clone()))
         .add_service(sessions::ingresses(context.clone()))
+        .add_service(monitor::service(context.clone()))
         .add_service(BlobsServer::new(blobs::server::Service::new(
             context.blobs.clone(),
         )))

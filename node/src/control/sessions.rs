@@ -82,7 +82,7 @@ async fn removed(context: &Context, node: NodeId) -> Status {
 }
 
 /// Whose certificate a session was opened with. The guard lets nobody come so far without one.
-fn shown<M>(request: &Request<M>) -> Result<u64, Status> {
+pub(super) fn shown<M>(request: &Request<M>) -> Result<u64, Status> {
     let peer = request.extensions().get::<Caller>();
     peer.and_then(|caller| caller.peer.as_ref())
         .map(|peer| peer.name.node)

@@ -8,11 +8,11 @@ use fleet_model::{Command, State, ids::EnvironmentName, node::Role};
 use fleet_proto::v1::{self, cluster_server::Cluster};
 use tonic::{Request, Response, Status};
 
-use super::{ACTOR, message, request_id, resolve};
+use super::{ACTOR, message, problems, request_id, resolve};
 use crate::control::{
     Context,
     authority::fingerprints,
-    codec, membership,
+    codec, membership, monitor,
     refusal::{detail, refused, unread, with_detail},
 };
 
@@ -74,7 +74,8 @@ impl Cluster for Api {
         let members = state.nodes_with(Role::Control).map(member).collect();
         let hash = codec::hash(&state);
         let leader = leadership.leader;
-        let problem = leader.is_none().then(|| "no control node leads".to_owned());
+        let found = monitor::problems(&self.0);
+        let found: Vec<_> = found.iter().map(|p| problems::show(&state, p)).collect();
         let applied = *self.0.consensus.applied().borrow();
         Ok(Response::new(v1::ClusterStatusResponse {
             cluster_id: state.cluster.id.clone(),
@@ -84,11 +85,13 @@ impl Cluster for Api {
             term: leadership.term,
             committed_index: applied,
             applied_index: applied,
-            snapshot_index: 0,
+            snapshot_index: self.0.consensus.snapshot_index().unwrap_or_default(),
             state_hash: hash.iter().map(|byte| format!("{byte:02x}")).collect(),
             route_generation: state.generation,
             members,
-            problems: problem.into_iter().collect(),
+            format_level: state.format_level().0,
+            problems: found.iter().map(|p| p.message.clone()).collect(),
+            problem_details: found,
             version: env!("CARGO_PKG_VERSION").to_owned(),
             authorities: fingerprints(&state)
                 .map(|(_, print)| print.to_string())

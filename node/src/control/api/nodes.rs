@@ -2,22 +2,30 @@
 
 mod change;
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use fleet_model::{
     State,
     command::NodeChange,
+    ids::NodeId,
     node::{Lease, Node, Role, Vote},
     plan::{drain, placement::capacity::Requested},
+    status::{Problem, Source},
     time::Millis,
 };
 use fleet_proto::v1::{self, CapabilityLevel, NodeRole, NodeState, nodes_server::Nodes};
 use tonic::{Request, Response, Status};
 
-use super::{instant, message, page, resolve};
-use crate::control::{Context, forward, membership, refusal::unread};
+use super::{instant, message, page, problems, resolve};
+use crate::control::{Context, forward, membership, monitor, refusal::unread};
 
 pub(crate) struct Api(pub(super) Arc<Context>);
+
+/// The live status of all nodes, evaluated once per call.
+struct Health {
+    problems: Vec<Problem>,
+    clock_offsets: BTreeMap<NodeId, i64>,
+}
 
 #[tonic::async_trait]
 impl Nodes for Api {
@@ -34,10 +42,11 @@ impl Nodes for Api {
             return client.list(asked).await.map_err(forward::relayed);
         }
         let state = self.0.read(asked.stale).await.map_err(unread)?;
+        let health = self.health(&state);
         let rows = state
             .nodes
             .values()
-            .map(|n| (page::key(n.id.0), self.node(&state, n)));
+            .map(|n| (page::key(n.id.0), self.node(&state, &health, n)));
         let (nodes, next_page_token) = page::cut(rows, asked.page_size, &asked.page_token);
         Ok(Response::new(v1::ListNodesResponse {
             nodes,
@@ -130,8 +139,24 @@ impl Nodes for Api {
 }
 
 impl Api {
-    fn node(&self, state: &State, node: &Node) -> v1::Node {
-        let facts = node.facts.as_ref();
+    fn health(&self, state: &State) -> Health {
+        Health {
+            problems: monitor::problems(&self.0),
+            clock_offsets: monitor::clock_offsets(&self.0, state),
+        }
+    }
+
+    fn node(&self, state: &State, health: &Health, node: &Node) -> v1::Node {
+        let found = || health.problems.iter().filter(|p| p.node == Some(node.id));
+        let degraded = found().any(|problem| problem.kind.degrades_node());
+        let build = |source| Some(self.0.monitor.report(node.id, source)?.build);
+        let build = build(Source::Control).or_else(|| build(Source::Agent));
+        // Only workers have a lease.
+        let lease = match build.is_some() && !node.has(Role::Worker) {
+            true => Lease::Ready,
+            false => node.lease,
+        };
+        let version = build.or_else(|| Some(node.facts.as_ref()?.version.clone()));
         v1::Node {
             id: node.id.0,
             name: node.name.clone(),
@@ -141,12 +166,14 @@ impl Api {
                 .iter()
                 .map(|role| role_of(*role).into())
                 .collect(),
-            state: state_of(node).into(),
+            state: state_of(node, lease, degraded).into(),
             raft_role: membership::raft_role(&self.0, node.id).into(),
             last_seen: self.0.board.worker_heard(node.id).map(instant),
             joined: Some(instant(node.joined)),
             frontends: state.frontends_on(node.id).count() as u32,
-            version: facts.map(|facts| facts.version.clone()).unwrap_or_default(),
+            version: version.unwrap_or_default(),
+            problem_details: found().map(|p| problems::show(state, p)).collect(),
+            clock_offset_ms: health.clock_offsets.get(&node.id).copied(),
             labels: node.labels.clone(),
             vote: match node.vote {
                 Vote::Automatic => String::new(),
@@ -171,9 +198,13 @@ impl Api {
         let advisory = facts
             .capabilities
             .iter()
-            .filter(|capability| !capability.enforced);
+            .filter(|capability| !capability.enforced)
+            .map(|c| format!("{} is advisory: {}", c.name, c.detail));
+        let shown = self.node(state, &self.health(state), node);
+        let messages = shown.problem_details.iter().map(|p| p.message.clone());
+        let problems = messages.chain(advisory).collect();
         v1::NodeDescription {
-            node: Some(self.node(state, node)),
+            node: Some(shown),
             hostname: node.name.clone(),
             architecture: node.architecture.clone(),
             kernel: String::new(),
@@ -181,9 +212,7 @@ impl Api {
             memory_bytes: facts.memory_bytes,
             cpu_millicores_placed: u32::try_from(requested.cpu_millicores).unwrap_or(u32::MAX),
             memory_bytes_placed: requested.memory_bytes,
-            problems: advisory
-                .map(|c| format!("{} is advisory: {}", c.name, c.detail))
-                .collect(),
+            problems,
             capabilities: facts.capabilities.iter().map(capability).collect(),
             ingress: ingress.map(|(facts, connected)| v1::IngressState {
                 applied_generation: facts.applied,
@@ -223,11 +252,12 @@ pub(super) fn role_of(role: Role) -> NodeRole {
     }
 }
 
-fn state_of(node: &Node) -> NodeState {
-    match (node.draining, node.lease) {
+fn state_of(node: &Node, lease: Lease, degraded: bool) -> NodeState {
+    match (node.draining, lease) {
         (_, Lease::Lost) => NodeState::Lost,
         (true, _) if node.leaving => NodeState::Leaving,
         (true, _) => NodeState::Draining,
+        (_, Lease::New | Lease::Ready) if degraded => NodeState::Degraded,
         (_, Lease::New) => NodeState::Joining,
         (_, Lease::Ready) => NodeState::Ready,
         (_, Lease::Suspect) => NodeState::Suspect,

@@ -184,6 +184,7 @@ fn a_certificate_opens_what_its_roles_need() {
         (APPS, true, false),
         (UPLOAD, true, true),
         (REFLECT, true, false),
+        ("/fleet.internal.NodeReports/Publish", true, true),
         ("/fleet.internal.Unheard/Of", true, false),
     ] {
         for (peer, admitted) in [(&control, by_control), (&worker, by_worker)] {

@@ -1,0 +1,47 @@
+use fleet_proto::v1::Problem;
+use serde::Serialize;
+
+use crate::output::{escape, rfc3339, stamp};
+
+#[derive(Debug, Serialize)]
+pub(super) struct ProblemView {
+    node_id: u64,
+    kind: String,
+    message: String,
+    since: Option<String>,
+    #[serde(skip)]
+    since_text: String,
+}
+
+impl From<&Problem> for ProblemView {
+    fn from(problem: &Problem) -> Self {
+        Self {
+            node_id: problem.node_id,
+            kind: problem.kind.clone(),
+            message: problem.message.clone(),
+            since: rfc3339(problem.since.as_ref()),
+            since_text: stamp(problem.since.as_ref()),
+        }
+    }
+}
+
+/// The `Problems:` section: `details`, then the other `messages`. Empty if there are none.
+pub(super) fn section<'a>(
+    details: impl IntoIterator<Item = &'a ProblemView>,
+    messages: &[String],
+) -> String {
+    let mut others: Vec<_> = messages.iter().collect();
+    let mut lines = String::new();
+    for problem in details {
+        others.retain(|message| **message != problem.message);
+        let (message, since) = (escape(&problem.message), &problem.since_text);
+        lines += &format!(" - {message} (since {since})\n");
+    }
+    for message in others {
+        lines += &format!(" - {}\n", escape(message));
+    }
+    if !lines.is_empty() {
+        lines.insert_str(0, "\nProblems:\n");
+    }
+    lines
+}

@@ -1,0 +1,153 @@
+//! The live status of nodes, and what counts as a problem.
+//!
+//! None of it is in the log: it is needed most when nothing can be committed.
+
+mod monitor;
+mod replication;
+#[cfg(test)]
+mod tests;
+
+pub use self::monitor::{Monitor, View};
+pub use self::replication::Follower;
+use crate::{Time, ids::NodeId, node::LOST_AFTER, time::Millis};
+
+/// Time between two reports of a process.
+pub const REPORT_INTERVAL: Millis = Millis::seconds(2);
+
+/// Longer than an election or the restart of a process.
+const GRACE: Millis = Millis::seconds(5);
+
+/// The process that sent a report.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Source {
+    Agent,
+    Control,
+}
+
+/// What a process reports to every control node.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Report {
+    /// Version and commit.
+    pub build: String,
+    /// The highest format level that the process supports.
+    pub format_level: u32,
+    /// Its wall clock.
+    pub clock: Time,
+    pub disk: Option<Disk>,
+    /// Its own problems. The leader adds those that only it can detect.
+    pub problems: Vec<Problem>,
+}
+
+/// The file system of the data directory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Disk {
+    pub free_bytes: u64,
+    pub total_bytes: u64,
+}
+
+impl Disk {
+    /// A file system without a size limit reports a total of zero.
+    #[must_use]
+    pub fn is_full(self) -> bool {
+        self.total_bytes > 0 && self.free_bytes < 16 << 20
+    }
+}
+
+/// A condition that makes `cluster status --check` fail.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Problem {
+    /// `None` for the cluster as a whole.
+    pub node: Option<NodeId>,
+    pub kind: ProblemKind,
+    pub detail: String,
+    /// How long it has lasted. Not a timestamp, because the clock may be the problem.
+    pub age: Millis,
+}
+
+impl Problem {
+    fn new(node: NodeId, kind: ProblemKind, detail: impl Into<String>) -> Self {
+        Self {
+            node: Some(node),
+            kind,
+            detail: detail.into(),
+            age: Millis(0),
+        }
+    }
+}
+
+/// Explained in docs/monitoring.md.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum ProblemKind {
+    NoLeader,
+    NotFollowing,
+    NoQuorum,
+    StateDiverged,
+    LogDamaged,
+    AgentLost,
+    IngressLost,
+    StartFailed,
+    ControlFailed,
+    IngressFailed,
+    DiskFull,
+    ClockOffset,
+    /// Reported by a newer version.
+    Other,
+}
+
+impl ProblemKind {
+    const NAMES: [(Self, &'static str); 12] = [
+        (Self::NoLeader, "NO_LEADER"),
+        (Self::NotFollowing, "NOT_FOLLOWING"),
+        (Self::NoQuorum, "NO_QUORUM"),
+        (Self::StateDiverged, "STATE_DIVERGED"),
+        (Self::LogDamaged, "LOG_DAMAGED"),
+        (Self::AgentLost, "AGENT_LOST"),
+        (Self::IngressLost, "INGRESS_LOST"),
+        (Self::StartFailed, "START_FAILED"),
+        (Self::ControlFailed, "CONTROL_FAILED"),
+        (Self::IngressFailed, "INGRESS_FAILED"),
+        (Self::DiskFull, "DISK_FULL"),
+        (Self::ClockOffset, "CLOCK_OFFSET"),
+    ];
+
+    #[must_use]
+    pub fn as_str(self) -> &'static str {
+        let found = Self::NAMES.iter().find(|(kind, _)| *kind == self);
+        found.map_or("OTHER", |(_, name)| name)
+    }
+
+    #[must_use]
+    pub fn parse(text: &str) -> Self {
+        let found = Self::NAMES.iter().find(|(_, name)| *name == text);
+        found.map_or(Self::Other, |(kind, _)| *kind)
+    }
+
+    /// Whether only the leader can detect it.
+    #[must_use]
+    pub fn needs_leader(self) -> bool {
+        matches!(self, Self::NotFollowing | Self::IngressLost)
+    }
+
+    /// Whether the node fails in one of its roles, so that it must not be shown as ready.
+    #[must_use]
+    pub fn degrades_node(self) -> bool {
+        matches!(
+            self,
+            Self::NotFollowing
+                | Self::NoQuorum
+                | Self::StateDiverged
+                | Self::LogDamaged
+                | Self::IngressLost
+        )
+    }
+
+    /// How long the condition must last before it is reported.
+    fn grace(self) -> Millis {
+        match self {
+            // A delayed report looks like a clock that is behind.
+            Self::NotFollowing | Self::NoQuorum | Self::ClockOffset => GRACE,
+            Self::AgentLost | Self::IngressLost => LOST_AFTER,
+            _ => Millis(0),
+        }
+    }
+}

@@ -1,0 +1,248 @@
+//! Derives the problems of the cluster from what one control node knows.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{
+    Follower, Problem, ProblemKind, Report, Source,
+    replication::{Lag, Progress},
+};
+use crate::{
+    State,
+    ids::NodeId,
+    node::{LOST_AFTER, Lease, Node, Role},
+    time::Millis,
+};
+
+/// A report that is older is ignored.
+const REPORT_LIFETIME: Millis = Millis::seconds(10);
+
+/// A problem that returns within this time keeps its age, as it does after a change of leader.
+const RECURRENCE: Millis = Millis::seconds(10);
+
+/// Far more than the error of NTP or the transit time of a report.
+const MAX_CLOCK_OFFSET: Millis = Millis::seconds(5);
+
+/// What a control node observes directly.
+#[derive(Clone, Debug)]
+pub struct View {
+    pub own: NodeId,
+    pub leader: Option<NodeId>,
+    /// Used on the leader only.
+    pub followers: BTreeMap<NodeId, Follower>,
+    /// Nodes whose ingress has a session. Used on the leader only.
+    pub ingresses: BTreeSet<NodeId>,
+}
+
+/// The reports that a control node has received. Every `now` is a reading of a monotonic clock.
+#[derive(Debug, Default)]
+pub struct Monitor {
+    /// With the time of arrival.
+    reports: BTreeMap<(NodeId, Source), (Report, Millis)>,
+    /// Version 0.1.0 sends no reports, so only an agent that has sent one can be missed.
+    agents: BTreeSet<NodeId>,
+    progress: Progress,
+    /// The age of each condition, and when it was last seen.
+    ages: BTreeMap<(Option<NodeId>, ProblemKind), (Millis, Millis)>,
+}
+
+impl Monitor {
+    pub fn receive(&mut self, node: NodeId, source: Source, report: Report, now: Millis) {
+        if source == Source::Agent {
+            self.agents.insert(node);
+        }
+        self.reports.insert((node, source), (report, now));
+    }
+
+    /// Drops the last report of a stream that has ended, unless another stream has replaced it.
+    pub fn disconnect(&mut self, node: NodeId, source: Source, received: Millis) {
+        let key = (node, source);
+        if self
+            .reports
+            .get(&key)
+            .is_some_and(|(_, at)| *at == received)
+        {
+            self.reports.remove(&key);
+        }
+    }
+
+    /// The latest report of a process, with its clock and its ages advanced to `now`.
+    #[must_use]
+    pub fn report(&self, node: NodeId, source: Source, now: Millis) -> Option<Report> {
+        let (report, received) = self.reports.get(&(node, source))?;
+        let elapsed = between(*received, now);
+        let mut report = (elapsed < REPORT_LIFETIME).then(|| report.clone())?;
+        report.clock = report.clock.plus(elapsed);
+        for problem in &mut report.problems {
+            problem.age = Millis(problem.age.0.saturating_add(elapsed.0));
+        }
+        Some(report)
+    }
+
+    /// The report of a node's control process, or else that of its agent.
+    #[must_use]
+    pub fn node_report(&self, node: NodeId, now: Millis) -> Option<Report> {
+        self.report(node, Source::Control, now)
+            .or_else(|| self.report(node, Source::Agent, now))
+    }
+
+    /// Milliseconds by which each clock is ahead of the median, so that a node with a wrong clock
+    /// does not blame the others. Of two medians, the one nearer to the leader's clock counts.
+    #[must_use]
+    pub fn clock_offsets(&self, state: &State, view: &View, now: Millis) -> BTreeMap<NodeId, i64> {
+        let clock = |id: &NodeId| {
+            let time = self.node_report(*id, now)?.clock;
+            Some((*id, i64::try_from(time.0).unwrap_or(i64::MAX)))
+        };
+        let mut clocks: BTreeMap<_, _> = state.nodes.keys().filter_map(clock).collect();
+        let mut sorted: Vec<i64> = clocks.values().copied().collect();
+        sorted.sort_unstable();
+        let preferred = clocks.get(&view.leader.unwrap_or(view.own));
+        let median = [sorted.len().saturating_sub(1) / 2, sorted.len() / 2]
+            .into_iter()
+            .filter_map(|index| sorted.get(index).copied())
+            .min_by_key(|median| preferred.map(|clock| clock.abs_diff(*median)))
+            .unwrap_or_default();
+        for clock in clocks.values_mut() {
+            *clock = clock.saturating_sub(median);
+        }
+        clocks
+    }
+
+    /// The current problems, by node and kind. Ages are as exact as calls are frequent.
+    pub fn problems(&mut self, state: &State, view: &View, now: Millis) -> Vec<Problem> {
+        let mut found = self.reported(state, view, now);
+        if view.leader.is_none() {
+            found.push(Problem {
+                node: None,
+                kind: ProblemKind::NoLeader,
+                detail: "no control node leads".to_owned(),
+                age: Millis(0),
+            });
+        }
+        let leads = view.leader == Some(view.own);
+        if !leads {
+            self.progress = Progress::default();
+        }
+        let isolated = |p: &Problem| (p.node, p.kind) == (Some(view.own), ProblemKind::NoQuorum);
+        let leaderless = view.leader.is_none() || found.iter().any(isolated);
+        for node in state.nodes.values().filter(|node| !node.leaving) {
+            let is_peer = node.has(Role::Control) && node.id != view.own;
+            if is_peer && leads {
+                found.extend(self.replication(node, view, now));
+            } else if is_peer && leaderless && self.report(node.id, Source::Control, now).is_none()
+            {
+                found.push(not_following(node, &self.why_silent(node, now)));
+            }
+            if leads && node.has(Role::Ingress) && !view.ingresses.contains(&node.id) {
+                let detail = "its ingress is not connected to the leader";
+                found.push(Problem::new(node.id, ProblemKind::IngressLost, detail));
+            }
+            found.extend(self.agent(node, now));
+            found.extend(self.disk(node.id, now));
+        }
+        let offsets = self.clock_offsets(state, view, now).into_iter();
+        found.extend(offsets.filter_map(|(node, offset)| wrong_clock(node, offset)));
+        self.lasting(found, now)
+    }
+
+    /// Only the leader may report problems of other nodes.
+    fn reported(&self, state: &State, view: &View, now: Millis) -> Vec<Problem> {
+        let mut found = Vec::new();
+        for &(sender, source) in self.reports.keys() {
+            let leads = view.leader == Some(sender) && source == Source::Control;
+            let accepted = |node| (leads || node == sender) && state.nodes.contains_key(&node);
+            let report = self.report(sender, source, now).unwrap_or_default();
+            let problems = report.problems.into_iter();
+            found.extend(problems.filter(|problem| problem.node.is_some_and(accepted)));
+        }
+        found
+    }
+
+    fn replication(&mut self, node: &Node, view: &View, now: Millis) -> Option<Problem> {
+        let follower = view.followers.get(&node.id).copied().unwrap_or_default();
+        let (lag, age) = self.progress.check(node.id, follower, now)?;
+        let (matched, behind) = (follower.matched, follower.behind);
+        let reason = match lag {
+            Lag::Silent => self.why_silent(node, now),
+            Lag::Stalled => format!("it responds, but stays at entry {matched}, {behind} behind"),
+            Lag::Slow => format!("it is {behind} entries behind"),
+        };
+        let problem = not_following(node, &reason);
+        Some(Problem { age, ..problem })
+    }
+
+    fn why_silent(&self, node: &Node, now: Millis) -> String {
+        let address = &node.address;
+        if self.report(node.id, Source::Control, now).is_some() {
+            format!("its control process runs, but does not respond to the leader at {address}")
+        } else if self.report(node.id, Source::Agent, now).is_some() {
+            "its agent runs, but its control process does not respond".to_owned()
+        } else {
+            format!("it is down or unreachable at {address}")
+        }
+    }
+
+    fn agent(&self, node: &Node, now: Millis) -> Option<Problem> {
+        let lost = |detail| Problem::new(node.id, ProblemKind::AgentLost, detail);
+        if node.has(Role::Worker) {
+            return (node.lease == Lease::Lost).then(|| Problem {
+                age: LOST_AFTER,
+                ..lost("its agent sends no heartbeats")
+            });
+        }
+        let silent = self.report(node.id, Source::Agent, now).is_none();
+        (silent && self.agents.contains(&node.id)).then(|| lost("its agent sends no reports"))
+    }
+
+    fn disk(&self, node: NodeId, now: Millis) -> Option<Problem> {
+        let disk = self.node_report(node, now)?.disk;
+        let disk = disk.filter(|disk| disk.is_full())?;
+        let (free, total) = (disk.free_bytes >> 20, disk.total_bytes >> 20);
+        let detail = format!("the disk is full: {free} of {total} MiB free in the data directory");
+        Some(Problem::new(node, ProblemKind::DiskFull, detail))
+    }
+
+    /// Updates the ages, and keeps the conditions that have outlasted their grace period.
+    fn lasting(&mut self, mut found: Vec<Problem>, now: Millis) -> Vec<Problem> {
+        found.sort_by_key(|problem| (problem.node, problem.kind));
+        found.dedup_by_key(|problem| (problem.node, problem.kind));
+        let mut previous = std::mem::take(&mut self.ages);
+        previous.retain(|_, (_, seen)| between(*seen, now) < RECURRENCE);
+        for problem in &mut found {
+            let key = (problem.node, problem.kind);
+            if let Some((age, seen)) = previous.remove(&key) {
+                let age = Millis(age.0.saturating_add(between(seen, now).0));
+                problem.age = problem.age.max(age);
+            }
+            self.ages.insert(key, (problem.age, now));
+        }
+        previous.retain(|(_, kind), (age, _)| *age >= kind.grace());
+        self.ages.append(&mut previous);
+        found.retain(|problem| problem.age >= problem.kind.grace());
+        found
+    }
+}
+
+fn between(earlier: Millis, later: Millis) -> Millis {
+    Millis(later.0.saturating_sub(earlier.0))
+}
+
+fn not_following(node: &Node, reason: &str) -> Problem {
+    let detail = format!("does not follow the log: {reason}");
+    Problem::new(node.id, ProblemKind::NotFollowing, detail)
+}
+
+fn wrong_clock(node: NodeId, offset: i64) -> Option<Problem> {
+    let millis = offset.unsigned_abs();
+    if millis < MAX_CLOCK_OFFSET.0 {
+        return None;
+    }
+    let (unit, name) = [(86_400_000, "days"), (3_600_000, "h"), (60_000, "min")]
+        .into_iter()
+        .find(|(unit, _)| millis >= 2 * unit)
+        .unwrap_or((1_000, "s"));
+    let count = (millis + unit / 2) / unit;
+    let direction = if offset > 0 { "ahead of" } else { "behind" };
+    let detail = format!("its clock is {count} {name} {direction} the other nodes; check NTP");
+    Some(Problem::new(node, ProblemKind::ClockOffset, detail))
+}

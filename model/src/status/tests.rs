@@ -1,0 +1,250 @@
+use std::collections::BTreeMap;
+
+use super::{ProblemKind::*, *};
+use crate::{
+    State,
+    node::{Lease, Node, Role, Vote},
+};
+
+const EPOCH: u64 = 1_800_000_000_000;
+
+/// A healthy cluster as node 1, the leader, sees it.
+struct Cluster {
+    state: State,
+    view: View,
+    /// What is sent every second. Clocks are those at second 0.
+    reports: BTreeMap<(u64, Source), Report>,
+    monitor: Monitor,
+    now: Millis,
+}
+
+fn node(id: NodeId) -> Node {
+    Node {
+        id,
+        name: format!("n{id}"),
+        address: format!("n{id}:7400"),
+        roles: Role::ALL.into(),
+        labels: BTreeMap::new(),
+        architecture: String::new(),
+        joined: Time(0),
+        lease: Lease::Ready,
+        lease_since: Time(0),
+        draining: false,
+        drain_until: None,
+        leaving: false,
+        vote: Vote::Automatic,
+        mute: None,
+        relapses: 0,
+        returned: None,
+        facts: None,
+        revision: 0,
+    }
+}
+
+impl Cluster {
+    fn new(count: u64) -> Self {
+        let ids = || (1..=count).map(NodeId);
+        let follower = Follower {
+            silent: Some(Millis(50)),
+            matched: 7,
+            behind: 0,
+        };
+        let report = Report {
+            clock: Time(EPOCH),
+            ..Report::default()
+        };
+        let senders = ids().flat_map(|id| [(id.0, Source::Agent), (id.0, Source::Control)]);
+        let mut state = State::default();
+        state.nodes.extend(ids().map(|id| (id, node(id))));
+        Self {
+            state,
+            view: View {
+                own: NodeId(1),
+                leader: Some(NodeId(1)),
+                followers: ids().map(|id| (id, follower)).collect(),
+                ingresses: ids().collect(),
+            },
+            reports: senders.map(|sender| (sender, report.clone())).collect(),
+            monitor: Monitor::default(),
+            now: Millis(0),
+        }
+    }
+
+    fn run(&mut self, seconds: u64) -> Vec<Problem> {
+        let mut problems = Vec::new();
+        for _ in 0..seconds {
+            self.now.0 += 1_000;
+            for ((id, source), mut report) in self.reports.clone() {
+                report.clock = report.clock.plus(self.now);
+                self.monitor.receive(NodeId(id), source, report, self.now);
+            }
+            problems = self.monitor.problems(&self.state, &self.view, self.now);
+        }
+        problems
+    }
+
+    fn kinds(&mut self, seconds: u64) -> Vec<(u64, ProblemKind)> {
+        let kind = |p: Problem| (p.node.map_or(0, |id| id.0), p.kind);
+        self.run(seconds).into_iter().map(kind).collect()
+    }
+
+    #[track_caller]
+    fn only(&mut self, seconds: u64, node: u64, text: &str) -> Problem {
+        let mut problems = self.run(seconds);
+        assert_eq!(problems.len(), 1, "{problems:?}");
+        let problem = problems.remove(0);
+        assert_eq!(problem.node, Some(NodeId(node)));
+        assert!(problem.detail.contains(text), "{problem:?}");
+        problem
+    }
+
+    fn stop(&mut self, id: u64, source: Source) {
+        self.reports.remove(&(id, source));
+        self.monitor.disconnect(NodeId(id), source, self.now);
+    }
+
+    fn follower(&mut self, id: u64) -> &mut Follower {
+        self.view.followers.get_mut(&NodeId(id)).unwrap()
+    }
+
+    fn report(&mut self, id: u64, source: Source) -> &mut Report {
+        self.reports.get_mut(&(id, source)).unwrap()
+    }
+
+    fn node(&mut self, id: u64) -> &mut Node {
+        self.state.nodes.get_mut(&NodeId(id)).unwrap()
+    }
+}
+
+#[test]
+fn nodes_of_a_version_without_reports_are_no_problem() {
+    let mut cluster = Cluster::new(3);
+    cluster.node(3).roles = [Role::Control].into();
+    cluster.reports.retain(|(id, _), _| *id == 1);
+    assert_eq!(cluster.run(60), []);
+    cluster.view.leader = Some(NodeId(2));
+    assert_eq!(cluster.run(60), []);
+}
+
+#[test]
+fn a_silent_member_is_reported_with_reason_and_age() {
+    let mut cluster = Cluster::new(3);
+    cluster.follower(3).silent = Some(Millis::seconds(40));
+    cluster.only(1, 3, "does not respond to the leader at n3:7400");
+    cluster.stop(3, Source::Control);
+    cluster.only(1, 3, "its agent runs");
+    cluster.stop(3, Source::Agent);
+    assert_eq!(cluster.only(1, 3, "down").age, Millis::seconds(42));
+    cluster.node(3).leaving = true;
+    assert_eq!(cluster.run(1), []);
+}
+
+#[test]
+fn short_interruptions_do_not_add_up() {
+    let mut cluster = Cluster::new(3);
+    for silent in [None, Some(Millis(1)), None] {
+        cluster.follower(2).silent = silent;
+        assert_eq!(cluster.run(4), []);
+    }
+    assert_eq!(cluster.kinds(2), [(2, NotFollowing)]);
+}
+
+#[test]
+fn a_member_that_responds_must_make_progress() {
+    let mut cluster = Cluster::new(3);
+    for (behind, expected) in [(50_000, vec![(2, NotFollowing)]), (30, vec![])] {
+        cluster.follower(2).behind = behind;
+        for _ in 0..10 {
+            cluster.follower(2).matched += 1;
+            cluster.run(1);
+        }
+        assert_eq!(cluster.kinds(1), expected);
+    }
+    cluster.only(5, 2, "stays at entry 27, 30 behind");
+}
+
+#[test]
+fn missing_members_are_named_without_a_quorum() {
+    let mut cluster = Cluster::new(3);
+    cluster.stop(2, Source::Control);
+    cluster.view.leader = None;
+    assert_eq!(cluster.kinds(6), [(0, NoLeader), (2, NotFollowing)]);
+    // A follower may still name a leader that has died.
+    cluster.view.leader = Some(NodeId(2));
+    cluster.report(1, Source::Control).problems = vec![Problem::new(NodeId(1), NoQuorum, "")];
+    assert_eq!(cluster.kinds(6), [(1, NoQuorum), (2, NotFollowing)]);
+}
+
+#[test]
+fn only_the_leader_reports_on_others_and_ages_survive_it() {
+    let mut cluster = Cluster::new(4);
+    let problem = Problem {
+        age: Millis::seconds(900),
+        ..Problem::new(NodeId(3), NotFollowing, "relayed")
+    };
+    cluster.view.leader = Some(NodeId(2));
+    cluster.report(2, Source::Agent).problems = vec![problem.clone()];
+    assert_eq!(cluster.run(1), []);
+    cluster.report(2, Source::Control).problems = vec![problem];
+    cluster.only(1, 3, "relayed");
+    cluster.view.leader = Some(NodeId(4));
+    assert_eq!(cluster.run(2), []);
+    cluster.view.leader = Some(NodeId(1));
+    cluster.follower(3).silent = None;
+    assert_eq!(cluster.only(1, 3, "respond").age, Millis::seconds(903));
+}
+
+#[test]
+fn the_node_with_the_wrong_clock_is_named() {
+    for (count, wrong, offset, text) in [
+        (3, 1, 2_999_990, "50 min ahead"),
+        (3, 2, -30 * 86_400_000, "30 days behind"),
+        (2, 2, -6_000, "6 s behind"),
+        (2, 2, 7_200_000, "2 h ahead"),
+        (4, 1, i64::MAX, "days ahead"),
+    ] {
+        let mut cluster = Cluster::new(count);
+        cluster.report(wrong, Source::Control).clock = Time(EPOCH.saturating_add_signed(offset));
+        cluster.only(6, wrong, text);
+        cluster.report(wrong, Source::Control).clock = Time(EPOCH + 4_000);
+        assert_eq!(cluster.run(1), []);
+    }
+}
+
+#[test]
+fn lost_agents_and_ingresses_and_full_disks_are_problems() {
+    let mut cluster = Cluster::new(3);
+    cluster.node(2).lease = Lease::Lost;
+    cluster.node(3).roles = [Role::Ingress].into();
+    cluster.report(1, Source::Control).disk = Some(Disk {
+        free_bytes: 0,
+        total_bytes: 1 << 30,
+    });
+    assert_eq!(cluster.kinds(1), [(1, DiskFull), (2, AgentLost)]);
+    cluster.stop(3, Source::Agent);
+    cluster.view.ingresses.remove(&NodeId(3));
+    assert!(
+        cluster
+            .kinds(16)
+            .ends_with(&[(3, AgentLost), (3, IngressLost)])
+    );
+}
+
+#[test]
+fn a_report_outlives_an_earlier_stream_and_expires() {
+    let (mut monitor, id) = (Monitor::default(), NodeId(1));
+    monitor.receive(id, Source::Agent, Report::default(), Millis(500));
+    monitor.disconnect(id, Source::Agent, Millis(100));
+    let clock = |now| monitor.node_report(id, Millis(now)).map(|r| r.clock);
+    assert_eq!(clock(9_500), Some(Time(9_000)));
+    assert_eq!(clock(10_500), None);
+}
+
+#[test]
+fn every_kind_is_documented() {
+    let manual = include_str!("../../../docs/monitoring.md");
+    for (_, name) in ProblemKind::NAMES {
+        assert!(manual.contains(&format!("`{name}`")), "{name}");
+    }
+    assert_eq!(ProblemKind::parse("FROM_A_NEWER_VERSION"), Other);
+}

@@ -1,0 +1,34 @@
+//! Reports the status of this process to the control nodes. Used by the agent and by control.
+
+mod alarms;
+mod publish;
+pub(crate) mod wire;
+
+use std::time::Duration;
+
+use fleet_model::{
+    Time,
+    format::FormatLevel,
+    ids::NodeId,
+    status::{Disk, REPORT_INTERVAL, Report},
+};
+
+pub(crate) use self::{alarms::Alarms, publish::publish};
+use crate::{clock, config::Node};
+
+pub(crate) const INTERVAL: Duration = Duration::from_millis(REPORT_INTERVAL.0);
+
+/// The current status of this process.
+pub(crate) fn report(node: &Node, alarms: &Alarms) -> Report {
+    let disk = rustix::fs::statvfs(&node.settings.data_dir).ok();
+    Report {
+        build: crate::version::get().to_owned(),
+        format_level: FormatLevel::LATEST.0,
+        clock: Time(clock::unix_ms()),
+        disk: disk.map(|disk| Disk {
+            free_bytes: disk.f_bavail.saturating_mul(disk.f_frsize),
+            total_bytes: disk.f_blocks.saturating_mul(disk.f_frsize),
+        }),
+        problems: alarms.problems(NodeId(node.identity.node_id)),
+    }
+}

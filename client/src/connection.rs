@@ -29,6 +29,10 @@ pub(crate) use dial::unix;
 pub(crate) use stream::Next;
 pub(crate) use upload::Artefact;
 
+/// For responses that carry variables or list their names. A release stored by fleet 0.1.0 can have
+/// 32 MiB of variables; the default of gRPC is 4 MiB.
+pub(crate) const MAX_RESPONSE_BYTES: usize = 64 << 20;
+
 /// How long a call may take in all, unless --timeout says otherwise.
 const CALL_TIME: Duration = Duration::from_secs(15);
 /// How long one node may take to answer before the next is asked as well.

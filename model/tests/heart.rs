@@ -31,4 +31,5 @@ mod scripts;
 mod singletons;
 mod survivors;
 mod trust;
+mod variables;
 mod world;

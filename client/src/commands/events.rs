@@ -6,6 +6,7 @@ use fleet_proto::v1::events_client::EventsClient;
 use fleet_proto::v1::{Event, EventFilter, ListEventsRequest, WatchEventsRequest};
 
 use crate::args::EventArgs;
+use crate::connection::MAX_RESPONSE_BYTES;
 use crate::connection::{Connection, Next};
 use crate::failure::Failure;
 use crate::output::to_json;
@@ -54,7 +55,10 @@ async fn newest(
         };
         let page = connection
             .read(question, |c, r| async move {
-                EventsClient::new(c).list(r).await
+                EventsClient::new(c)
+                    .max_decoding_message_size(MAX_RESPONSE_BYTES)
+                    .list(r)
+                    .await
             })
             .await?;
         read_to.get_or_insert(page.log_index);

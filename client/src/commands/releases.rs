@@ -8,6 +8,7 @@ use fleet_proto::v1::{
 use super::promotion::{self, promote_and_show};
 use crate::args::{CreateFrom, PromoteOptions, ReleasesVerb};
 use crate::connection::Connection;
+use crate::connection::MAX_RESPONSE_BYTES;
 use crate::failure::Failure;
 use crate::session::Session;
 use crate::view::{CreatedReleaseView, Masking, PromotionView, ReleaseList, ReleaseView};
@@ -49,7 +50,12 @@ async fn list(session: &mut Session, limit: u32) -> Result<(), Failure> {
         .pages(
             Some(limit),
             question,
-            |c, r| async move { ReleasesClient::new(c).list(r).await },
+            |c, r| async move {
+                ReleasesClient::new(c)
+                    .max_decoding_message_size(MAX_RESPONSE_BYTES)
+                    .list(r)
+                    .await
+            },
             |page| (page.releases, page.next_page_token),
         )
         .await?;
@@ -68,7 +74,10 @@ async fn asked(session: &mut Session, release: String) -> Result<Release, Failur
     };
     let answer = session
         .read(question, |c, r| async move {
-            ReleasesClient::new(c).get(r).await
+            ReleasesClient::new(c)
+                .max_decoding_message_size(MAX_RESPONSE_BYTES)
+                .get(r)
+                .await
         })
         .await?;
     Ok(answer.release.unwrap_or_default())

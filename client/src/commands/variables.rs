@@ -16,6 +16,7 @@ use super::promotion;
 use super::receipt::notices;
 use crate::args::{ChangeOptions, PromoteOptions, SetArgs, VariableVerb};
 use crate::connection::Connection;
+use crate::connection::MAX_RESPONSE_BYTES;
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::grammar::nearest;
@@ -62,7 +63,10 @@ async fn asked(
     };
     session
         .read(question, |c, r| async move {
-            VariablesClient::new(c).list(r).await
+            VariablesClient::new(c)
+                .max_decoding_message_size(MAX_RESPONSE_BYTES)
+                .list(r)
+                .await
         })
         .await
 }

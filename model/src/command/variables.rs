@@ -3,12 +3,22 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use super::{Code, Detail, Rejection, VariableChange, environment::refuse_if_destroying, release};
-use crate::{State, event::Kind, ids::EnvironmentKey, reference, release::Variables};
+use crate::{
+    State,
+    event::Kind,
+    format::FormatLevel,
+    ids::{EnvironmentKey, ReleaseId},
+    reference,
+    release::Variables,
+};
 
 /// surface.md B.3: at most 500 keys.
 pub const MOST_VARIABLES: usize = 500;
 /// A value larger than this belongs into a file of the artefact; the kernel refuses 128 KiB.
 pub const LONGEST_VALUE: usize = 64 * 1024;
+/// Names and values of one release together. They fit into one log entry (512 KiB), so one call can
+/// copy them, and are far below the limits of `execve` (2 MiB) and of gRPC clients (4 MiB).
+const MAX_TOTAL_BYTES: usize = 500 * 1024;
 
 /// surface.md B.3: at most 500 masked names.
 const MOST_MASKED: usize = 500;
@@ -19,43 +29,22 @@ pub(super) fn set(
     change: &VariableChange,
     actor: &Arc<str>,
 ) -> Result<Detail, Rejection> {
-    let environment = reference::environment(state, key)?;
-    refuse_if_destroying(environment)?;
-    let VariableChange {
-        set,
-        unset,
-        replace,
+    let fork = Fork::new(state, key, change)?;
+    // Level 1 has no such limit, and its entries must apply in the same way on every version.
+    if state.format_level() >= FormatLevel::V2 {
+        fork.check_size(key)?;
+    }
+    let Fork {
         base,
-    } = change;
-    check(change)?;
-    let forked = match base {
-        Some(base) => Some(reference::release(state, environment, base)?),
-        None => environment.newest.clone(),
-    };
-    let fork = forked.as_ref().and_then(|id| state.releases.get(id));
-    let before = fork.map_or(&environment.variables, |release| &release.variables);
-    let mut after = if *replace {
-        Variables::new()
-    } else {
-        before.clone()
-    };
-    for name in unset {
-        // One that is not set is as it shall be: scripts take away what may be there.
-        after.remove(name);
-    }
-    after.extend(
-        set.iter()
-            .map(|(name, value)| (name.clone(), value.clone())),
-    );
-    if after.len() > MOST_VARIABLES {
-        return Err(Rejection::new(
-            Code::LimitReached,
-            format!("{} variables are more than {MOST_VARIABLES}", after.len()),
-        ));
-    }
-    let description = describe(before, &after);
-    let build = fork.and_then(|release| release.build.clone());
-    let forked_inactive = forked.filter(|id| environment.active.as_ref() != Some(id));
+        before,
+        after,
+    } = fork;
+    let description = describe(&before, &after);
+    let build = base
+        .as_ref()
+        .and_then(|id| state.releases.get(id)?.build.clone());
+    let active = &reference::environment(state, key)?.active;
+    let forked_inactive = base.filter(|id| active.as_ref() != Some(id));
     let release = release::make(state, key, build, after, description.clone());
     // Names only: values are secrets.
     state.record(
@@ -70,6 +59,95 @@ pub(super) fn set(
         description,
         forked_inactive,
     })
+}
+
+impl VariableChange {
+    /// Checks the size limit before the change is proposed. This covers format level 1, and changes
+    /// that are too large for a log entry. Other rejections are left to `apply`.
+    ///
+    /// # Errors
+    /// The new release would exceed the limit.
+    pub fn check_size(&self, state: &State, key: &EnvironmentKey) -> Result<(), Rejection> {
+        Fork::new(state, key, self).map_or(Ok(()), |fork| fork.check_size(key))
+    }
+}
+
+/// The variables of a release before and after a valid change.
+struct Fork {
+    base: Option<ReleaseId>,
+    before: Variables,
+    after: Variables,
+}
+
+impl Fork {
+    fn new(
+        state: &State,
+        key: &EnvironmentKey,
+        change: &VariableChange,
+    ) -> Result<Self, Rejection> {
+        let environment = reference::environment(state, key)?;
+        refuse_if_destroying(environment)?;
+        let VariableChange {
+            set,
+            unset,
+            replace,
+            base,
+        } = change;
+        check(change)?;
+        let forked = match base {
+            Some(base) => Some(reference::release(state, environment, base)?),
+            None => environment.newest.clone(),
+        };
+        let fork = forked.as_ref().and_then(|id| state.releases.get(id));
+        let before = fork.map_or(&environment.variables, |release| &release.variables);
+        let mut after = if *replace {
+            Variables::new()
+        } else {
+            before.clone()
+        };
+        for name in unset {
+            // One that is not set is as it shall be: scripts take away what may be there.
+            after.remove(name);
+        }
+        after.extend(
+            set.iter()
+                .map(|(name, value)| (name.clone(), value.clone())),
+        );
+        if after.len() > MOST_VARIABLES {
+            return Err(Rejection::new(
+                Code::LimitReached,
+                format!("{} variables are more than {MOST_VARIABLES}", after.len()),
+            ));
+        }
+        Ok(Self {
+            base: forked,
+            before: before.clone(),
+            after,
+        })
+    }
+
+    /// A release that was stored before the limit existed may change as long as it does not grow.
+    /// No other command needs this check: they copy the variables of an existing release.
+    fn check_size(&self, key: &EnvironmentKey) -> Result<(), Rejection> {
+        let size = total_bytes(&self.after);
+        if size <= MAX_TOTAL_BYTES.max(total_bytes(&self.before)) {
+            return Ok(());
+        }
+        let message = format!(
+            "the variables of {key} would total {size} bytes; the limit per release is {MAX_TOTAL_BYTES}"
+        );
+        Err(Rejection::new(Code::LimitReached, message).hint(format!(
+            "move large values to files, or remove some: fleet env unset NAME -a {} -e {}",
+            key.app, key.name
+        )))
+    }
+}
+
+fn total_bytes(variables: &Variables) -> usize {
+    variables
+        .iter()
+        .map(|(name, value)| name.len() + value.len())
+        .sum()
 }
 
 /// Masks and unmasks names. A name need not be set: it may be masked before its value is known.

@@ -112,6 +112,11 @@ impl Api {
         change: VariableChange,
     ) -> Result<Response<v1::ChangeVariablesResponse>, Status> {
         let id = request_id(request)?;
+        let state = self.0.snapshot();
+        // A retry gets its first answer, whatever has been set since.
+        if !state.requests.contains_key(&id) {
+            change.check_size(&state, &key).map_err(|r| rejected(&r))?;
+        }
         let command = Command::SetVariables {
             environment: key.clone(),
             change,

@@ -1,0 +1,91 @@
+//! The size limit of the variables of a release.
+
+use fleet_model::{
+    Command, Time,
+    command::{Code, VariableChange},
+    format::FormatLevel,
+};
+
+use crate::common::{Checked, environment};
+
+/// Ten variables of this size reach the limit.
+const TENTH: usize = 50 * 1024;
+
+/// Sets a variable whose name and value have `bytes` together.
+fn set(name: &str, bytes: usize) -> VariableChange {
+    VariableChange {
+        set: [(name.into(), "x".repeat(bytes - name.len()).into())].into(),
+        ..VariableChange::default()
+    }
+}
+
+fn unset(name: &str) -> VariableChange {
+    VariableChange {
+        unset: [name.into()].into(),
+        ..VariableChange::default()
+    }
+}
+
+fn apply(shop: &mut Checked, change: VariableChange) -> Result<(), Code> {
+    let environment = environment("shop/prod");
+    let answer = shop.commit(
+        Time(1),
+        Command::SetVariables {
+            environment,
+            change,
+        },
+    );
+    answer.map(drop).map_err(|rejection| rejection.code)
+}
+
+fn shop(level: FormatLevel, tenths: usize) -> Checked {
+    let mut shop = Checked::new();
+    shop.state.format = level;
+    let name = "shop".to_owned();
+    shop.commit(Time(1), Command::CreateApp { name }).unwrap();
+    for number in 0..tenths {
+        apply(&mut shop, set(&format!("V{number}"), TENTH)).unwrap();
+    }
+    shop
+}
+
+#[test]
+fn the_limit_applies_to_the_resulting_release() {
+    let mut shop = shop(FormatLevel::V2, 10);
+    let full = shop.state.environments[&environment("shop/prod")]
+        .newest
+        .clone();
+    assert_eq!(apply(&mut shop, set("A", 1)), Err(Code::LimitReached));
+    assert_eq!(
+        apply(&mut shop, set("V0", TENTH + 1)),
+        Err(Code::LimitReached)
+    );
+
+    let replace = VariableChange {
+        replace: true,
+        ..set("A", TENTH)
+    };
+    assert_eq!(apply(&mut shop, replace), Ok(()));
+    let based_on_full = VariableChange {
+        base: full.map(|id| id.to_string()),
+        ..set("A", 1)
+    };
+    assert_eq!(apply(&mut shop, based_on_full), Err(Code::LimitReached));
+}
+
+#[test]
+fn level_1_checks_the_limit_only_before_the_proposal() {
+    let mut shop = shop(FormatLevel::V1, 10);
+    let checked = set("A", 1).check_size(&shop.state, &environment("shop/prod"));
+    assert_eq!(checked.unwrap_err().code, Code::LimitReached);
+    assert_eq!(apply(&mut shop, set("A", 1)), Ok(()));
+}
+
+#[test]
+fn a_release_above_the_limit_can_shrink_but_not_grow() {
+    let mut shop = shop(FormatLevel::V1, 13);
+    shop.state.format = FormatLevel::V2;
+    assert_eq!(apply(&mut shop, set("V0", TENTH)), Ok(()));
+    assert_eq!(apply(&mut shop, unset("V0")), Ok(()));
+    assert_eq!(apply(&mut shop, set("A", 1)), Err(Code::LimitReached));
+}

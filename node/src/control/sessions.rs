@@ -4,6 +4,7 @@
 //! its sessions and names the leader, if it knows one.
 
 mod ingress;
+mod observations;
 mod worker;
 
 use std::sync::Arc;
@@ -27,9 +28,12 @@ const LEADER: &str = "fleet-leader";
 /// How many orders may wait for a slow receiver before the session rests.
 const QUEUE: usize = 16;
 
+/// A worker's first report lists all its frontends, each failed one with up to 24 KiB of output.
+const MAX_WORKER_REPORT_BYTES: usize = 64 << 20;
+
 pub(super) fn workers(context: Arc<Context>) -> WorkerSessionsServer<worker::Sessions> {
     WorkerSessionsServer::new(worker::Sessions(context))
-        .max_decoding_message_size(super::server::LARGEST_MESSAGE)
+        .max_decoding_message_size(MAX_WORKER_REPORT_BYTES)
 }
 
 pub(super) fn ingresses(context: Arc<Context>) -> IngressSessionsServer<ingress::Sessions> {

@@ -1,34 +1,30 @@
 //! The session of a worker: what it sees goes into the log, what it shall do comes out of the state.
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 
 use fleet_model::{
     Command, State, Time,
-    command::{NodeChange, Report},
-    frontend::{Exit, Phase},
+    command::NodeChange,
     ids::{BuildId, FrontendId, NodeId},
     node::{Capability, Facts, Lease, Role},
     scaling::FrontendUsage,
 };
 use fleet_proto::internal::{
     BuildEnded, BuildOutput, FrontendObserved, WorkerHello, WorkerOrder, WorkerReport, WorkerUsage,
-    capability::Verdict, frontend_observed, worker_report, worker_sessions_server::WorkerSessions,
+    capability::Verdict, worker_report, worker_sessions_server::WorkerSessions,
 };
 use tokio::sync::{mpsc, watch};
 use tokio_stream::{StreamExt as _, wrappers::ReceiverStream};
 use tonic::{Request, Response, Status, Streaming};
 
-use super::{QUEUE, admit, deposed, leading, removed, shown};
+use super::{QUEUE, admit, deposed, leading, observations::record, removed, shown};
 use crate::control::{
     Context,
     assignments::Said,
     board::{Incarnation, Twin},
     builds::{ended, orders::Told, output::Output},
-    context::{Refused, control_addresses},
+    context::control_addresses,
 };
-
-/// Rest before an observation that found no quorum is proposed again.
-const RETRY: Duration = Duration::from_millis(200);
 
 pub(crate) struct Sessions(pub(super) Arc<Context>);
 
@@ -238,49 +234,6 @@ async fn settle(
     None
 }
 
-/// Commits what the worker sees, in order; an observation is not lost while the session lives.
-async fn record(
-    context: &Context,
-    node: NodeId,
-    mut observations: mpsc::UnboundedReceiver<Vec<FrontendObserved>>,
-) {
-    while let Some(mut seen) = observations.recv().await {
-        // Whatever else has arrived meanwhile shares the log entry.
-        while let Ok(more) = observations.try_recv() {
-            seen.extend(more);
-        }
-        let mut reports: Vec<Report> = seen.into_iter().filter_map(report).collect();
-        while !reports.is_empty() {
-            // The state is read anew each time: what was news may have been committed.
-            let state = context.snapshot();
-            reports.retain(|report| is_news(&state, node, report));
-            if reports.is_empty() {
-                break;
-            }
-            let command = Command::Observe {
-                node,
-                reports: reports.clone(),
-            };
-            match context.act(&command).await {
-                Ok(_) | Err(Refused::Rejected(_)) => break,
-                Err(error) => {
-                    tracing::debug!(%error, %node, "an observation waits for a quorum");
-                    tokio::time::sleep(RETRY).await;
-                }
-            }
-        }
-    }
-}
-
-/// Two reports of one frontend in one batch are news together even if the second alone is not yet.
-fn is_news(state: &State, node: NodeId, report: &Report) -> bool {
-    report.is_news(state, node)
-        || state
-            .frontends
-            .get(&report.frontend)
-            .is_some_and(|frontend| frontend.observed.phase < report.phase)
-}
-
 /// Makes sure, after each heartbeat, that this node leads: a leader that was deposed unknowingly
 /// must not keep a worker from believing that it is lost.
 async fn confirm(
@@ -371,31 +324,4 @@ fn facts(hello: &WorkerHello, capabilities: &[fleet_proto::internal::Capability]
         memory_bytes: hello.memory_bytes,
         capabilities: capabilities.iter().map(capability).collect(),
     }
-}
-
-fn report(seen: FrontendObserved) -> Option<Report> {
-    let phase = match seen.phase() {
-        frontend_observed::Phase::Unspecified => return None,
-        frontend_observed::Phase::Assigned => Phase::Assigned,
-        frontend_observed::Phase::Fetching => Phase::Fetching,
-        frontend_observed::Phase::Starting => Phase::Starting,
-        frontend_observed::Phase::Healthy => Phase::Healthy,
-        frontend_observed::Phase::Unhealthy => Phase::Unhealthy,
-        frontend_observed::Phase::Stopping => Phase::Stopping,
-        frontend_observed::Phase::Stopped => Phase::Stopped,
-        frontend_observed::Phase::Failed => Phase::Failed,
-    };
-    Some(Report {
-        frontend: FrontendId(seen.frontend_id),
-        phase,
-        address: Some(seen.address).filter(|address| !address.is_empty()),
-        pid: Some(seen.pid).filter(|pid| *pid != 0),
-        reason: seen.reason,
-        exit: seen.exit.map(|exit| Exit {
-            code: exit.code,
-            signal: exit.signal,
-            out_of_memory: exit.out_of_memory,
-            output: exit.last_lines,
-        }),
-    })
 }

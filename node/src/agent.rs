@@ -55,6 +55,8 @@ struct Agent {
 /// When another agent runs on the same directory, or the directory, the holder or the worker
 /// cannot be used.
 pub async fn run(settings: Settings) -> anyhow::Result<()> {
+    // Every health check in progress needs a socket.
+    fleet_local::descriptors::take_all();
     let paths = settings.paths();
     make_directories(&paths)
         .with_context(|| format!("failed preparing {}", paths.root().display()))?;

@@ -10,6 +10,8 @@ mod adopt;
 mod ends;
 #[path = "holder/harness.rs"]
 mod harness;
+#[path = "holder/limits.rs"]
+mod limits;
 #[path = "holder/listeners.rs"]
 mod listeners;
 #[path = "holder/output.rs"]

@@ -372,3 +372,31 @@ async fn a_step_under_way_is_found_and_ends_with_its_frontend() {
     assert_eq!(exit.status, ExitStatus::Signal(9));
     node.finish().await;
 }
+
+#[tokio::test]
+async fn more_steps_run_at_once_than_the_holder_accepts_connections() {
+    const STEPS: u64 = 80;
+    let node = Node::start().await;
+    let code = node.code(&[]);
+    let steps = futures::future::try_join_all((0..STEPS).map(|number| {
+        let step = spec(1000 + number, line("sleep 600"), code.clone());
+        node.runtime.run_step(Step::Init, step)
+    }));
+    let kill_all = async {
+        let all = harness::eventually("all steps run", async || {
+            let all = node.holder.list().await.unwrap();
+            (all.len() as u64 == STEPS).then_some(all)
+        });
+        for step in all.await {
+            node.holder.kill(&step.id).await.unwrap();
+        }
+        Ok(())
+    };
+    let (exits, ()) = tokio::try_join!(steps, kill_all).unwrap();
+    assert!(
+        exits
+            .iter()
+            .all(|exit| exit.status == ExitStatus::Signal(9))
+    );
+    node.finish().await;
+}

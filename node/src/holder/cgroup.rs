@@ -113,13 +113,12 @@ impl Cgroup {
     /// The v1 membership files; writing "0" joins.
     pub(super) fn open_members(&self) -> io::Result<Vec<OwnedFd>> {
         let v1 = self.dirs.iter().filter(|(kind, _)| *kind != Kind::Unified);
-        v1.map(|(_, dir)| {
-            Ok(File::options()
-                .write(true)
-                .open(dir.join("cgroup.procs"))?
-                .into())
-        })
-        .collect()
+        v1.map(|(_, dir)| open_procs(dir)).collect()
+    }
+
+    /// The v2 membership file, for a process that cannot start in its cgroup.
+    pub(super) fn open_unified_members(&self) -> io::Result<OwnedFd> {
+        open_procs(self.dir(Kind::Unified).ok_or(io::ErrorKind::NotFound)?)
     }
 
     /// Sends SIGKILL to everything inside, at once.
@@ -244,6 +243,13 @@ impl Cgroup {
             None => self.dir(Kind::Unified).map(|dir| (Kind::Unified, dir)),
         }
     }
+}
+
+fn open_procs(dir: &Path) -> io::Result<OwnedFd> {
+    Ok(File::options()
+        .write(true)
+        .open(dir.join("cgroup.procs"))?
+        .into())
 }
 
 fn members(dir: &Path) -> io::Result<Vec<u32>> {

@@ -26,6 +26,7 @@ use super::{
     capabilities,
     cgroup::Place,
     clock::Now,
+    identity,
     poll::{Poll, Source},
     sys,
     table::{Paths, Table},
@@ -41,6 +42,10 @@ pub enum RunError {
     Lock { path: PathBuf, source: io::Error },
     #[error("socket cannot be opened in {}", run_dir.display())]
     Socket { run_dir: PathBuf, source: io::Error },
+    #[error(
+        "fleetd needs pidfd_open: use Linux 5.3 or later, and a seccomp profile that allows it"
+    )]
+    NoPidfd(#[source] io::Error),
     #[error("holder cannot be set up")]
     SetUp(#[source] io::Error),
     #[error("waiting for events failed")]
@@ -52,6 +57,8 @@ pub enum RunError {
 const OOM_SCORE: &str = "-900";
 
 pub(super) fn run(data_dir: &Path) -> Result<(), RunError> {
+    identity::pidfd_open(std::process::id()).map_err(RunError::NoPidfd)?;
+    fleet_local::descriptors::take_all();
     let run_dir = data_dir.join("run");
     // Frontends pass through the data directory to their own; what they may not see is closed one
     // level below.

@@ -8,19 +8,14 @@ use std::{
     ffi::CString,
     io,
     os::{
-        fd::{AsFd, AsRawFd as _, BorrowedFd, FromRawFd as _, OwnedFd},
+        fd::{AsFd, BorrowedFd, OwnedFd},
         unix::ffi::OsStrExt as _,
     },
 };
 
 pub(super) use self::child::Step;
 use self::child::{Child, Failure};
-use super::{
-    cgroup::Cgroup,
-    sandbox::Built,
-    spec::ProcessSpec,
-    sys::{self, CloneArgs},
-};
+use super::{cgroup::Cgroup, sandbox::Built, spec::ProcessSpec, sys};
 
 /// Where programs without a slash are looked up when the environment has no `PATH`.
 const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
@@ -92,7 +87,6 @@ pub(super) fn spawn(spec: &ProcessSpec, gifts: &Gifts<'_>) -> io::Result<Spawned
         None => Vec::new(),
     };
     let ruleset = gifts.sandbox.ruleset.as_ref().map(lift).transpose()?;
-    let unified = gifts.cgroup.map(Cgroup::open_unified).transpose()?;
 
     let env: Vec<CString> = gifts
         .env
@@ -110,7 +104,7 @@ pub(super) fn spawn(spec: &ProcessSpec, gifts: &Gifts<'_>) -> io::Result<Spawned
         env: child::Pointers::new(&env),
         cwd: c_string(spec.cwd.as_os_str().as_bytes().to_vec())?,
         places: &places,
-        members: &members,
+        members,
         report: &report,
         limits: limits(spec, gifts),
         user: spec.user,
@@ -118,8 +112,9 @@ pub(super) fn spawn(spec: &ProcessSpec, gifts: &Gifts<'_>) -> io::Result<Spawned
         ruleset: ruleset.as_ref(),
         filters: &gifts.sandbox.filters,
     };
-    clone(&child, unified.as_ref()).map(|(pid, pidfd)| Spawned {
-        pid,
+    let sys::Child { pid, pidfd } = clone(child, gifts.cgroup)?;
+    Ok(Spawned {
+        pid: pid.cast_unsigned(),
         pidfd,
         outcome,
     })
@@ -137,28 +132,31 @@ pub(super) fn outcome(pipe: &OwnedFd) -> Option<Result<(), Failed>> {
     }
 }
 
-fn clone(child: &Child<'_>, unified: Option<&OwnedFd>) -> io::Result<(u32, OwnedFd)> {
-    let mut pidfd: libc::c_int = -1;
-    let mut args = CloneArgs {
-        flags: libc::CLONE_PIDFD as u64 | sys::CLONE_CLEAR_SIGHAND,
-        pidfd: &raw mut pidfd as u64,
-        exit_signal: libc::SIGCHLD as u64,
-        ..CloneArgs::default()
-    };
-    if let Some(cgroup) = unified {
-        // Joining by a write would wait for an RCU grace period, 9 to 13 ms the first time.
-        args.flags |= sys::CLONE_INTO_CGROUP;
-        args.cgroup = cgroup.as_raw_fd() as u64;
+fn clone(mut child: Child<'_>, cgroup: Option<&Cgroup>) -> io::Result<sys::Child> {
+    if let Some(cgroup) = cgroup {
+        // Preferred: joining by a write waits for an RCU grace period, 9 to 13 ms the first time.
+        match fork(&child, Some(&cgroup.open_unified()?)) {
+            Err(error) if lacks_clone3(&error) => {
+                child.members.push(cgroup.open_unified_members()?)
+            }
+            result => return result,
+        }
     }
+    fork(&child, None)
+}
+
+/// Seccomp profiles return ENOSYS or EPERM. Kernels before 5.7 reject the cgroup argument or its flag.
+fn lacks_clone3(error: &io::Error) -> bool {
+    matches!(
+        error.raw_os_error(),
+        Some(libc::ENOSYS | libc::EPERM | libc::E2BIG | libc::EINVAL)
+    )
+}
+
+fn fork(child: &Child<'_>, cgroup: Option<&OwnedFd>) -> io::Result<sys::Child> {
     // SAFETY: the holder has one thread and CLONE_VM is not asked for, so the child has a copy of
     // everything `child` points to; it makes system calls on that memory and never returns.
-    let pid = match unsafe { sys::clone3(&args) }? {
-        0 => unsafe { child.run() },
-        pid => pid,
-    };
-    // SAFETY: the kernel has just made this descriptor for us.
-    let pidfd = unsafe { OwnedFd::from_raw_fd(pidfd) };
-    Ok((pid.cast_unsigned(), pidfd))
+    unsafe { Ok(sys::fork(0, cgroup)?.unwrap_or_else(|| child.run())) }
 }
 
 /// A copy of a descriptor that putting others in place does not overwrite.

@@ -109,70 +109,82 @@ pub(super) fn may_create_user_namespace() -> bool {
     unsafe { libc::waitpid(pid, &mut status, 0) == pid }
 }
 
-struct Child {
-    pid: libc::pid_t,
-    pidfd: OwnedFd,
+/// A new process, as its parent sees it.
+pub(super) struct Child {
+    pub(super) pid: libc::pid_t,
+    pub(super) pidfd: OwnedFd,
 }
 
 /// A child that ends at once.
 fn clone_and_exit(flags: u64) -> io::Result<Child> {
-    let mut pidfd: libc::c_int = -1;
-    let args = CloneArgs {
-        flags: flags | libc::CLONE_PIDFD as u64,
-        pidfd: &raw mut pidfd as u64,
-        exit_signal: libc::SIGCHLD as u64,
-        ..CloneArgs::default()
-    };
-    // SAFETY: without CLONE_VM this is a fork; the child calls nothing but _exit.
-    match unsafe { clone3(&args) }? {
-        0 => unsafe { libc::_exit(0) },
-        // SAFETY: the kernel has just made this descriptor for us.
-        pid => Ok(Child {
-            pid,
-            pidfd: unsafe { OwnedFd::from_raw_fd(pidfd) },
-        }),
-    }
+    // SAFETY: the callers do not pass CLONE_VM; the child calls nothing but _exit.
+    unsafe { Ok(fork(flags, None)?.unwrap_or_else(|| libc::_exit(0))) }
 }
 
-/// Signal handlers of the child are the default ones (Linux 5.5). The constant of libc is too
-/// narrow for it.
-pub(super) const CLONE_CLEAR_SIGHAND: u64 = 1 << 32;
-
 /// The child is born in the cgroup of `CloneArgs::cgroup` (Linux 5.7).
-pub(super) const CLONE_INTO_CGROUP: u64 = 1 << 33;
+const CLONE_INTO_CGROUP: u64 = 1 << 33;
 
 /// `struct clone_args` of Linux 5.7.
 #[repr(C)]
 #[derive(Default)]
-pub(super) struct CloneArgs {
-    pub(super) flags: u64,
+struct CloneArgs {
+    flags: u64,
     /// Address of a `c_int`.
-    pub(super) pidfd: u64,
-    pub(super) child_tid: u64,
-    pub(super) parent_tid: u64,
-    pub(super) exit_signal: u64,
-    pub(super) stack: u64,
-    pub(super) stack_size: u64,
-    pub(super) tls: u64,
-    pub(super) set_tid: u64,
-    pub(super) set_tid_size: u64,
+    pidfd: u64,
+    child_tid: u64,
+    parent_tid: u64,
+    exit_signal: u64,
+    stack: u64,
+    stack_size: u64,
+    tls: u64,
+    set_tid: u64,
+    set_tid_size: u64,
     /// Descriptor of the cgroup to be born in, with `CLONE_INTO_CGROUP`.
-    pub(super) cgroup: u64,
+    cgroup: u64,
 }
 
-/// Returns 0 in the child.
+/// Forks, and returns `None` in the child. Only starting in a `cgroup` needs `clone3`.
 ///
 /// # Safety
-/// The process must have one thread, `flags` must not hold `CLONE_VM`, `pidfd` must point to a
-/// `c_int` when `CLONE_PIDFD` is asked for, and the child may only make system calls on memory
-/// that was ready before.
-pub(super) unsafe fn clone3(args: &CloneArgs) -> io::Result<libc::pid_t> {
-    // SAFETY: the caller's promise; the size names the struct.
-    let pid = unsafe { libc::syscall(libc::SYS_clone3, args, size_of::<CloneArgs>()) };
-    if pid < 0 {
-        Err(io::Error::last_os_error())
+/// The process must have one thread, `flags` must not hold `CLONE_VM`, and the child may only make
+/// system calls on memory that was ready before.
+pub(super) unsafe fn fork(flags: u64, cgroup: Option<&OwnedFd>) -> io::Result<Option<Child>> {
+    let mut pidfd: libc::c_int = -1;
+    let flags = flags | libc::CLONE_PIDFD as u64;
+    let exit_signal = libc::SIGCHLD as u64;
+    let pid = if let Some(cgroup) = cgroup {
+        let args = CloneArgs {
+            flags: flags | CLONE_INTO_CGROUP,
+            pidfd: &raw mut pidfd as u64,
+            exit_signal,
+            cgroup: cgroup.as_raw_fd() as u64,
+            ..CloneArgs::default()
+        };
+        // SAFETY: the caller's promise; the size names the struct.
+        unsafe { libc::syscall(libc::SYS_clone3, &args, size_of::<CloneArgs>()) }
     } else {
-        Ok(pid as libc::pid_t)
+        let null = std::ptr::null::<u8>();
+        // SAFETY: the caller's promise. The pidfd is stored through the third argument; x86-64,
+        // arm64 and RISC-V differ only in the order of the last two.
+        unsafe {
+            libc::syscall(
+                libc::SYS_clone,
+                flags | exit_signal,
+                null,
+                &raw mut pidfd,
+                null,
+                null,
+            )
+        }
+    };
+    match check(pid as libc::pid_t)? {
+        0 => Ok(None),
+        // SAFETY: the kernel has just made this descriptor; the holder does not start on kernels
+        // that ignore CLONE_PIDFD.
+        pid => Ok(Some(Child {
+            pid,
+            pidfd: unsafe { OwnedFd::from_raw_fd(pidfd) },
+        })),
     }
 }
 

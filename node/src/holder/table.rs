@@ -9,6 +9,7 @@ mod exit;
 mod launch;
 mod output;
 mod replace;
+mod resources;
 mod start;
 mod stop;
 mod tenure;

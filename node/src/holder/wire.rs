@@ -21,7 +21,7 @@ pub(super) const PACKET: usize = 64 << 10;
 
 /// Largest message. An environment and its arguments cannot exceed 2 MiB on Linux (a quarter of
 /// the default stack limit), and a list of a thousand processes with their last lines stays below.
-const MESSAGE: usize = 32 << 20;
+pub(super) const MESSAGE: usize = 32 << 20;
 
 /// What came in is not a message.
 #[derive(Debug, thiserror::Error)]

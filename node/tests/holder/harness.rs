@@ -2,6 +2,7 @@
 
 use std::{
     fs,
+    os::unix::fs::MetadataExt as _,
     path::{Path, PathBuf},
     time::{Duration, Instant},
 };
@@ -25,8 +26,12 @@ pub(crate) struct Holder {
 
 impl Holder {
     pub(crate) async fn start() -> Self {
+        Self::start_from(exe()).await
+    }
+
+    pub(crate) async fn start_from(exe: &Path) -> Self {
         let dir = tempfile::tempdir().unwrap();
-        let client = Client::ensure(dir.path(), exe()).await.unwrap();
+        let client = Client::ensure(dir.path(), exe).await.unwrap();
         let pong = client.ping().await.unwrap();
         Self {
             dir,
@@ -222,7 +227,11 @@ pub(crate) fn zombies_of(parent: u32) -> Vec<u32> {
 pub(crate) fn cgroups_of(data_dir: &Path) -> Vec<PathBuf> {
     use sha2::{Digest as _, Sha256};
     let data_dir = data_dir.canonicalize().unwrap();
-    let hash = Sha256::digest(data_dir.as_os_str().as_encoded_bytes());
+    let metadata = fs::metadata(&data_dir).unwrap();
+    let hash = Sha256::new_with_prefix(data_dir.as_os_str().as_encoded_bytes())
+        .chain_update(metadata.dev().to_le_bytes())
+        .chain_update(metadata.ino().to_le_bytes())
+        .finalize();
     let name = format!(
         "fleet-{:02x}{:02x}{:02x}{:02x}",
         hash[0], hash[1], hash[2], hash[3]

@@ -22,7 +22,7 @@ use super::{
         spec::ProcessEvent,
         wire::{self, Joiner, PACKET},
     },
-    Error, envelope,
+    Error, Refusal, envelope,
 };
 
 /// Events a subscriber may leave unread before its stream is ended.
@@ -92,6 +92,14 @@ impl Connection {
         request: ask::Request,
         within: Duration,
     ) -> Result<answer::Result, Error> {
+        // The holder would close the connection, which all calls share. A packet covers the envelope.
+        let size = request.encoded_len();
+        if size > wire::MESSAGE - PACKET {
+            return Err(Error::Refused {
+                refusal: Refusal::Invalid,
+                message: format!("arguments and variables are too long: {size} bytes"),
+            });
+        }
         let (sender, receiver) = oneshot::channel();
         let call = {
             let mut waiting = lock(&self.waiting);

@@ -57,8 +57,12 @@ impl Launch {
                 return Err(Error::LaunchTimedOut(ANSWERS_WITHIN));
             }
             if let Some(status) = ended.filter(|status| !status.success()) {
+                let path = self.data_dir.join("logs/holder.log");
+                let log = std::fs::read_to_string(&path).unwrap_or_default();
                 let message = format!(
-                    "it ended at once ({status}); see logs/holder.log in the data directory"
+                    "it ended at once ({status}); last line of {}: {}",
+                    path.display(),
+                    log.lines().next_back().unwrap_or_default()
                 );
                 return Err(failed(io::Error::other(message)));
             }
@@ -121,6 +125,8 @@ fn in_own_scope(command: &[OsString], root: bool) -> Vec<OsString> {
             "--collect",
             "--slice=fleet",
             "--property=Delegate=yes",
+            // The default, often 4,915, would count the threads of all frontends together.
+            "--property=TasksMax=infinity",
             "--",
         ]
         .map(Into::into),
@@ -138,6 +144,7 @@ mod tests {
         let hold = ["/usr/bin/fleetd".into(), "hold".into()];
         let root = in_own_scope(&hold, true);
         assert!(root.contains(&"--property=Delegate=yes".into()));
+        assert!(root.contains(&"--property=TasksMax=infinity".into()));
         assert!(!root.contains(&"--user".into()));
         assert!(root.ends_with(&hold));
         assert_eq!(in_own_scope(&hold, false)[1], "--user");

@@ -94,8 +94,8 @@ pub(super) struct Child<'a> {
     pub(super) cwd: CString,
     /// To become descriptors 0, 1, 2, …; each numbered above all of these.
     pub(super) places: &'a [OwnedFd],
-    /// Membership files of v1 cgroups.
-    pub(super) members: &'a [OwnedFd],
+    /// Membership files of the cgroups that it does not start in.
+    pub(super) members: Vec<OwnedFd>,
     pub(super) report: &'a OwnedFd,
     pub(super) limits: Vec<(u32, u64)>,
     pub(super) user: Option<User>,
@@ -147,7 +147,7 @@ impl Child<'_> {
     }
 
     unsafe fn join_cgroups(&self) -> Result<(), c_int> {
-        for members in self.members {
+        for members in &self.members {
             // SAFETY: writes one byte of static memory.
             check(unsafe { libc::write(members.as_raw_fd(), c"0".as_ptr().cast(), 1) } as c_long)?;
         }

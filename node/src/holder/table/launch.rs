@@ -192,7 +192,9 @@ fn sentence(spec: &ProcessSpec, failed: &Failed) -> String {
         (Step::Exec, libc::ENOEXEC) => format!(
             "command {program:?} is neither a program for this machine nor a script that names its interpreter"
         ),
-        (Step::Exec, libc::E2BIG) => format!("arguments and variables of {program:?} are too long"),
+        (Step::Exec, libc::E2BIG) => format!(
+            "arguments and variables of {program:?} are too long: Linux allows 128 KiB each, and a quarter of the stack limit in total"
+        ),
         (Step::Exec, _) => format!("command {program:?} cannot be executed: {error}"),
         (Step::Directory, libc::EACCES) => {
             format!("working directory {cwd} may not be entered{user}")

@@ -9,6 +9,7 @@ use super::{
         spec::{EventKind, Phase, ProcessId, ProcessSpec, Restart},
     },
     Refusal, Refused, Table, refuse,
+    resources::start_error,
 };
 
 impl Table {
@@ -29,7 +30,7 @@ impl Table {
         let (fifos, logs_dir) = (self.fifos(&id), self.paths.logs.join(id.as_str()));
         let open = |spec| {
             let log = logs::Log::open(&logs_dir, logs::FILE_LIMIT);
-            let log = log.map_err(|error| internal(&id, "its log cannot be opened", &error))?;
+            let log = log.map_err(|error| start_error(&id, "open the log of", &error))?;
             Ok(Process::new(spec, fifos, log))
         };
         if let Some(present) = self.processes.get(&id) {
@@ -59,6 +60,7 @@ impl Table {
     fn insert(&mut self, process: Process, now: Now) -> Result<(), Refused> {
         let id = process.spec.id.clone();
         self.admit(&id, process.spec.tenured, now)?;
+        self.check_descriptors(&process.spec)?;
         if process.spec.listeners.len() > MOST_LISTENERS {
             return Err(refuse(
                 Refusal::Invalid,
@@ -79,7 +81,7 @@ impl Table {
         self.processes.insert(id.clone(), process);
         self.launch(&id, now).map_err(|error| {
             self.drop_process(&id);
-            internal(&id, "it cannot be started", &error)
+            start_error(&id, "start", &error)
         })
     }
 
@@ -138,12 +140,5 @@ impl Table {
         self.save(id);
         self.announce(id, EventKind::Ready);
         self.reply_waiters(id, Until::Ready, Ok(()));
-    }
-}
-
-pub(super) fn internal(id: &ProcessId, what: &str, error: &std::io::Error) -> Refused {
-    Refused {
-        errno: error.raw_os_error().unwrap_or(0),
-        ..refuse(Refusal::Internal, format!("process {id}: {what}: {error}"))
     }
 }

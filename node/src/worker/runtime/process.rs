@@ -15,6 +15,7 @@
 mod command;
 mod containers;
 mod directories;
+mod launcher;
 mod names;
 mod rights;
 mod workshop;
@@ -33,6 +34,7 @@ use tokio::sync::mpsc;
 use self::{
     containers::Containers,
     directories::Directories,
+    launcher::Launcher,
     names::{build_key, frontend_key, owner, process_id, step_id},
     rights::{Owner, Uids},
 };
@@ -69,6 +71,7 @@ const CONTAINER_POLL: Duration = Duration::from_millis(50);
 /// Runs frontends as processes of a holder.
 pub struct ProcessRuntime {
     holder: Client,
+    launcher: Launcher,
     capabilities: Capabilities,
     directories: Directories,
     uids: Mutex<Uids>,
@@ -95,6 +98,7 @@ impl ProcessRuntime {
             }
         }
         Ok(Self {
+            launcher: Launcher::new(holder.clone()),
             holder,
             capabilities,
             fleetd: containers.fleetd.clone(),
@@ -136,8 +140,12 @@ impl ProcessRuntime {
         if !self.capabilities.own_uids {
             return Ok(None);
         }
-        let uid = self.uids().take(owner).ok_or_else(|| {
-            Error::Unavailable("every uid of the range for frontends is taken".into())
+        let mut uids = self.uids();
+        let uid = uids.take(owner).ok_or_else(|| {
+            Error::Impossible(format!(
+                "all {} user ids of the node are in use; widen its setting frontend_uids",
+                uids.capacity()
+            ))
         })?;
         Ok(Some(holder::User { uid, gid: uid }))
     }
@@ -158,29 +166,6 @@ impl ProcessRuntime {
             }
         }
         self.uids().give_back(&owner);
-    }
-
-    /// Starts a process, unless it was started before, and waits until it has ended.
-    async fn to_its_end(&self, plan: ProcessSpec) -> Result<ProcessInfo, holder::Error> {
-        let over = |process: &ProcessInfo| process.id == plan.id && !process.is_alive();
-        loop {
-            // First, so that no end falls between the start and the look.
-            let mut events = self.holder.events().await?;
-            match self.holder.start(plan.clone()).await {
-                // As with a frontend: whatever has the name is this one, started before.
-                Err(error) if error.refusal() != Some(Refusal::Conflict) => return Err(error),
-                Ok(_) | Err(_) => {}
-            }
-            if let Some(ended) = self.holder.list().await?.into_iter().find(over) {
-                return Ok(ended);
-            }
-            while let Some(event) = events.recv().await {
-                if event.kind == EventKind::Exited && over(&event.process) {
-                    return Ok(event.process);
-                }
-            }
-            // The holder went away, or we fell behind it.
-        }
     }
 
     /// Waits until the frontend's container accepts commands, or has ended.
@@ -249,7 +234,7 @@ impl Runtime for ProcessRuntime {
 
     async fn start(&self, prepared: Prepared<ProcessSpec>) -> Result<Running, Error> {
         let id = prepared.id;
-        match self.holder.start(prepared.plan).await {
+        match self.launcher.start(prepared.plan).await {
             Ok(process) => Ok(running(id, process, &self.containers)),
             // An id is used once: whatever has it is this frontend, started by an earlier order.
             Err(error) if error.refusal() == Some(Refusal::Conflict) => self.find(id).await,
@@ -263,7 +248,7 @@ impl Runtime for ProcessRuntime {
             self.container_started(id).await?;
         }
         let plan = self.specification(Some(step), spec)?;
-        let process = self.to_its_end(plan).await;
+        let process = self.launcher.run(plan).await;
         let process = process.map_err(|error| failed(id, error))?;
         running(id, process, &self.containers)
             .exit

@@ -73,7 +73,10 @@ impl<H: Hands> Shell<H> {
                 Err(reason) => Outcome::NotRevived { reason },
             }),
             Action::Init | Action::Start if assignment.wants_port && frontend.port.is_none() => {
-                let reason = format!("no port in {} is free on this node", self.premises.ports);
+                let reason = format!(
+                    "no port in {} is free on this node; widen its setting frontend_ports",
+                    self.premises.ports
+                );
                 self.spawn(id, async move |_| Outcome::NotStarted {
                     reason,
                     exit: None,

@@ -88,6 +88,10 @@ impl Uids {
         }
     }
 
+    pub(super) fn capacity(&self) -> usize {
+        self.range.len()
+    }
+
     /// Notes the uid of one that is there.
     pub(super) fn keep(&mut self, owner: Owner, uid: u32) {
         self.taken.insert(owner, uid);

@@ -40,7 +40,7 @@ const INHERITED: [&str; 8] = [
 
 impl ProcessRuntime {
     async fn run_to_end(&self, plan: ProcessSpec) -> Result<Exit, Error> {
-        let process = self.to_its_end(plan).await.map_err(failed)?;
+        let process = self.launcher.run(plan).await.map_err(failed)?;
         ended(&process).ok_or_else(|| Error::Unavailable("it has not ended".into()))
     }
 

@@ -164,7 +164,10 @@ async fn ports_are_given_once_and_run_out_in_words() {
     }
     assert_eq!(ports.len(), 3, "{ports:?}");
     let failed = reach(&supervisor, 4, Phase::Failed).await;
-    assert_eq!(failed.reason, "no port in 20000-20003 is free on this node");
+    assert_eq!(
+        failed.reason,
+        "no port in 20000-20003 is free on this node; widen its setting frontend_ports"
+    );
 }
 
 #[tokio::test]

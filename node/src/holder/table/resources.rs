@@ -1,0 +1,69 @@
+//! Refuses a start for which the machine lacks a resource, and names the remedy.
+
+use std::io;
+
+use rustix::process::{Resource, getrlimit};
+
+use super::{
+    super::spec::{Phase, ProcessId, ProcessSpec, Restart},
+    Refusal, Refused, Table, refuse,
+};
+
+/// The log, two FIFOs, the pidfd, and the pipe that reports the exec.
+const DESCRIPTORS_PER_PROCESS: u64 = 5;
+
+/// For clients, listeners and short-lived files. A holder without free descriptors could neither
+/// accept the agent nor restart the ingress.
+const RESERVED_DESCRIPTORS: u64 = 128;
+
+const RAISE_NOFILE: &str =
+    "raise the hard limit (LimitNOFILE or ulimit -Hn), then stop and start the node";
+
+impl Table {
+    /// Only control and ingress may use the reserve.
+    pub(super) fn check_descriptors(&self, spec: &ProcessSpec) -> Result<(), Refused> {
+        let limit = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
+        let used = self.processes.values().map(|process| match process.phase {
+            // Its log stays open.
+            Phase::Exited => 1,
+            _ => DESCRIPTORS_PER_PROCESS,
+        });
+        let needed = used.sum::<u64>() + DESCRIPTORS_PER_PROCESS + RESERVED_DESCRIPTORS;
+        if needed <= limit || spec.restart == Restart::Always {
+            return Ok(());
+        }
+        let message = format!(
+            "the node's limit of {limit} open files allows no more processes; {RAISE_NOFILE}"
+        );
+        Err(Refused {
+            errno: libc::EMFILE,
+            ..refuse(Refusal::Spawn, message)
+        })
+    }
+}
+
+/// The worker retries `Internal` without reporting it, so that kind is only for errors that pass.
+pub(super) fn start_error(id: &ProcessId, action: &str, error: &io::Error) -> Refused {
+    let errno = error.raw_os_error().unwrap_or(0);
+    let kind = match errno {
+        // The cgroup of an earlier process with this id is still being emptied.
+        libc::EBUSY => Refusal::Internal,
+        _ => Refusal::Spawn,
+    };
+    let remedy = match errno {
+        libc::EMFILE => Some(RAISE_NOFILE),
+        libc::ENFILE => Some("raise fs.file-max on the node"),
+        libc::EAGAIN => Some(
+            "raise the node's process limit (TasksMax, ulimit -u, kernel.pid_max or cgroup.max.descendants)",
+        ),
+        _ => None,
+    };
+    let remedy = remedy.map(|text| format!("; {text}")).unwrap_or_default();
+    Refused {
+        errno,
+        ..refuse(
+            kind,
+            format!("cannot {action} process {id}: {error}{remedy}"),
+        )
+    }
+}

@@ -120,6 +120,7 @@ impl Api {
         let mut client = v1::processes_client::ProcessesClient::new(self.channel.clone());
         let request = v1::ListProcessesRequest {
             app: app.to_owned(),
+            page_size: u32::MAX,
             ..Default::default()
         };
         Ok(client.list(request).await?.into_inner().processes)

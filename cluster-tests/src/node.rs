@@ -4,10 +4,13 @@ use std::collections::BTreeSet;
 use std::ffi::OsStr;
 use std::fs::File;
 use std::net::SocketAddr;
+use std::ops::RangeInclusive;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
 use anyhow::{Context as _, Result, ensure};
+use sha2::{Digest as _, Sha256};
 
 use crate::binaries::Binaries;
 use crate::netns::Seat;
@@ -22,6 +25,11 @@ pub struct Node {
     /// The node's data directory; every process of the node names it.
     pub dir: PathBuf,
     pub ports: Block,
+    /// Those of `ports` unless a test changes them; used from the next start on.
+    pub frontend_ports: RangeInclusive<u16>,
+    pub frontend_uids: RangeInclusive<u32>,
+    /// Remembered because no process leads to the cgroups of a node that is off or runs nothing.
+    cgroup_names: BTreeSet<String>,
     /// Its place in a network of its own; `None`: on loopback, beside the others.
     seat: Option<Seat>,
     /// A file of settings, beside what the harness sets.
@@ -43,11 +51,15 @@ impl Node {
     ) -> Result<Node> {
         let dir = root.join(name);
         std::fs::create_dir_all(&dir).with_context(|| format!("creating {}", dir.display()))?;
+        let ports = Block::reserve()?;
         Ok(Node {
             name: name.to_owned(),
             log: root.join(format!("{name}.log")),
             dir,
-            ports: Block::reserve()?,
+            frontend_ports: ports.frontends(),
+            frontend_uids: ports.uids(),
+            ports,
+            cgroup_names: BTreeSet::new(),
             seat,
             config: None,
             moved: false,
@@ -141,6 +153,8 @@ impl Node {
     fn spawn(&mut self) -> Result<()> {
         // An agent that was killed holds its lock until it has ended, and is still ours to reap.
         self.reap()?;
+        std::fs::create_dir_all(&self.dir)?;
+        self.cgroup_names.insert(cgroup_name(&self.dir)?);
         let log = File::options().create(true).append(true).open(&self.log)?;
         let mut fleetd = match &self.seat {
             Some(seat) => seat.command(&self.binaries.fleetd),
@@ -161,8 +175,8 @@ impl Node {
             .args(["--http-listen", &self.http().to_string()])
             .args(["--https-listen", &https])
             .args(["--metrics-listen", &self.metrics().to_string()])
-            .args(["--frontend-ports", &range(&self.ports.frontends())])
-            .args(["--frontend-uids", &range(&self.ports.uids())])
+            .args(["--frontend-ports", &range(&self.frontend_ports)])
+            .args(["--frontend-uids", &range(&self.frontend_uids)])
             .stdin(Stdio::null())
             .stdout(log.try_clone()?)
             .stderr(log)
@@ -258,6 +272,7 @@ impl Node {
             self.name,
             self.processes()
         );
+        groups.extend(self.cgroup_names.iter().flat_map(|name| top_groups(name)));
         for group in &groups {
             // A process that is being reaped holds its group for a moment.
             let removed = wait::blocking(wait::GENEROUS, || {
@@ -278,6 +293,27 @@ impl Node {
         }
         Ok(())
     }
+}
+
+/// The name that the holder of this data directory gives its top cgroup.
+fn cgroup_name(dir: &Path) -> Result<String> {
+    let metadata = dir.metadata()?;
+    let hash = Sha256::new_with_prefix(dir.canonicalize()?.as_os_str().as_encoded_bytes())
+        .chain_update(metadata.dev().to_le_bytes())
+        .chain_update(metadata.ino().to_le_bytes())
+        .finalize();
+    Ok(format!("fleet-{hash:.8x}"))
+}
+
+/// The cgroups of this name at the top of each hierarchy.
+fn top_groups(name: &str) -> Vec<PathBuf> {
+    let root = Path::new("/sys/fs/cgroup");
+    let hierarchies = std::fs::read_dir(root).into_iter().flatten().flatten();
+    hierarchies
+        .map(|entry| entry.path().join(name))
+        .chain([root.join(name)])
+        .filter(|group| group.is_dir())
+        .collect()
 }
 
 /// The topmost directory of the cgroups that this node made: `fleet-` and a hash of its directory.
@@ -304,6 +340,6 @@ fn remove_tree(group: &Path) -> bool {
     !group.exists()
 }
 
-fn range<T: std::fmt::Display>(range: &std::ops::RangeInclusive<T>) -> String {
+fn range<T: std::fmt::Display>(range: &RangeInclusive<T>) -> String {
     format!("{}-{}", range.start(), range.end())
 }

@@ -30,6 +30,7 @@ mod impostors;
 mod ingress_killed;
 mod ingress_replaced;
 mod leader_killed;
+mod limits;
 mod nodes_replaced;
 mod observed;
 mod partitions;

@@ -1,0 +1,188 @@
+//! One node at its limits: variables, user ids, large reports, and with `FLEET_LONG=1` 1,000 frontends.
+
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+use anyhow::{Result, ensure};
+use fleet_cluster_tests::cli::Cli;
+use fleet_cluster_tests::cluster::{Cluster, DOMAIN};
+use fleet_cluster_tests::netns::Lan;
+use fleet_cluster_tests::process::Role;
+use fleet_cluster_tests::repository::Repository;
+use fleet_cluster_tests::{census, faults, programs, wait, workload};
+use fleet_proto::v1::ProcessStatus;
+
+const APP: &str = "limits";
+
+/// Creates an app with one service, and returns a command line in its directory.
+async fn create_app(cluster: &Cluster, service: &str) -> Result<Cli> {
+    let mut repository = Repository::create(&cluster.path().join(APP))?;
+    repository.write("fleet.yml", &format!("services:\n  web: {{{service}}}\n"))?;
+    repository.write("index.html", "hello")?;
+    repository.commit("First")?;
+    let cli = cluster.cli.in_dir(&repository.dir);
+    cli.ok(&["apps", "create", APP]).await?;
+    Ok(cli)
+}
+
+/// Waits until `count` frontends are healthy, not counting `except`, and returns their ids.
+async fn healthy(
+    cluster: &Cluster,
+    count: usize,
+    except: &BTreeSet<String>,
+) -> Result<BTreeSet<String>> {
+    let api = cluster.api(0)?;
+    wait::until("healthy frontends", Duration::from_secs(300), async || {
+        let all = api.frontends(APP).await?.into_iter();
+        let running = all.filter(|frontend| frontend.status() == ProcessStatus::Running);
+        let ids = &running.map(|frontend| frontend.id).collect::<BTreeSet<_>>() - except;
+        ensure!(ids.len() == count, "{} of {count}", ids.len());
+        Ok(ids)
+    })
+    .await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_largest_release_can_be_read_copied_and_run() -> Result<()> {
+    let cluster = Cluster::start(1).await?;
+    // Their assignments exceed the default message size of gRPC.
+    let cli = create_app(&cluster, "command: [sleep, '1000'], scale: {count: 10}").await?;
+    let value = "x".repeat(1020);
+    let lines: Vec<_> = (0..500).map(|n| format!("V{n:03}={value}")).collect();
+    let file = cluster.path().join("variables");
+    std::fs::write(&file, lines.join("\n"))?;
+    cli.with_stdin(&file).ok(&["env", "set"]).await?;
+    let longer = format!("V000={value}x");
+    let why = ["512001 bytes", "512000", "fleet env unset"];
+    cli.refused(3, &why, &["env", "set", &longer]).await?;
+    ensure!(cli.ok(&["env"]).await?.stdout.lines().eq(&lines));
+
+    cli.ok(&["deploy"]).await?;
+    let frontends = cluster.nodes[0].frontends();
+    let values: Vec<_> = frontends
+        .iter()
+        .filter_map(|f| f.variable("V499"))
+        .collect();
+    ensure!(values == vec![value; 10], "{} values", values.len());
+    cluster.end()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_deploy_fails_with_the_remedy_when_user_ids_run_out() -> Result<()> {
+    let uid_map = std::fs::read_to_string("/proc/self/uid_map")?;
+    if !rustix::process::geteuid().is_root() || !uid_map.contains("4294967295") {
+        eprintln!("SKIPPED: frontends have their own user ids only under the machine's root");
+        return Ok(());
+    }
+    let mut cluster = Cluster::start(1).await?;
+    let node = &mut cluster.nodes[0];
+    let first = *node.frontend_uids.start();
+    node.frontend_uids = first..=first + 1;
+    node.stop().await?;
+    node.start().await?;
+    cluster.ready().await?;
+    let cli = create_app(&cluster, "command: sleep 1000, scale: {count: 5}").await?;
+    let why = ["all 2 user ids", "frontend_uids"];
+    cli.refused(1, &why, &["deploy"]).await?;
+    cluster.end()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn failures_that_exceed_a_log_entry_are_recorded() -> Result<()> {
+    const COUNT: usize = 30;
+    let mut cluster = Cluster::start(1).await?;
+    // 20 lines of 400 invalid bytes are 24 KB of replacement characters in a report.
+    let command = r#"head -c 8000 /dev/zero | tr "\0" "\377" | fold -b -w 400; exec sleep 1000"#;
+    let service = format!("command: '{command}', scale: {{count: {COUNT}}}");
+    create_app(&cluster, &service)
+        .await?
+        .ok(&["deploy"])
+        .await?;
+    let before = healthy(&cluster, COUNT, &BTreeSet::new()).await?;
+
+    // The next agent reports all failures in its first message.
+    let node = &mut cluster.nodes[0];
+    faults::kill(node, Role::Agent).await?;
+    let holder = node.process(Role::Holder)?;
+    for frontend in node.frontends() {
+        if frontend.parent == holder.pid {
+            frontend.kill()?;
+            faults::gone(&frontend).await?;
+        }
+    }
+    let began = Instant::now();
+    node.start().await?;
+    healthy(&cluster, COUNT, &before).await?;
+    let seconds = began.elapsed().as_secs_f64();
+    println!("recovery: {COUNT} frontends fail at once: {seconds:.1} s");
+    cluster.end()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_harness_removes_the_cgroups_of_a_node_that_is_off() -> Result<()> {
+    let cluster = Cluster::start(1).await?;
+    let node = &cluster.nodes[0];
+    let mut cgroups = wait::until("an ingress", wait::GENEROUS, async || node.cgroups()).await?;
+    // Those in a delegated subtree are left to systemd.
+    cgroups.retain(|cgroup| !cgroup.to_string_lossy().contains(".slice"));
+    if cgroups.is_empty() {
+        eprintln!("SKIPPED: the node has no cgroups of its own");
+    }
+    faults::power_off(node).await?;
+    cluster.end()?;
+    ensure!(!cgroups.iter().any(|cgroup| cgroup.exists()), "{cgroups:?}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_thousand_frontends_run_on_one_node() -> Result<()> {
+    const COUNT: usize = 1000;
+    if std::env::var_os("FLEET_LONG").is_none() || !Lan::possible() {
+        return Ok(());
+    }
+    if programs::installed("busybox").is_none() {
+        eprintln!("SKIPPED: busybox is not installed");
+        return Ok(());
+    }
+    // In its own network namespace, the node can use any port.
+    let mut cluster = Cluster::start_apart(1).await?;
+    let node = &mut cluster.nodes[0];
+    node.frontend_ports = 2000..=3999;
+    node.frontend_uids = 1_900_002_000..=1_900_003_999;
+    node.stop().await?;
+    node.start().await?;
+    cluster.ready().await?;
+    let service = "command: busybox httpd -f -p $PORT, port: 8000, scale: {count: 1}";
+    let cli = create_app(&cluster, service).await?;
+    cli.ok(&["deploy"]).await?;
+    let began = Instant::now();
+    let mut scale = cli.spawn(&["scale", "web", "--count", &COUNT.to_string()])?;
+    let none = BTreeSet::new();
+    let ids = healthy(&cluster, COUNT, &none).await?;
+    println!(
+        "{COUNT} frontends are healthy after {:.1?}",
+        began.elapsed()
+    );
+    scale.kill().await?;
+
+    // A new holder and a new agent adopt all of them.
+    let mut before = census::of(&cluster.dirs(), &[Role::Frontend]);
+    let holder = cluster.nodes[0].process(Role::Holder)?;
+    before.retain(|process| process.parent == holder.pid);
+    ensure!(before.len() == COUNT, "{} processes", before.len());
+    faults::kill(&cluster.nodes[0], Role::Agent).await?;
+    faults::kill(&cluster.nodes[0], Role::Holder).await?;
+    cluster.nodes[0].start().await?;
+    cluster.ready().await?;
+    let host = format!("web.prod.{APP}.{DOMAIN}");
+    for _ in 0..COUNT {
+        let answer = workload::get(cluster.nodes[0].http(), &host, "/").await;
+        ensure!(answer.body() == Some("hello"), "{:?}", answer.outcome);
+    }
+    ensure!(healthy(&cluster, COUNT, &none).await? == ids);
+    ensure!(before.iter().all(|process| process.is_alive()));
+
+    cluster.nodes[0].stop().await?;
+    ensure!(!before.iter().any(|process| process.is_alive()));
+    cluster.end()
+}

@@ -242,7 +242,8 @@ impl Cluster {
             .with("FLEET_SOCKET", &node.socket().to_string_lossy())
     }
 
-    fn point_cli(&mut self) {
+    /// Gives the command line the current addresses of the nodes.
+    pub fn point_cli(&mut self) {
         let addresses: Vec<String> = self.nodes.iter().map(|n| n.api().to_string()).collect();
         self.cli = self
             .cli

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::ffi::OsStr;
 use std::fs::File;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::ops::RangeInclusive;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
@@ -36,6 +36,7 @@ pub struct Node {
     config: Option<PathBuf>,
     /// HTTP is spoken at the spare port, and no HTTPS.
     moved: bool,
+    api_ip: Option<IpAddr>,
     binaries: Binaries,
     log: PathBuf,
     agent: Option<Child>,
@@ -63,6 +64,7 @@ impl Node {
             seat,
             config: None,
             moved: false,
+            api_ip: None,
             binaries: binaries.clone(),
             agent: None,
         })
@@ -81,9 +83,15 @@ impl Node {
         self.moved = true;
     }
 
+    /// From its next start on, the node advertises the loopback address `127.0.0.<host>`.
+    pub fn move_api(&mut self, host: u8) {
+        self.api_ip = Some([127, 0, 0, host].into());
+    }
+
     /// Where this node's API answers.
     pub fn api(&self) -> SocketAddr {
-        self.at(self.ports.api())
+        let default = self.at(self.ports.api());
+        SocketAddr::new(self.api_ip.unwrap_or(default.ip()), default.port())
     }
 
     /// Where this node's ingress answers.

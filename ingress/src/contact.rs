@@ -39,6 +39,12 @@ impl Contacts {
         news
     }
 
+    pub(super) fn add(&mut self, address: &str) {
+        if !self.known.iter().any(|known| known == address) {
+            self.known.push(address.to_owned());
+        }
+    }
+
     /// Whom to ask now; None when no address is known.
     pub(super) fn next(&mut self) -> Option<String> {
         if let Some(leader) = self.leader.take() {
@@ -64,11 +70,8 @@ impl Contacts {
     /// known may have been replaced meanwhile.
     pub(super) fn failed(&mut self, leader: Option<String>) -> Duration {
         self.failures += 1;
-        if let Some(leader) = leader
-            .as_ref()
-            .filter(|leader| !self.known.contains(leader))
-        {
-            self.known.push(leader.clone());
+        if let Some(leader) = &leader {
+            self.add(leader);
         }
         let round = self.known.len().max(1) + 1;
         let rounds = self.failures / round;

@@ -33,7 +33,7 @@ use super::tls::Showing;
 use super::tls::handshakes::Handshakes;
 use super::trusted::Trusted;
 use super::upstream::Pool;
-use crate::config::{AccessLines, Network, Node, Peers};
+use crate::config::{AccessLines, Network, Node};
 use crate::descriptors;
 use crate::trust::Trust;
 
@@ -60,6 +60,8 @@ pub struct Options {
     pub trust: Trust,
     /// API addresses (host:port) of control nodes; those learnt before are remembered beside it.
     pub control: Vec<String>,
+    /// Provides further addresses of control nodes when a session fails.
+    pub node: Option<Node>,
     /// The file of the last table.
     pub table: PathBuf,
     pub handoff: Handoff,
@@ -109,12 +111,13 @@ pub async fn run(node: &Node) -> anyhow::Result<()> {
         }
     }
     let paths = node.paths();
-    let peers = Peers::read(&paths).control;
+    let peers = node.control_addresses();
     let options = Options {
         cluster_id: node.identity.cluster_id.clone(),
         node_id: node.identity.node_id,
         trust: node.trust.clone(),
         control: peers.iter().map(ToString::to_string).collect(),
+        node: Some(node.clone()),
         table: paths.route_table(),
         handoff: Handoff::new(node.settings.advertise.host(), paths.run().join("ports")),
         balancers: node.settings.proxy_protocol_from.clone(),
@@ -261,6 +264,7 @@ impl Ingress {
             node_id: options.node_id,
             trust: options.trust,
             contacts: Contacts::new(control),
+            node: options.node,
             routes: Arc::clone(&self.proxy.routes),
             store: Store::at(options.table),
             lifecycle: Arc::clone(&self.proxy.lifecycle),

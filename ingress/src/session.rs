@@ -25,6 +25,7 @@ use super::proxy::now_ms;
 use super::routes::Routes;
 use super::spec::Spec;
 use super::upstream::Pool;
+use crate::config::Node;
 use crate::trust::Trust;
 
 /// Renewal of the lease (docs/architecture.md).
@@ -53,6 +54,7 @@ pub(super) struct Session {
     pub(super) node_id: u64,
     pub(super) trust: Trust,
     pub(super) contacts: Contacts,
+    pub(super) node: Option<Node>,
     pub(super) routes: Arc<Routes<Pool>>,
     pub(super) store: Store,
     pub(super) lifecycle: Arc<Lifecycle>,
@@ -108,6 +110,10 @@ impl Session {
     /// Holds a session with whoever leads, until it has said goodbye.
     pub(super) async fn run(mut self) {
         loop {
+            // The agent may have stored new addresses.
+            for address in self.node.iter().flat_map(Node::control_addresses) {
+                self.contacts.add(&address.to_string());
+            }
             let Some(address) = self.contacts.next() else {
                 self.contact.send_replace(Contact::Nobody);
                 tokio::time::sleep(HEARTBEAT).await;

@@ -36,6 +36,8 @@ pub use roles::{Roles, RolesError};
 pub use seat::{Seat, SeatError};
 pub use settings::{RaftTimers, Settings, SettingsError};
 
+use fleet_model::node::Role;
+
 use crate::trust::{Trust, TrustError};
 
 /// A node that belongs to a cluster: what `control::run` and `ingress::run` are given.
@@ -73,6 +75,16 @@ impl Node {
             identity,
             trust,
         })
+    }
+
+    /// The known addresses of control nodes, this node's own control process first.
+    pub fn control_addresses(&self) -> Vec<Endpoint> {
+        let settings = &self.settings;
+        let own = settings
+            .roles
+            .has(Role::Control)
+            .then(|| settings.advertise.clone());
+        Peers::read(&self.paths()).preferring(own).control
     }
 
     pub fn paths(&self) -> Paths {

@@ -7,12 +7,13 @@
 
 mod files;
 mod keeper;
+mod renewal;
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use arc_swap::ArcSwap;
-use fleet_trust::{Credentials, Incoming, Whom, connector};
+use fleet_trust::{CertificateDer, Credentials, Incoming, Whom, connector};
 use tokio::net::TcpListener;
 use tonic::transport::{Channel, Endpoint};
 
@@ -44,6 +45,9 @@ struct Held {
     credentials: Arc<Credentials>,
     begins: SystemTime,
     expires: SystemTime,
+    certificate: CertificateDer<'static>,
+    /// Of the files, before they were read.
+    stamp: files::Stamp,
 }
 
 impl Trust {
@@ -66,6 +70,41 @@ impl Trust {
     pub fn validity(&self) -> (SystemTime, SystemTime) {
         let held = self.0.load();
         (held.begins, held.expires)
+    }
+
+    /// Whether a node whose clock shows `now` accepts this node's certificate.
+    #[must_use]
+    pub fn is_valid(&self, now: SystemTime) -> bool {
+        let held = self.0.load();
+        (held.begins..held.expires).contains(&now)
+            || held.credentials.accepts(&held.certificate, now)
+    }
+
+    /// Uses `certified` in this process until the files change.
+    ///
+    /// # Errors
+    /// When no trusted authority has signed it.
+    pub fn use_temporarily(&self, certified: Certified) -> Result<(), TrustError> {
+        let current = self.0.load_full();
+        let authorities = current.credentials.authorities().to_vec();
+        let next = Held::new(certified, authorities, current.stamp)?;
+        // A concurrent reload wins.
+        self.0.compare_and_swap(&current, Arc::new(next));
+        Ok(())
+    }
+
+    /// A connection without this node's certificate, which may have expired. The server is verified.
+    ///
+    /// # Errors
+    /// As [`Trust::connect`].
+    pub async fn connect_anonymously(
+        &self,
+        endpoint: &Endpoint,
+        whom: Whom,
+    ) -> Result<Channel, tonic::transport::Error> {
+        let config = self.credentials().anonymous();
+        let connector = connector(whom, move || config.clone());
+        endpoint.connect_with_connector(connector).await
     }
 
     /// A connection to `whom`, and to nobody else, at the address of `endpoint`.
@@ -104,7 +143,7 @@ impl Trust {
 
     /// Uses what the files hold, whenever they change, until dropped.
     pub async fn watch(self, paths: Paths) {
-        let mut seen = files::stamp(&paths);
+        let mut seen = self.0.load().stamp;
         loop {
             tokio::time::sleep(LOOK).await;
             let now = files::stamp(&paths);
@@ -134,8 +173,16 @@ impl std::fmt::Debug for Trust {
 
 impl Held {
     fn read(paths: &Paths) -> Result<Self, TrustError> {
+        let stamp = files::stamp(paths);
         let certified = Certified::read(paths)?;
-        let authorities = files::read_authorities(paths)?;
+        Self::new(certified, files::read_authorities(paths)?, stamp)
+    }
+
+    fn new(
+        certified: Certified,
+        authorities: Vec<CertificateDer<'static>>,
+        stamp: files::Stamp,
+    ) -> Result<Self, TrustError> {
         let Certified {
             certificate,
             key,
@@ -147,6 +194,8 @@ impl Held {
             credentials: Arc::new(credentials),
             begins,
             expires,
+            certificate,
+            stamp,
         })
     }
 }

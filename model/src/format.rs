@@ -62,6 +62,10 @@ impl Command {
     pub fn format_level(&self) -> FormatLevel {
         match self {
             Self::SetRegistry(_) | Self::RemoveRegistry { .. } => FormatLevel::V2,
+            Self::ChangeNode {
+                change: crate::command::NodeChange::Address(_),
+                ..
+            } => FormatLevel::V2,
             Self::CreateBuild(build) if build.images.is_empty() && build.layers.is_empty() => {
                 build.manifest.format_level()
             }

@@ -139,6 +139,14 @@ impl State {
         self.nodes.contains_key(&node) || node.0 > self.index
     }
 
+    /// Whether the owner of `key` may replace an expired certificate of `node`. Keys that the node
+    /// has replaced since do not count.
+    #[must_use]
+    pub fn may_renew_expired(&self, node: NodeId, key: &Digest) -> bool {
+        let held = self.trust.held.get(&node);
+        held.is_some_and(|held| held.key == *key)
+    }
+
     /// The live nodes that a rotation waits for, by id; nobody without one.
     #[must_use]
     pub fn rotation_awaits(&self) -> Vec<NodeId> {

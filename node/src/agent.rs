@@ -14,6 +14,7 @@ mod local;
 mod lock;
 mod progress;
 mod ready;
+mod reconnect;
 mod recover;
 mod restore;
 mod status;
@@ -130,11 +131,12 @@ async fn live(agent: &Agent) -> anyhow::Result<()> {
             cluster = node.identity.cluster_id, node = node.identity.node_id,
             name = node.identity.name, roles = %node.settings.roles, "this node"
         );
+        agent.refused.send_replace(None);
         tokio::select! {
             changed = identity.changed() => changed?,
             ended = agent.tenants.keep(&node, &agent.alarms) => ended?,
             () = status::publish(&node, &agent.alarms) => {}
-            () = trust::keep(&node) => {}
+            () = trust::keep(&node, &agent.refused) => {}
             ended = work(agent, &node) => ended?,
         }
     }
@@ -145,7 +147,6 @@ async fn work(agent: &Agent, node: &Node) -> anyhow::Result<()> {
         return std::future::pending().await;
     }
     let refused = agent.refused.clone();
-    refused.send_replace(None);
     worker::run_processes(node, &agent.holder, executable()?, refused)
         .await
         .context("the worker failed")

@@ -24,6 +24,7 @@
 //! knowledge of what the bytes mean, and the gRPC port (the node mounts [`Handle::service`] into
 //! its one server).
 
+mod addresses;
 mod anew;
 mod applier;
 mod codec;

@@ -18,6 +18,7 @@ pub mod codec;
 mod context;
 mod convert;
 mod copies;
+mod discovery;
 mod forward;
 mod guard;
 mod guesses;
@@ -28,6 +29,7 @@ mod reconciler;
 mod refusal;
 mod registries;
 mod routes;
+mod self_renewal;
 mod server;
 mod sessions;
 mod start;
@@ -80,6 +82,8 @@ pub async fn run(node: &config::Node) -> anyhow::Result<()> {
     let tasks = [
         tokio::spawn(reconciler::run(context.clone(), stopped.clone())),
         tokio::spawn(membership::run(context.clone(), stopped.clone())),
+        tokio::spawn(discovery::run(context.clone())),
+        tokio::spawn(self_renewal::run(context.clone())),
         tokio::spawn(copies::run(context.clone(), stopped.clone())),
         tokio::spawn(backups::run(context.clone(), stopped.clone())),
         tokio::spawn(certificates::run(context.clone(), stopped.clone())),

@@ -31,6 +31,7 @@ pub struct Authority {
 #[derive(Clone, Debug)]
 pub struct Signed {
     pub certificate: CertificateDer<'static>,
+    /// Start of the lifetime by which renewal is scheduled. The certificate is also valid before.
     pub begins: SystemTime,
     pub expires: SystemTime,
 }
@@ -113,7 +114,9 @@ impl Authority {
         let (begins, expires) = (now - BACKDATED, now + LIFETIME);
         let odd = |_| AuthorityError::Name(name.uri());
         let mut params = CertificateParams::default();
-        valid(&mut params, begins, expires)?;
+        // A start date protects nothing here. It would only make the certificate unusable if this
+        // clock is ahead or another is behind.
+        valid(&mut params, UNIX_EPOCH, expires)?;
         params.distinguished_name = called(&format!("fleet node {id}"));
         params.subject_alt_names = vec![SanType::URI(name.uri().try_into().map_err(odd)?)];
         for host in name.hosts() {

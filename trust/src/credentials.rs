@@ -9,7 +9,7 @@ use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use rustls::{ClientConfig, RootCertStore, ServerConfig};
 
-use crate::{Fingerprint, NodeKey, NodeName, provider};
+use crate::{Fingerprint, NodeKey, NodeName, pinned, provider};
 
 /// gRPC is spoken over nothing else.
 pub(crate) const H2: &[u8] = b"h2";
@@ -21,6 +21,7 @@ pub struct Credentials {
     name: NodeName,
     authorities: Arc<[CertificateDer<'static>]>,
     client: Arc<ClientConfig>,
+    anonymous: Arc<ClientConfig>,
     server: Arc<ServerConfig>,
 }
 
@@ -58,9 +59,11 @@ impl Credentials {
             roots.add(authority.clone())?;
         }
         let roots = Arc::new(roots);
+        let fingerprints: Vec<_> = authorities.iter().map(Fingerprint::of).collect();
         Ok(Self {
             name,
             client: Arc::new(client(chain.clone(), key, roots.clone())?),
+            anonymous: pinned(&fingerprints)?,
             server: Arc::new(server(chain, key, roots)?),
             authorities: authorities.into(),
         })
@@ -80,6 +83,18 @@ impl Credentials {
     #[must_use]
     pub fn client(&self) -> Arc<ClientConfig> {
         self.client.clone()
+    }
+
+    /// For calls without this node's certificate, which also work after it has expired.
+    #[must_use]
+    pub fn anonymous(&self) -> Arc<ClientConfig> {
+        self.anonymous.clone()
+    }
+
+    /// Whether a trusted authority has signed `certificate`, and it is valid at the given time.
+    #[must_use]
+    pub fn accepts(&self, certificate: &CertificateDer<'_>, at: SystemTime) -> bool {
+        issuer_of(certificate, &self.authorities, at).is_some()
     }
 
     /// For calls of others, who may show a certificate or none.

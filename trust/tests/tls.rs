@@ -114,16 +114,16 @@ async fn another_authority_is_believed_by_neither_side() {
 }
 
 #[tokio::test]
-async fn certificates_have_a_beginning_and_an_end() {
+async fn certificates_are_valid_until_they_expire() {
     let (authority, now) = (found(), SystemTime::now());
     let hour = Duration::from_secs(3600);
     let good = || node(&authority, 1, &["control"], now, &[&authority]);
     for (signed, fits) in [
         (now - LIFETIME + hour, true),
         (now - LIFETIME - hour, false),
-        // By a clock that is fast, but less than certificates are backdated.
-        (now + hour / 2, true),
-        (now + 2 * hour, false),
+        // Signed under a clock that is ahead.
+        (now + 2 * hour, true),
+        (now + 10 * LIFETIME, true),
     ] {
         // It can be started with; whom it calls and who calls it decides.
         let odd = || node(&authority, 2, &["control"], signed, &[&authority]);

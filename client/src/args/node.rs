@@ -107,6 +107,12 @@ pub enum NodeVerb {
     Status,
     /// Start a new ingress on the same sockets; the old one ends its requests
     ReplaceIngress,
+    /// Connect this node to its cluster after the addresses of all control nodes have changed
+    Reconnect {
+        /// New addresses of control nodes
+        #[arg(required = true, value_name = "HOST:PORT")]
+        addresses: Vec<String>,
+    },
 }
 
 #[derive(Debug, Subcommand)]

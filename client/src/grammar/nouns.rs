@@ -148,6 +148,7 @@ const NODE: Noun = Noun {
         "leave",
         "status",
         "replace-ingress",
+        "reconnect",
         "token",
     ],
     later: &[],

@@ -56,6 +56,12 @@ async fn copy_of_a_live_node(cluster: &Cluster, copy: &mut Node, original: usize
     .await?;
     let status = cluster.local(original).ok(&["node", "status"]).await?;
     ensure!(!status.stdout.contains("refused"), "{status}");
+    let nodes = cluster.api(0)?.nodes().await?;
+    let address = original.api().to_string();
+    ensure!(
+        nodes.iter().any(|node| node.address == address),
+        "{nodes:?}"
+    );
     Ok(())
 }
 

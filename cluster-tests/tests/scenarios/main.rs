@@ -25,6 +25,7 @@ mod frontend_killed;
 mod held_back_ingress;
 mod hogs;
 mod hostile_clients;
+mod identity;
 mod images;
 mod impostors;
 mod ingress_killed;

@@ -105,6 +105,7 @@ impl Setup {
             access_log_file: self.directory.path().join("access.log"),
             https_port: self.https_port,
             times: self.times,
+            node: None,
             first_table: std::time::Duration::from_millis(200),
         };
         let (orders, heard) = watch::channel(Order::Serve);

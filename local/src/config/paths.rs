@@ -61,6 +61,11 @@ impl Paths {
         self.trust().join("joining-key")
     }
 
+    /// The key of a renewal whose certificate is not stored yet.
+    pub fn renewal_key(&self) -> PathBuf {
+        self.trust().join("renewal-key")
+    }
+
     pub fn peers(&self) -> PathBuf {
         self.root.join("peers.toml")
     }

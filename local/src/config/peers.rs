@@ -33,6 +33,29 @@ impl Peers {
         write_atomic(&paths.peers(), text.as_bytes(), 0o600)
     }
 
+    /// Puts `first` before the other addresses, without duplicates.
+    #[must_use]
+    pub fn preferring(self, first: impl IntoIterator<Item = Endpoint>) -> Self {
+        let mut control = Vec::new();
+        for address in first.into_iter().chain(self.control) {
+            if !control.contains(&address) {
+                control.push(address);
+            }
+        }
+        Self { control }
+    }
+
+    /// Stores the addresses that the cluster reported, if they have changed.
+    pub fn update(paths: &Paths, addresses: &[String]) {
+        let peers = Self::parse(addresses);
+        if peers.control.is_empty() || peers == Self::read(paths) {
+            return;
+        }
+        if let Err(error) = peers.write(paths) {
+            tracing::warn!(%error, "could not store the addresses of the control nodes");
+        }
+    }
+
     /// Keeps what can be dialled of addresses that came over the wire.
     pub fn parse(addresses: &[String]) -> Self {
         Self {

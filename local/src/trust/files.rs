@@ -172,7 +172,10 @@ pub fn read_operator_token(paths: &Paths) -> Option<String> {
 /// The key of a join that may have got through unheard, or a new one: the cluster gives a
 /// certificate for a repeated request only to the key of the first.
 pub fn read_joining_key(paths: &Paths) -> Result<NodeKey, FilesError> {
-    let path = paths.joining_key();
+    read_or_create_key(paths.joining_key(), paths)
+}
+
+pub(super) fn read_or_create_key(path: PathBuf, paths: &Paths) -> Result<NodeKey, FilesError> {
     match read(&path) {
         Err(FilesError::Read { source, .. }) if source.kind() == io::ErrorKind::NotFound => {
             let failed = |error| FilesError::Write {
@@ -191,7 +194,9 @@ pub fn read_joining_key(paths: &Paths) -> Result<NodeKey, FilesError> {
 }
 
 /// Changes whenever one of the files is replaced.
-pub(super) fn stamp(paths: &Paths) -> [Option<(u64, i64, i64)>; 2] {
+pub(super) type Stamp = [Option<(u64, i64, i64)>; 2];
+
+pub(super) fn stamp(paths: &Paths) -> Stamp {
     let of = |path: PathBuf| {
         let file = std::fs::metadata(path).ok()?;
         Some((file.ino(), file.mtime(), file.mtime_nsec()))
@@ -224,7 +229,7 @@ fn read(path: &Path) -> Result<String, FilesError> {
     })
 }
 
-fn unix_ms(at: SystemTime) -> u64 {
+pub(super) fn unix_ms(at: SystemTime) -> u64 {
     let since = at.duration_since(UNIX_EPOCH).unwrap_or_default();
     u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
 }

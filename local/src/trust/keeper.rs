@@ -1,169 +1,156 @@
-//! Keeps a node's certificate fresh and its authorities those of the cluster. Runs in the agent.
+//! The agent's periodic call to the control plane. It reports the address of the node and keeps its
+//! certificate, its authorities and the addresses of the control nodes current.
 
-use std::time::{Duration, SystemTime};
+use std::time::{Duration, Instant, SystemTime};
 
+use fleet_model::node::Role;
 use fleet_proto::internal as wire;
 use fleet_proto::internal::membership_client::MembershipClient;
-use fleet_trust::{CertificateDer, Fingerprint, NodeKey, Whom};
-use tonic::transport::{Channel, Endpoint};
-use tonic::{Request, Status};
+use fleet_trust::{Fingerprint, Whom};
+use tokio::sync::watch;
+use tonic::Code;
+use tonic::transport::Endpoint;
 
-use super::{Certified, TrustError, write_authorities};
+use super::renewal::{RenewError, renew, renew_expired, update_authorities};
 use crate::config::{Node, Peers};
 
-/// Between two questions: a rotation of the authority takes a few of them.
-const ASK: Duration = Duration::from_secs(5);
+/// Between two calls. A rotation of the authority takes a few of them.
+const INTERVAL: Duration = Duration::from_secs(5);
 
-const WITHIN: Duration = Duration::from_secs(10);
+/// After a failure. Each further failure adds as much, up to [`INTERVAL`].
+const RETRY: Duration = Duration::from_millis(500);
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+const CALL_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Between two scheduled renewals. If clocks differ by weeks, a new certificate is due immediately.
+const MIN_RENEWAL_INTERVAL: Duration = Duration::from_secs(3600);
 
 /// In this part of its life a certificate is renewed, at a point that chance chooses, so that the
 /// nodes of a cluster that was made in one go do not all ask at once (Swarm does the same).
 const RENEWED: std::ops::Range<f64> = 0.5..0.8;
 
-#[derive(Debug, thiserror::Error)]
-enum KeepError {
-    #[error("no control node answers")]
-    Silent,
-    #[error("{}", .0.message())]
-    Refused(Box<Status>),
-    #[error(transparent)]
-    Trust(#[from] TrustError),
-    #[error("failed making a key")]
-    Key(#[source] Box<dyn std::error::Error + Send + Sync>),
-    #[error("an answer without a certificate")]
-    Empty,
+struct Keeper<'a> {
+    node: &'a Node,
+    refused: &'a watch::Sender<Option<String>>,
+    /// A value in [`RENEWED`].
+    renewal_point: f64,
+    last_renewal: Option<Instant>,
+    address_pending: bool,
 }
 
-impl From<Status> for KeepError {
-    fn from(status: Status) -> Self {
-        Self::Refused(Box::new(status))
-    }
-}
-
-impl From<super::FilesError> for KeepError {
-    fn from(error: super::FilesError) -> Self {
-        Self::Trust(error.into())
-    }
-}
-
-/// Asks the cluster every few seconds, until dropped.
-pub async fn keep(node: &Node) {
-    let mut due = due(node);
-    let mut told = String::new();
+/// Runs until dropped. `refused` receives the reason if an expired certificate cannot be renewed.
+pub async fn keep(node: &Node, refused: &watch::Sender<Option<String>>) {
+    let mut keeper = Keeper {
+        node,
+        refused,
+        renewal_point: rand::random_range(RENEWED),
+        last_renewal: None,
+        address_pending: true,
+    };
+    let mut logged = String::new();
+    let mut retry = Duration::ZERO;
     loop {
-        match once(node, due).await {
-            Ok(true) => {
-                due = self::due(node);
-                told.clear();
-            }
-            Ok(false) => told.clear(),
-            // Control of this very node may not be up yet, and a cluster may be without: that is said
-            // elsewhere, and there are weeks left.
-            Err(KeepError::Silent) if SystemTime::now() < due => {}
-            // Said once, not every few seconds.
+        let result = keeper.sync().await;
+        let done = result.is_ok() && !keeper.address_pending;
+        match result {
+            Ok(()) => logged.clear(),
+            // An unavailable control plane is reported elsewhere, and there are weeks left.
+            Err(error) if error.code() == Code::Unavailable && !keeper.is_due() => {}
             Err(error) => {
-                let text = format!("{:#}", anyhow::Error::from(error));
-                if told != text {
-                    tracing::warn!(
-                        error = text,
-                        "the certificate of this node is not looked after"
-                    );
-                    told = text;
+                let error = format!("{:#}", anyhow::Error::from(error));
+                if logged != error {
+                    tracing::warn!(error, "could not check or renew the node certificate");
+                    logged = error;
                 }
             }
         }
-        tokio::time::sleep(ASK).await;
+        retry = if done {
+            Duration::ZERO
+        } else {
+            INTERVAL.min(retry + RETRY)
+        };
+        tokio::time::sleep(if done { INTERVAL } else { retry }).await;
     }
 }
 
-fn due(node: &Node) -> SystemTime {
-    let (begins, expires) = node.trust.validity();
-    renewal(begins, expires, rand::random_range(RENEWED))
+impl Keeper<'_> {
+    /// Tries one control node after the other.
+    async fn sync(&mut self) -> Result<(), RenewError> {
+        let mut result = Ok(());
+        for address in self.node.control_addresses() {
+            match self.sync_with(address.uri()).await {
+                Ok(()) => return Ok(()),
+                // Any response explains more than a failed connection.
+                Err(RenewError::Connect(_)) if result.is_err() => {}
+                Err(error) => result = Err(error),
+            }
+        }
+        result
+    }
+
+    async fn sync_with(&mut self, uri: String) -> Result<(), RenewError> {
+        let control = Endpoint::from_shared(uri)?
+            .connect_timeout(CONNECT_TIMEOUT)
+            .timeout(CALL_TIMEOUT);
+        let Err(error) = self.report(&control).await else {
+            return Ok(());
+        };
+        if matches!(error, RenewError::Connect(_)) && self.node.trust.is_valid(SystemTime::now()) {
+            return Err(error);
+        }
+        // With TLS 1.3, a rejected certificate looks like any broken connection, and the local
+        // clock may be wrong. So the control node decides whether the certificate has expired.
+        let Err(refusal) = renew_expired(self.node, &control).await else {
+            self.refused.send_replace(None);
+            return self.report(&control).await;
+        };
+        match refusal.code() {
+            Code::FailedPrecondition => Err(error),
+            Code::PermissionDenied => {
+                self.refused.send_replace(Some(refusal.to_string()));
+                Err(refusal)
+            }
+            _ => Err(refusal),
+        }
+    }
+
+    async fn report(&mut self, control: &Endpoint) -> Result<(), RenewError> {
+        let node = self.node;
+        let credentials = node.trust.credentials();
+        let trusted = credentials.authorities().iter().map(Fingerprint::of);
+        let mut request = wire::TrustRequest {
+            believes: trusted.map(|print| print.to_string()).collect(),
+            address: String::new(),
+        };
+        // Only addresses of control nodes can be verified. Others are reported once per start, so
+        // that two copies of a node do not overwrite each other without end.
+        if self.address_pending || node.settings.roles.has(Role::Control) {
+            request.address = node.settings.advertise.to_string();
+        }
+        let mut client = MembershipClient::new(node.trust.connect(control, Whom::Control).await?);
+        let response = client.trust(request).await?.into_inner();
+        self.address_pending = response.address_pending;
+        Peers::update(&node.paths(), &response.control_addresses);
+        update_authorities(node, &response.authorities)?;
+        let recent = |at: Instant| at.elapsed() < MIN_RENEWAL_INTERVAL;
+        if response.renew || self.is_due() && !self.last_renewal.is_some_and(recent) {
+            renew(node, &mut client).await?;
+            self.last_renewal = Some(Instant::now());
+        }
+        Ok(())
+    }
+
+    fn is_due(&self) -> bool {
+        let (begins, expires) = self.node.trust.validity();
+        SystemTime::now() >= renewal(begins, expires, self.renewal_point)
+    }
 }
 
 /// When `part` of a life is over.
 fn renewal(begins: SystemTime, expires: SystemTime, part: f64) -> SystemTime {
     let life = expires.duration_since(begins).unwrap_or_default();
     begins + life.mul_f64(part)
-}
-
-/// Answers whether there is a new certificate.
-async fn once(node: &Node, due: SystemTime) -> Result<bool, KeepError> {
-    let (mut client, answer) = ask(node).await?;
-    let authorities: Vec<CertificateDer<'static>> = answer
-        .authorities
-        .iter()
-        .map(|der| CertificateDer::from(der.to_vec()))
-        .collect();
-    let paths = node.paths();
-    if !authorities.is_empty() && authorities != node.trust.credentials().authorities() {
-        write_authorities(&paths, &authorities)?;
-        node.trust.reload(&paths)?;
-    }
-    if !answer.renew && SystemTime::now() < due {
-        return Ok(false);
-    }
-    let key = NodeKey::generate().map_err(|error| KeepError::Key(error.into()))?;
-    let request_id = format!("renew-{:032x}", rand::random::<u128>());
-    let proof = key
-        .prove(&request_id)
-        .map_err(|error| KeepError::Key(error.into()))?;
-    let request = wire::RenewRequest {
-        request_id,
-        public_key: key.public().as_bytes().to_vec().into(),
-        proof: proof.0.into(),
-    };
-    let renewed = client.renew(timed(request)).await?.into_inner();
-    let certificate = renewed.certificate.ok_or(KeepError::Empty)?;
-    Certified::from_wire(certificate, key).write(&paths)?;
-    node.trust.reload(&paths)?;
-    tracing::info!("the certificate of this node is renewed");
-    Ok(true)
-}
-
-/// Asks one control node after the other.
-async fn ask(node: &Node) -> Result<(MembershipClient<Channel>, wire::TrustResponse), KeepError> {
-    let believed = node.trust.credentials();
-    let believes = believed.authorities().iter().map(Fingerprint::of);
-    let question = wire::TrustRequest {
-        believes: believes.map(|print| print.to_string()).collect(),
-    };
-    let mut refused = None;
-    for address in Peers::read(&node.paths()).control {
-        let Ok(endpoint) = Endpoint::from_shared(address.uri()) else {
-            continue;
-        };
-        let endpoint = endpoint.connect_timeout(WITHIN);
-        let Ok(channel) = node.trust.connect(&endpoint, Whom::Control).await else {
-            continue;
-        };
-        let mut client = MembershipClient::new(channel);
-        match client.trust(timed(question.clone())).await {
-            Ok(answer) => return Ok((client, answer.into_inner())),
-            Err(status) => refused = Some(status),
-        }
-    }
-    Err(refused.map_or(KeepError::Silent, KeepError::from))
-}
-
-fn timed<M>(message: M) -> Request<M> {
-    let mut request = Request::new(message);
-    request.set_timeout(WITHIN);
-    request
-}
-
-impl Certified {
-    /// A certificate as it was sent, with the key it was asked for.
-    #[must_use]
-    pub fn from_wire(wire: wire::NodeCertificate, key: NodeKey) -> Self {
-        let at = |ms| SystemTime::UNIX_EPOCH + Duration::from_millis(ms);
-        Self {
-            certificate: CertificateDer::from(wire.certificate.to_vec()),
-            key,
-            begins: at(wire.begins_unix_ms),
-            expires: at(wire.expires_unix_ms),
-        }
-    }
 }
 
 #[cfg(test)]

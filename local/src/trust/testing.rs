@@ -52,6 +52,8 @@ impl TestAuthority {
             credentials: Arc::new(credentials),
             begins: signed.begins,
             expires: signed.expires,
+            certificate: signed.certificate,
+            stamp: [None; 2],
         })))
     }
 }

@@ -114,6 +114,23 @@ pub fn news(state: &State, membership: &Membership) -> Vec<Command> {
     members(state).filter(voting).filter_map(verdict).collect()
 }
 
+/// The command that records the address that a node reports, if it has changed.
+///
+/// `member_address` is the node's address in the Raft membership, if it is a member. That address
+/// is verified and changes first, so a copy of a running control node cannot change the record.
+#[must_use]
+pub fn address_change(
+    node: &Node,
+    reported: &str,
+    member_address: Option<&str>,
+) -> Option<Command> {
+    let verified = member_address.is_none_or(|address| address == reported);
+    (verified && node.address != reported).then(|| Command::ChangeNode {
+        node: node.id,
+        change: NodeChange::Address(reported.to_owned()),
+    })
+}
+
 /// Control nodes that are to be members.
 fn members(state: &State) -> impl Iterator<Item = &Node> {
     state.nodes_with(Role::Control).filter(|node| !node.leaving)

@@ -22,10 +22,11 @@ use super::change::ChangeError;
 use super::join::{Invitation, join};
 use super::leave::leave;
 use super::progress::Progress;
+use super::reconnect::reconnect;
 use super::recover::recover;
 use super::restore::restore;
 use super::{Agent, found, ready};
-use crate::config::{IdentityError, Node, Peers};
+use crate::config::{IdentityError, Node};
 use crate::holder::{Phase, ProcessInfo};
 use crate::trust::read_operator_token;
 
@@ -190,6 +191,19 @@ impl Local for Service {
         }))
     }
 
+    type ReconnectStream = Lines;
+
+    async fn reconnect(
+        &self,
+        request: Request<v1::ReconnectRequest>,
+    ) -> Result<Response<Self::ReconnectStream>, Status> {
+        let node = self.0.node.borrow().clone();
+        let node = node.ok_or_else(|| status(ChangeError::NoMember))?;
+        Ok(told(async move |progress| {
+            reconnect(&node, &request.get_ref().addresses, &progress).await
+        }))
+    }
+
     type ReplaceIngressStream = Lines;
 
     async fn replace_ingress(
@@ -268,12 +282,7 @@ fn expires(node: &Node) -> Option<v1::Instant> {
 }
 
 fn addresses(node: &Node) -> Vec<String> {
-    let own = node.settings.advertise.clone();
-    let mut addresses = Peers::read(&node.paths()).control;
-    if node.settings.roles.has(Role::Control) {
-        addresses.retain(|address| *address != own);
-        addresses.insert(0, own);
-    }
+    let addresses = node.control_addresses();
     addresses.iter().map(ToString::to_string).collect()
 }
 

@@ -44,10 +44,10 @@ async fn serves(node: &Node) -> bool {
     health(&node.trust, &node.settings.advertise, whom).await == Some(ServingStatus::Serving)
 }
 
-/// The health service asks nobody who they are.
+/// Sends no certificate: with an expired one, running nodes would appear to be down.
 async fn health(trust: &Trust, address: &Endpoint, whom: Whom) -> Option<ServingStatus> {
     let transport = Transport::from_shared(address.uri()).ok()?;
-    let channel = trust.connect(&transport, whom).await.ok()?;
+    let channel = trust.connect_anonymously(&transport, whom).await.ok()?;
     let request = HealthCheckRequest {
         service: String::new(),
     };

@@ -164,7 +164,7 @@ pub enum MembershipError {
         /// The id that was asked for.
         id: u64,
     },
-    /// The id is known at another address. Ids are never reused, addresses never rewritten.
+    /// The id is known at another address. Ids are never reused.
     #[error("node {id} is already a member at {address}")]
     AddressTaken {
         /// The id.

@@ -72,6 +72,12 @@ pub struct Members {
 }
 
 impl Members {
+    /// The address that the membership records for a voter or learner.
+    pub fn address(&self, id: u64) -> Option<&str> {
+        let address = self.voters.get(&id).or_else(|| self.learners.get(&id));
+        address.map(String::as_str)
+    }
+
     /// Entries of this node's log that a member is not known to have.
     pub fn behind(&self, id: u64) -> u64 {
         let matched = self.matched.get(&id).copied().unwrap_or(0);
@@ -146,23 +152,38 @@ impl Handle {
     /// # Errors
     /// See [`MembershipError`].
     pub async fn add_learner(&self, id: u64, address: &str) -> Result<(), MembershipError> {
-        let members = self.members();
-        let known = members
-            .voters
-            .get(&id)
-            .or_else(|| members.learners.get(&id));
-        match known {
+        match self.members().address(id) {
             Some(known) if known == address => return self.require_leader(),
             Some(known) => {
                 return Err(MembershipError::AddressTaken {
                     id,
-                    address: known.clone(),
+                    address: known.to_owned(),
                 });
             }
             None => {}
         }
         let node = BasicNode::new(address);
         self.change(|| self.core().raft.add_learner(id, node.clone(), false))
+            .await
+    }
+
+    /// Writes [`Handle::addresses`] to the membership, if they differ and no change is half done.
+    ///
+    /// # Errors
+    /// See [`MembershipError`].
+    pub async fn commit_addresses(&self) -> Result<(), MembershipError> {
+        let members = self.members();
+        let moved: BTreeMap<_, _> = self
+            .addresses()
+            .into_iter()
+            .filter(|(id, address)| members.address(*id).is_some_and(|old| old != address))
+            .map(|(id, address)| (id, BasicNode::new(address)))
+            .collect();
+        if moved.is_empty() || members.joint {
+            return Ok(());
+        }
+        let change = ChangeMembers::SetNodes(moved);
+        self.change(|| self.core().raft.change_membership(change.clone(), true))
             .await
     }
 

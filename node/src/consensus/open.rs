@@ -194,6 +194,7 @@ async fn assemble(
     let raft = Raft::new(options.node_id, config, network, store, applier)
         .await
         .map_err(|fatal| OpenError::Start(fatal.to_string()))?;
+    super::addresses::follow_membership(&raft, pool.clone());
     let closing = Arc::new(AtomicBool::new(false));
     let status = watch_status(&raft, closing.clone());
     Ok(Handle::new(Core {

@@ -1,7 +1,8 @@
 //! Decides who may make which call, from the certificate or the token that came with it.
 //!
 //! Nodes show certificates, operators a token; nobody else gets further than the health check and
-//! the request to join, which carries a token of its own. Of these a connection has a few at once, and
+//! the requests to join and to renew an expired certificate, which carry their own credentials.
+//! Of these a connection has a few at once, and
 //! not for long: they are read before anybody knows who asks. A certificate counts for what its node is
 //! registered for now, so that a removed node, or one with fewer roles than it had, is shut out by
 //! the command that did it. Ids that nodes claim are compared here where they are part of the
@@ -130,6 +131,14 @@ const RULES: &[Rule] = &[
     Rule {
         path: "/fleet.internal.Membership/Register",
         admitted: Admitted::Everybody,
+    },
+    Rule {
+        path: "/fleet.internal.Membership/RenewExpired",
+        admitted: Admitted::Everybody,
+    },
+    Rule {
+        path: "/fleet.internal.Membership/ExchangeAddresses",
+        admitted: Admitted::Nodes(CONTROL),
     },
     Rule {
         path: "/fleet.internal.Membership/",

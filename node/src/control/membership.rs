@@ -53,6 +53,9 @@ pub(super) async fn run(context: Arc<Context>, mut stopped: watch::Receiver<bool
 
 /// Makes one change; answers whether another look is due soon.
 async fn step(context: &Context, since: Instant) -> bool {
+    if let Err(error) = context.consensus.commit_addresses().await {
+        tracing::warn!(%error, "could not commit the changed address of a member");
+    }
     let members = seen(context, since);
     let state = context.snapshot();
     for command in membership::news(&state, &members) {

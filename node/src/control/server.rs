@@ -107,8 +107,9 @@ mod tests {
 
     use bytes::Bytes;
     use fleet_proto::internal::{
-        LeaveRequest, LeaveResponse, RegisterRequest, RegisterResponse, RenewRequest,
-        RenewResponse, TrustRequest, TrustResponse,
+        LeaveRequest, LeaveResponse, MemberAddresses, RegisterRequest, RegisterResponse,
+        RenewExpiredRequest, RenewExpiredResponse, RenewRequest, RenewResponse, TrustRequest,
+        TrustResponse,
     };
     use http_body_util::Full;
     use tonic::{Code, Request, Response, Status, body::Body};
@@ -137,6 +138,20 @@ mod tests {
 
         async fn renew(&self, _: Request<RenewRequest>) -> Result<Response<RenewResponse>, Status> {
             Err(Status::unimplemented("renew"))
+        }
+
+        async fn renew_expired(
+            &self,
+            _: Request<RenewExpiredRequest>,
+        ) -> Result<Response<RenewExpiredResponse>, Status> {
+            Err(Status::unimplemented("renew_expired"))
+        }
+
+        async fn exchange_addresses(
+            &self,
+            _: Request<MemberAddresses>,
+        ) -> Result<Response<MemberAddresses>, Status> {
+            Err(Status::unimplemented("exchange_addresses"))
         }
     }
 

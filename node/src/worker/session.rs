@@ -54,7 +54,7 @@ pub(crate) struct Session {
     pub(crate) paths: Paths,
     /// Why the cluster wants no session with this node, while that is so.
     pub(crate) refused: watch::Sender<Option<String>>,
-    /// Asked first when nothing else is known: this node itself, if it may lead.
+    /// This node's control process, if it has one. It is contacted first.
     pub(crate) own: Option<Endpoint>,
 }
 
@@ -91,9 +91,9 @@ impl Session {
     }
 
     fn known(&self) -> Vec<Endpoint> {
-        let mut known = Peers::read(&self.paths).control;
-        known.extend(self.own.clone().filter(|own| !known.contains(own)));
-        known
+        Peers::read(&self.paths)
+            .preferring(self.own.clone())
+            .control
     }
 
     fn hello(&self, view: &View) -> wire::WorkerReport {

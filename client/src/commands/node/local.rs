@@ -7,7 +7,7 @@ use std::future::Future;
 use fleet_proto::v1::local_client::LocalClient;
 use fleet_proto::v1::{
     InitRequest, JoinRequest, LeaveRequest, LocalProgress, LocalStatusRequest, NodeRole,
-    ReplaceIngressRequest,
+    ReconnectRequest, ReplaceIngressRequest,
 };
 use tonic::transport::Channel;
 use tonic::{Response, Status, Streaming};
@@ -52,6 +52,7 @@ pub(super) async fn run(session: &mut Session, verb: NodeVerb) -> Result<(), Fai
         }
         NodeVerb::Leave { force, no_confirm } => leave(session, force, no_confirm).await,
         NodeVerb::ReplaceIngress => replace_ingress(session).await,
+        NodeVerb::Reconnect { addresses } => reconnect(session, addresses).await,
         // What is asked of the cluster does not come here.
         _ => status(session).await,
     }
@@ -107,6 +108,12 @@ async fn replace_ingress(session: &mut Session) -> Result<(), Failure> {
     };
     let lines = daemon.replace_ingress(command).await;
     told(session, lines, "the ingress is replaced").await
+}
+
+async fn reconnect(session: &mut Session, addresses: Vec<String>) -> Result<(), Failure> {
+    let mut daemon = daemon(session).await?;
+    let lines = daemon.reconnect(ReconnectRequest { addresses }).await;
+    told(session, lines, "the addresses are stored").await
 }
 
 async fn status(session: &mut Session) -> Result<(), Failure> {

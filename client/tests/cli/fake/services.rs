@@ -466,6 +466,7 @@ impl progress_server::Progress for Fake {
 #[tonic::async_trait]
 impl local_server::Local for Fake {
     type LeaveStream = Lines<LocalProgress>;
+    type ReconnectStream = Lines<LocalProgress>;
     type ReplaceIngressStream = Lines<LocalProgress>;
 
     async fn init(&self, request: Request<InitRequest>) -> Answer<InitResponse> {
@@ -515,6 +516,10 @@ impl local_server::Local for Fake {
 
     async fn recover(&self, _: Request<RecoverRequest>) -> Answer<RecoverResponse> {
         super::backups::recover()
+    }
+
+    async fn reconnect(&self, _: Request<ReconnectRequest>) -> Answer<Self::ReconnectStream> {
+        Err(Status::unimplemented("reconnect"))
     }
 
     async fn replace_ingress(

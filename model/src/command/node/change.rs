@@ -42,6 +42,8 @@ pub enum NodeChange {
     },
     /// From the planner: its control process has been silent for long, or is heard again.
     Mute(bool),
+    /// The node advertises another address.
+    Address(String),
 }
 
 /// How many labels a node may carry, and how long a key or a value may be.
@@ -71,6 +73,8 @@ pub(in crate::command) fn change(
             };
             sentence
         }
+        NodeChange::Address(address) if address == node.address => return Ok(Detail::Done),
+        NodeChange::Address(address) => set_address(state, &node, address)?,
         NodeChange::Leave => leave(state, &node)?,
         NodeChange::Mute(silent) => mute(state, &node, silent)?,
         NodeChange::Twin { boot } => format!(
@@ -89,6 +93,21 @@ fn edit(state: &mut State, id: NodeId, edit: impl FnOnce(&mut Node)) {
         edit(node);
         node.revision = index;
     }
+}
+
+/// The address may still be recorded for another node: nodes can swap addresses.
+fn set_address(state: &mut State, node: &Node, address: String) -> Result<String, Rejection> {
+    if !plain(&address, 253) {
+        let message = format!("{address:?} is not a valid node address");
+        let hint = "restart the node with fleetd --advertise HOST:PORT";
+        return Err(Rejection::new(Code::InvalidName, message).hint(hint));
+    }
+    let event = format!(
+        "node {} moved from {} to {address}",
+        node.name, node.address
+    );
+    edit(state, node.id, |node| node.address = address);
+    Ok(event)
 }
 
 fn drain(state: &mut State, node: &Node, deadline: Option<Millis>) -> String {

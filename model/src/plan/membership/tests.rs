@@ -253,3 +253,12 @@ proptest! {
         prop_assert!(after >= target(able).min(before), "{after} of {able} able, {before} before");
     }
 }
+
+#[test]
+fn the_address_of_a_member_changes_in_the_membership_first() {
+    let (node, new) = (node(1, ""), "10.0.9.9:7400");
+    assert_eq!(address_change(&node, &node.address, None), None);
+    assert_eq!(address_change(&node, new, Some(&node.address)), None);
+    assert!(address_change(&node, new, Some(new)).is_some());
+    assert!(address_change(&node, new, None).is_some());
+}

@@ -1,7 +1,7 @@
 //! Lazy connections to the peers, shared by everything that talks to them.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use fleet_proto::internal::raft_client::RaftClient;
 use tonic::transport::{Channel, Endpoint};
@@ -19,14 +19,27 @@ pub(crate) enum Lane {
     Forward,
 }
 
-type Key = (u64, String, Lane);
+/// The connections to one node.
+struct Target {
+    address: String,
+    channels: HashMap<Lane, Channel>,
+}
+
+impl Target {
+    fn new(address: &str) -> Self {
+        Self {
+            address: address.to_owned(),
+            channels: HashMap::new(),
+        }
+    }
+}
 
 /// The connections. Clones share them.
 #[derive(Clone)]
 pub(crate) struct Pool {
     connect: Connect,
     timers: Timers,
-    channels: Arc<Mutex<HashMap<Key, Channel>>>,
+    targets: Arc<Mutex<HashMap<u64, Target>>>,
 }
 
 impl Pool {
@@ -35,12 +48,27 @@ impl Pool {
         Self {
             connect: options.connect.clone().unwrap_or(plain),
             timers: options.timers.clone(),
-            channels: Arc::default(),
+            targets: Arc::default(),
         }
     }
 
+    pub(crate) fn address(&self, node: u64) -> Option<String> {
+        Some(self.targets().get(&node)?.address.clone())
+    }
+
+    pub(crate) fn set_address(&self, node: u64, address: &str) {
+        let mut targets = self.targets();
+        if targets.get(&node).is_none_or(|old| old.address != address) {
+            targets.insert(node, Target::new(address));
+        }
+    }
+
+    fn targets(&self) -> MutexGuard<'_, HashMap<u64, Target>> {
+        self.targets.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// A client on the connection to `node` for `lane`; connects when it is first used, and again
-    /// whenever the connection was lost.
+    /// whenever the connection was lost. `address` applies only if the pool has none for the node.
     ///
     /// # Errors
     /// If the address is no address.
@@ -50,17 +78,14 @@ impl Pool {
         address: &str,
         lane: Lane,
     ) -> Result<RaftClient<Channel>, String> {
-        let mut channels = self
-            .channels
-            .lock()
-            .unwrap_or_else(|poisoned| poisoned.into_inner());
-        let key = (node, address.to_owned(), lane);
-        let channel = match channels.get(&key) {
+        let mut targets = self.targets();
+        let target = targets.entry(node).or_insert_with(|| Target::new(address));
+        let channel = match target.channels.get(&lane) {
             Some(channel) => channel.clone(),
             None => {
-                let endpoint = endpoint(address, &self.timers)?;
+                let endpoint = endpoint(&target.address, &self.timers)?;
                 let channel = (self.connect)(node, &endpoint);
-                channels.insert(key, channel.clone());
+                target.channels.insert(lane, channel.clone());
                 channel
             }
         };

@@ -1,6 +1,7 @@
 //! `fleet.internal.Membership`: nodes that join and leave, and their certificates.
 
 mod leave;
+mod renewal;
 
 use std::{
     collections::BTreeSet,
@@ -10,14 +11,16 @@ use std::{
 
 use bytes::Bytes;
 use fleet_model::{
-    Command, Detail, State, Time,
+    Command, Detail, State,
     command::{Presented, Registration, TrustChange},
     ids::{Digest, NodeId, RequestId},
     node::Role,
+    plan::membership::address_change,
 };
 use fleet_proto::internal::{
-    LeaveRequest, LeaveResponse, NodeRole, RegisterRequest, RegisterResponse, RenewRequest,
-    RenewResponse, TrustRequest, TrustResponse, membership_server::Membership,
+    LeaveRequest, LeaveResponse, MemberAddresses, NodeRole, RegisterRequest, RegisterResponse,
+    RenewExpiredRequest, RenewExpiredResponse, RenewRequest, RenewResponse, TrustRequest,
+    TrustResponse, membership_server::Membership,
 };
 use fleet_trust::{Caller, Fingerprint, LIFETIME, Peer, Proof, PublicKey};
 use tonic::{Request, Response, Status};
@@ -28,6 +31,7 @@ use crate::{
         Context,
         authority::{SignError, fingerprints, instant, key_digest, secret_digest, sign},
         context::control_addresses,
+        discovery,
         guard::{impostor, stranger},
         guesses::Guesses,
         refusal::{invalid, refused, rejected, unread},
@@ -46,9 +50,7 @@ impl Membership for Api {
         &self,
         request: Request<RegisterRequest>,
     ) -> Result<Response<RegisterResponse>, Status> {
-        let caller = request.extensions().get::<Caller>();
-        let address = caller.map(|caller| caller.address.ip());
-        if !address.is_some_and(|address| self.guesses.allow(address, Instant::now())) {
+        if !self.within_rate_limit(&request) {
             return Err(Status::resource_exhausted("too many requests to join"));
         }
         let asked = message(request);
@@ -84,7 +86,8 @@ impl Membership for Api {
     ) -> Result<Response<TrustResponse>, Status> {
         let peer = peer(&request)?;
         let asked = message(request);
-        let state = self.context.snapshot();
+        // A replica that lags would return outdated authorities and addresses.
+        let state = self.context.read(false).await.map_err(unread)?;
         let node = NodeId(peer.name.node);
         let shown = fingerprints(&state).find(|(_, print)| *print == peer.authority);
         let shown = shown.map_or(0, |(number, _)| number);
@@ -102,7 +105,10 @@ impl Membership for Api {
             let command = Command::Trust(Box::new(confirm));
             self.context.act(&command).await.map_err(refused)?;
         }
+        let recorded = asked.address.is_empty() || self.record_address(node, &asked.address).await;
         Ok(Response::new(TrustResponse {
+            address_pending: !recorded,
+            control_addresses: control_addresses(&self.context.snapshot()),
             authorities: authorities(&state),
             renew: state
                 .trust
@@ -120,23 +126,29 @@ impl Membership for Api {
         let id = request_id(&asked.request_id)?;
         let key = proven(&asked.public_key, &asked.proof, &asked.request_id)?;
         let state = self.context.read(false).await.map_err(unread)?;
-        let known = state
-            .nodes
-            .get(&node)
-            .ok_or_else(|| stranger(&state, node))?;
-        let now = SystemTime::now();
-        let certificate = sign(&self.context, &state, node.0, &known.roles, &key, now)?;
-        let issue = TrustChange::Issue {
-            node,
-            key: key_digest(&key),
-            expires: Time(certificate.expires_unix_ms),
-        };
-        let command = Command::Trust(Box::new(issue));
-        let done = self.context.ask(&id, "node", &command).await;
-        done.map_err(refused)?;
+        let certificate = renewal::issue(&self.context, &state, &id, node, &key).await?;
         Ok(Response::new(RenewResponse {
             certificate: Some(certificate),
         }))
+    }
+
+    async fn renew_expired(
+        &self,
+        request: Request<RenewExpiredRequest>,
+    ) -> Result<Response<RenewExpiredResponse>, Status> {
+        if !self.within_rate_limit(&request) {
+            return Err(Status::resource_exhausted("too many renewal requests"));
+        }
+        let response = renewal::renew_expired(&self.context, message(request)).await;
+        response.map(Response::new)
+    }
+
+    async fn exchange_addresses(
+        &self,
+        request: Request<MemberAddresses>,
+    ) -> Result<Response<MemberAddresses>, Status> {
+        discovery::learn(&self.context, request.get_ref()).await;
+        Ok(Response::new(discovery::known(&self.context)))
     }
 }
 
@@ -219,6 +231,28 @@ impl Api {
             context,
             guesses: Guesses::default(),
         }
+    }
+
+    /// Counts a call that needs no certificate.
+    fn within_rate_limit<M>(&self, request: &Request<M>) -> bool {
+        let caller = request.extensions().get::<Caller>();
+        caller.is_some_and(|caller| self.guesses.allow(caller.address.ip(), Instant::now()))
+    }
+
+    /// Returns whether the record of the node has this address now. If not, the node reports it again.
+    async fn record_address(&self, id: NodeId, address: &str) -> bool {
+        let (state, members) = (self.context.snapshot(), self.context.consensus.members());
+        let Some(node) = state.nodes.get(&id) else {
+            return false;
+        };
+        let Some(command) = address_change(node, address, members.address(id.0)) else {
+            return node.address == address;
+        };
+        let result = self.context.act(&command).await;
+        if let Err(error) = &result {
+            tracing::warn!(%error, node = %id, address, "could not record the address of a node");
+        }
+        result.is_ok()
     }
 
     /// Refuses a token that nobody made before it costs an entry of the log. What counts is decided

@@ -101,6 +101,7 @@ fn strangers_may_ask_for_health_and_to_join() {
     for open in [
         "/grpc.health.v1.Health/Check",
         "/fleet.internal.Membership/Register",
+        "/fleet.internal.Membership/RenewExpired",
     ] {
         assert_eq!(refused(open, None, &[]), None, "{open}");
     }
@@ -113,6 +114,15 @@ fn strangers_may_ask_for_health_and_to_join() {
             "{path}"
         );
     }
+}
+
+#[test]
+fn only_current_control_nodes_exchange_addresses() {
+    let path = "/fleet.internal.Membership/ExchangeAddresses";
+    let call = |id, role| refused(path, Some(&peer(id, &[role])), &[]);
+    assert_eq!(call(1, "control"), None);
+    assert_eq!(call(3, "worker"), Some(Code::PermissionDenied));
+    assert_eq!(call(4, "control"), Some(Code::PermissionDenied));
 }
 
 #[tokio::test]

@@ -131,7 +131,7 @@ async fn listen(
         let builds = order.builds.take();
         let confirmed = order.confirmed;
         let order = Order::from(order);
-        remember(session, &order.control);
+        Peers::update(&session.paths, &order.control);
         match session.supervisor.obey(order).await {
             Ok(()) => *took_over = true,
             Err(error @ (ObeyError::Refused(_) | ObeyError::Ended)) => return error.to_string(),
@@ -150,16 +150,6 @@ async fn listen(
 
 fn locked(beats: &Mutex<Heartbeats>) -> MutexGuard<'_, Heartbeats> {
     beats.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
-fn remember(session: &Session, control: &[String]) {
-    let peers = Peers::parse(control);
-    if peers.control.is_empty() || peers == Peers::read(&session.paths) {
-        return;
-    }
-    if let Err(error) = peers.write(&session.paths) {
-        tracing::warn!(%error, "could not write down the addresses of the control nodes");
-    }
 }
 
 /// Reports changes as they happen, usage as it is read and a heartbeat each second, until control

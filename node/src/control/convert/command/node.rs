@@ -99,6 +99,7 @@ impl Stored for NodeChange {
             Self::Leave => Wire::Leave(stored::Unit {}),
             Self::Remove { force } => Wire::Remove(*force),
             Self::Mute(silent) => Wire::Mute(*silent),
+            Self::Address(address) => Wire::Address(address.clone()),
             Self::Twin { boot } => Wire::Twin(boot.clone()),
         }
     }
@@ -117,6 +118,7 @@ impl Stored for NodeChange {
             Wire::Leave(stored::Unit {}) => Self::Leave,
             Wire::Remove(force) => Self::Remove { force },
             Wire::Mute(silent) => Self::Mute(silent),
+            Wire::Address(address) => Self::Address(address),
             Wire::Twin(boot) => Self::Twin { boot },
         })
     }

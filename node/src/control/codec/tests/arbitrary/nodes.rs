@@ -19,6 +19,7 @@ pub(super) fn change() -> impl Strategy<Value = NodeChange> {
                 unset: unset.into_iter().collect(),
             }
         }),
+        text().prop_map(NodeChange::Address),
         Just(NodeChange::Leave),
         any::<bool>().prop_map(|force| NodeChange::Remove { force }),
         any::<bool>().prop_map(NodeChange::Mute),

@@ -1,0 +1,146 @@
+//! Nodes keep their identity when their certificates expire or their addresses change.
+
+mod addresses;
+mod expiry;
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, Result, ensure};
+use fleet_cluster_tests::cli::Cli;
+use fleet_cluster_tests::cluster::Cluster;
+use fleet_cluster_tests::node::Node;
+use fleet_cluster_tests::wait;
+use fleet_cluster_tests::workload::{self, Load, Running};
+use serde_json::Value;
+use tokio::sync::watch;
+
+use crate::activations::{APP, host};
+
+/// 200 requests per second to the app, and writes of variables to the control plane.
+struct Traffic {
+    load: Running,
+    /// Names of the variables. The writer stops when this is dropped.
+    acknowledged: watch::Receiver<Vec<String>>,
+}
+
+impl Traffic {
+    async fn start(cluster: &Cluster, cli: Cli) -> Result<Self> {
+        let load = Load {
+            host: host(),
+            path: "/".to_owned(),
+            ingresses: cluster.ingresses(),
+            rate: 200,
+        };
+        let (sender, acknowledged) = watch::channel(Vec::new());
+        tokio::spawn(async move {
+            let mut pace = tokio::time::interval(Duration::from_millis(500));
+            while !sender.is_closed() {
+                let name = format!("KEY_{}", rand::random::<u64>());
+                let pair = format!("{name}=1");
+                if cli.ok(&["env", "set", &pair, "-a", APP]).await.is_ok() {
+                    sender.send_modify(|names| names.push(name));
+                }
+                pace.tick().await;
+            }
+        });
+        let traffic = Self {
+            load: load.start(),
+            acknowledged,
+        };
+        traffic.progress().await?;
+        Ok(traffic)
+    }
+
+    async fn progress(&self) -> Result<()> {
+        let count = || self.acknowledged.borrow().len();
+        let before = count();
+        self.load.more(50).await?;
+        wait::until_true("an acknowledged write", async || count() > before).await
+    }
+
+    /// Checks that no request failed. Returns the acknowledged writes.
+    async fn stop(self) -> Result<Vec<String>> {
+        self.progress().await?;
+        let history = self.load.stop().await?;
+        ensure!(history.failed() == 0, "{history}");
+        Ok(self.acknowledged.borrow().clone())
+    }
+}
+
+async fn check_writes(cluster: &Cluster, names: &[String]) -> Result<()> {
+    let stored = retry(&cluster.cli, &["env", "-a", APP, "-o", "json"]).await?;
+    for name in names {
+        ensure!(stored.contains(name), "{name} is lost: {stored}");
+    }
+    cluster.agreed_state(3).await.map(drop)
+}
+
+/// Repeats a command, which may meet an election, until it succeeds. Returns its output.
+async fn retry(cli: &Cli, command: &[&str]) -> Result<String> {
+    let run = async || Ok(cli.ok(command).await?.stdout);
+    wait::until(&command.join(" "), wait::GENEROUS, run).await
+}
+
+/// Activates a release and waits until every ingress serves it, which proves that it is connected.
+async fn activate(cluster: &Cluster, (label, release): &(String, String)) -> Result<()> {
+    retry(
+        &cluster.cli,
+        &["env", "prod", "activate", release, "-a", APP],
+    )
+    .await?;
+    for ingress in cluster.ingresses() {
+        wait::until("the new release", wait::GENEROUS, async || {
+            let response = workload::get(ingress, &host(), "/").await;
+            ensure!(response.body() == Some(label), "{response:?}");
+            Ok(())
+        })
+        .await
+        .with_context(|| cluster.logs())?;
+    }
+    Ok(())
+}
+
+/// Adds a node without the control role.
+async fn join(cluster: &mut Cluster, name: &str, role: &str) -> Result<()> {
+    let token = cluster.token(&[]).await?;
+    let node = cluster.machine(name).await?;
+    let cli = cluster.local(&node);
+    cluster.nodes.push(node);
+    let address = cluster.nodes[0].api().to_string();
+    retry(
+        &cli,
+        &["node", "join", &address, "--token", &token, "--role", role],
+    )
+    .await
+    .map(drop)
+}
+
+/// A field of `fleet node status`.
+async fn status(cluster: &Cluster, node: &Node, field: &str) -> Result<String> {
+    let output = retry(&cluster.local(node), &["node", "status", "-o", "json"]).await?;
+    let status: Value = serde_json::from_str(&output)?;
+    Ok(status[field].as_str().unwrap_or_default().to_owned())
+}
+
+/// Waits until the cluster has recorded the current addresses of all nodes.
+async fn addresses_recorded(cluster: &Cluster) -> Result<()> {
+    wait::until("the new addresses", wait::GENEROUS, async || {
+        let recorded = cluster.api(0)?.nodes().await?;
+        for node in &cluster.nodes {
+            let record = recorded.iter().find(|record| record.name == node.name);
+            let current = node.api().to_string();
+            ensure!(
+                record.is_some_and(|record| record.address == current),
+                "{record:?}"
+            );
+        }
+        Ok(())
+    })
+    .await
+    .with_context(|| cluster.logs())
+}
+
+#[allow(clippy::print_stdout, reason = "the figures are for docs/testing.md")]
+fn print_recovery(fault: &str, since: Instant) {
+    println!("recovery: {fault}: {:.1} s", since.elapsed().as_secs_f64());
+}

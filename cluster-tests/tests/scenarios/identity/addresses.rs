@@ -1,0 +1,110 @@
+//! Nodes restart with other IP addresses.
+
+use std::time::Instant;
+
+use anyhow::{Result, ensure};
+use fleet_cluster_tests::cluster::Cluster;
+use fleet_cluster_tests::process::Role;
+use fleet_cluster_tests::{faults, wait};
+
+use super::{Traffic, activate, addresses_recorded, check_writes, join, print_recovery, retry};
+use crate::activations::{APP, live};
+
+const UNREACHABLE: i32 = 5;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn voters_move_under_load() -> Result<()> {
+    let mut cluster = Cluster::start(3).await?;
+    let releases = live(&cluster, &["one", "two"]).await?;
+    let leader = cluster.leader().await?;
+    let stays = (leader + 1) % 3;
+    let traffic = Traffic::start(&cluster, cluster.cli_to(&[stays])).await?;
+
+    let began = Instant::now();
+    relocate(&mut cluster, &[leader, (leader + 2) % 3], 2).await?;
+    addresses_recorded(&cluster).await?;
+    cluster.ready().await?;
+    print_recovery("two of three addresses changed", began);
+    activate(&cluster, &releases[1]).await?;
+    let writes = traffic.stop().await?;
+
+    // No address that any node knows works afterwards.
+    for node in &mut cluster.nodes {
+        faults::power_off(node).await?;
+        node.move_api(3);
+    }
+    for node in &mut cluster.nodes {
+        node.start().await?;
+    }
+    cluster.point_cli();
+    let began = Instant::now();
+    let [second, third] = [1, 2].map(|index| cluster.nodes[index].api().to_string());
+    retry(
+        &cluster.local(&cluster.nodes[0]),
+        &["node", "reconnect", &second, &third],
+    )
+    .await?;
+    addresses_recorded(&cluster).await?;
+    cluster.ready().await?;
+    print_recovery("all addresses changed, node reconnect", began);
+    wait::until("frontends at the new address", wait::GENEROUS, async || {
+        let frontends = cluster.api(0)?.frontends(APP).await?;
+        let moved = frontends
+            .iter()
+            .filter(|frontend| frontend.address.starts_with("127.0.0.3:"));
+        ensure!(moved.count() >= 2, "{frontends:?}");
+        Ok(())
+    })
+    .await?;
+    activate(&cluster, &releases[0]).await?;
+    check_writes(&cluster, &writes).await?;
+    cluster.end()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_only_control_node_and_an_ingress_node_move() -> Result<()> {
+    let mut cluster = Cluster::start(1).await?;
+    join(&mut cluster, "edge", "ingress").await?;
+    let releases = live(&cluster, &["one", "two"]).await?;
+    let old = cluster.nodes[0].api().to_string();
+    relocate(&mut cluster, &[0, 1], 2).await?;
+    cluster.leader().await?;
+
+    let edge = cluster.local(&cluster.nodes[1]);
+    edge.refused(
+        UNREACHABLE,
+        &["no control node was found"],
+        &["node", "reconnect", &old],
+    )
+    .await?;
+    retry(
+        &edge,
+        &["node", "reconnect", &cluster.nodes[0].api().to_string()],
+    )
+    .await?;
+    addresses_recorded(&cluster).await?;
+    activate(&cluster, &releases[1]).await?;
+    cluster.end()
+}
+
+/// Restarts agents with another address. The public ports stay open.
+async fn relocate(cluster: &mut Cluster, nodes: &[usize], host: u8) -> Result<()> {
+    let mut controls = Vec::new();
+    for &index in nodes {
+        let node = &mut cluster.nodes[index];
+        faults::kill(node, Role::Agent).await?;
+        controls.extend(node.process(Role::Control));
+        node.move_api(host);
+    }
+    let moved = cluster
+        .nodes
+        .iter_mut()
+        .enumerate()
+        .filter(|(index, _)| nodes.contains(index));
+    futures::future::try_join_all(moved.map(|(_, node)| node.start())).await?;
+    for control in &controls {
+        faults::gone(control).await?;
+    }
+    cluster.point_cli();
+    Ok(())
+}

@@ -1,0 +1,145 @@
+//! Clocks move beyond the 90 days that a node certificate lasts.
+
+use std::fs;
+use std::time::Instant;
+
+use anyhow::{Context as _, Result, ensure};
+use fleet_cluster_tests::cluster::Cluster;
+use fleet_cluster_tests::node::Node;
+use fleet_cluster_tests::process::Role;
+use fleet_cluster_tests::{clocks, faults, wait};
+
+use super::{
+    Traffic, activate, addresses_recorded, check_writes, join, print_recovery, retry, status,
+};
+use crate::activations::live;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn certificates_expire_under_load_and_while_nodes_are_off() -> Result<()> {
+    if !clocks::possible() {
+        return Ok(());
+    }
+    let mut cluster = Cluster::start_with_clocks(3).await?;
+    let releases = live(&cluster, &["one", "two"]).await?;
+    let traffic = Traffic::start(&cluster, cluster.cli.clone()).await?;
+
+    let before = expiry_dates(&cluster).await?;
+    let began = Instant::now();
+    for node in &cluster.nodes {
+        clocks::set(node, 100 * clocks::DAY)?;
+    }
+    renewed(&cluster, &before).await?;
+    print_recovery("certificates expired while running", began);
+    // Open connections outlive a certificate. A new leader needs new ones.
+    faults::kill(&cluster.nodes[cluster.leader().await?], Role::Control).await?;
+    activate(&cluster, &releases[1]).await?;
+    let writes = traffic.stop().await?;
+
+    let before = expiry_dates(&cluster).await?;
+    power_off_until(&cluster, 200).await?;
+    let began = Instant::now();
+    for node in &mut cluster.nodes {
+        node.start().await?;
+    }
+    renewed(&cluster, &before).await?;
+    activate(&cluster, &releases[0]).await?;
+    print_recovery("certificates expired while off", began);
+    check_writes(&cluster, &writes).await?;
+
+    // The only survivor returns with an expired certificate and another address.
+    let before = expiry_dates(&cluster).await?;
+    power_off_until(&cluster, 300).await?;
+    cluster.nodes[0].move_api(2);
+    cluster.lose(2)?;
+    cluster.lose(1)?;
+    cluster.nodes[0].start().await?;
+    let recover = ["cluster", "recover", "--from", "this-node", "--no-confirm"];
+    cluster.local(&cluster.nodes[0]).ok(&recover).await?;
+    renewed(&cluster, &before).await?;
+    addresses_recorded(&cluster).await?;
+    activate(&cluster, &releases[1]).await?;
+    cluster.end()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_a_registered_node_with_its_committed_key_renews() -> Result<()> {
+    if !clocks::possible() {
+        return Ok(());
+    }
+    let mut cluster = Cluster::start_with_clocks(1).await?;
+    for name in ["interrupted", "outdated", "removed"] {
+        join(&mut cluster, name, "worker").await?;
+    }
+    let file = |node: &Node| node.dir.join("trust/node.toml");
+    let [interrupted, outdated] = [1, 2].map(|index| file(&cluster.nodes[index]));
+    let first = [fs::read(&interrupted)?, fs::read(&outdated)?];
+
+    // A regular renewal replaces the keys.
+    let before = expiry_dates(&cluster).await?;
+    for node in &cluster.nodes {
+        clocks::set(node, 80 * clocks::DAY)?;
+    }
+    renewed(&cluster, &before).await?;
+    let before = expiry_dates(&cluster).await?;
+    faults::power_off(&cluster.nodes[3]).await?;
+    retry(
+        &cluster.cli,
+        &["node", "remove", "removed", "--force", "--no-confirm"],
+    )
+    .await?;
+    power_off_until(&cluster, 200).await?;
+
+    // One node lost power before it stored the response. Another has an old copy of its disk.
+    let second: toml::Table = fs::read_to_string(&interrupted)?.parse()?;
+    let key = second["key"].as_str().context("the key")?;
+    fs::write(interrupted.with_file_name("renewal-key"), key)?;
+    fs::write(&interrupted, &first[0])?;
+    fs::write(&outdated, &first[1])?;
+    for node in &mut cluster.nodes {
+        node.start().await?;
+    }
+    renewed(&cluster, &before[..2]).await?;
+    for (index, reason) in [(2, "another key"), (3, "was removed")] {
+        let node = &cluster.nodes[index];
+        wait::until(reason, wait::GENEROUS, async || {
+            let refused = status(&cluster, node, "refused").await?;
+            ensure!(refused.contains(reason), "{refused:?}");
+            Ok(())
+        })
+        .await?;
+        let expires = status(&cluster, node, "certificate_expires").await?;
+        ensure!(expires <= before[index], "{} has renewed", node.name);
+    }
+    cluster.end()
+}
+
+async fn power_off_until(cluster: &Cluster, day: i64) -> Result<()> {
+    for node in &cluster.nodes {
+        faults::power_off(node).await?;
+        clocks::set(node, day * clocks::DAY)?;
+    }
+    Ok(())
+}
+
+/// In RFC 3339 form, which sorts by time.
+async fn expiry_dates(cluster: &Cluster) -> Result<Vec<String>> {
+    let mut dates = Vec::new();
+    for node in &cluster.nodes {
+        dates.push(status(cluster, node, "certificate_expires").await?);
+    }
+    Ok(dates)
+}
+
+/// Waits until each certificate expires later than `before`.
+async fn renewed(cluster: &Cluster, before: &[String]) -> Result<()> {
+    for (node, before) in cluster.nodes.iter().zip(before) {
+        wait::until("a new certificate", wait::GENEROUS, async || {
+            let expires = status(cluster, node, "certificate_expires").await?;
+            ensure!(expires > *before, "it expires at {expires}");
+            Ok(())
+        })
+        .await
+        .with_context(|| node.last_log_lines())?;
+    }
+    Ok(())
+}

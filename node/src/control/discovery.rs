@@ -1,0 +1,98 @@
+//! Control nodes find each other after their addresses have changed, also without a quorum.
+//!
+//! A node that has moved or does not follow the log exchanges member addresses with every address
+//! that it knows. A received address is only a hint until the member has authenticated there. The
+//! leader then commits it ([`super::membership`]).
+
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
+
+use fleet_proto::internal::{MemberAddresses, membership_client::MembershipClient};
+use fleet_trust::Whom;
+use futures::future::join_all;
+use tonic::transport::{Channel, Endpoint};
+
+use super::Context;
+use crate::config::Peers;
+
+const INTERVAL: Duration = Duration::from_secs(2);
+
+/// Long enough that a busy member is not mistaken for one that has left its address.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Includes the time in which the other node verifies the addresses.
+const CALL_TIMEOUT: Duration = Duration::from_secs(15);
+
+pub(super) async fn run(context: Arc<Context>) {
+    let own = context.node.settings.advertise.to_string();
+    let consensus = &context.consensus;
+    loop {
+        let recorded = consensus.members().address(context.id().0) == Some(&own);
+        // A follower remembers its last leader, so only a read shows whether it is connected.
+        if !recorded || consensus.read_barrier().await.is_err() {
+            let peers = Peers::read(&context.node.paths()).control;
+            let mut targets: BTreeSet<_> = peers.iter().map(ToString::to_string).collect();
+            targets.extend(consensus.addresses().into_values());
+            targets.remove(&own);
+            join_all(targets.iter().map(|target| exchange(&context, target))).await;
+        }
+        tokio::time::sleep(INTERVAL).await;
+    }
+}
+
+pub(super) fn known(context: &Context) -> MemberAddresses {
+    MemberAddresses {
+        addresses: context.consensus.addresses(),
+    }
+}
+
+/// Verifies the addresses that differ from the known ones, and uses those that are right.
+pub(super) async fn learn(context: &Context, hints: &MemberAddresses) {
+    let mut known = context.consensus.addresses();
+    known.remove(&context.id().0);
+    let checks = known.iter().map(|(&node, old)| async move {
+        let Some(new) = hints.addresses.get(&node).filter(|new| *new != old) else {
+            return;
+        };
+        // If both addresses respond, the new one belongs to a copy of the node.
+        if is_at(context, node, new).await && !is_at(context, node, old).await {
+            tracing::info!(node, old, new, "a member has changed its address");
+            context.consensus.redirect(node, new);
+        }
+    });
+    join_all(checks).await;
+}
+
+async fn exchange(context: &Context, address: &str) {
+    let Some(mut client) = connect(context, address, Whom::Control).await else {
+        return;
+    };
+    match client.exchange_addresses(known(context)).await {
+        Ok(response) => learn(context, response.get_ref()).await,
+        Err(status) => tracing::debug!(address, %status, "could not exchange addresses"),
+    }
+}
+
+/// Whether `node` authenticates at `address` and does not advertise another one.
+async fn is_at(context: &Context, node: u64, address: &str) -> bool {
+    let Some(mut client) = connect(context, address, Whom::Node(node)).await else {
+        return false;
+    };
+    let response = client.exchange_addresses(MemberAddresses::default()).await;
+    let advertised = response
+        .ok()
+        .and_then(|response| response.into_inner().addresses.remove(&node));
+    advertised.is_none_or(|advertised| advertised == address)
+}
+
+async fn connect(
+    context: &Context,
+    address: &str,
+    whom: Whom,
+) -> Option<MembershipClient<Channel>> {
+    let endpoint = Endpoint::from_shared(format!("https://{address}")).ok()?;
+    let endpoint = endpoint
+        .connect_timeout(CONNECT_TIMEOUT)
+        .timeout(CALL_TIMEOUT);
+    let channel = context.node.trust.connect(&endpoint, whom).await;
+    channel.ok().map(MembershipClient::new)
+}

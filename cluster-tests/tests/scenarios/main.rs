@@ -22,6 +22,7 @@ mod command_line_killed;
 mod contention;
 mod convox_transcript;
 mod frontend_killed;
+mod health;
 mod held_back_ingress;
 mod hogs;
 mod hostile_clients;

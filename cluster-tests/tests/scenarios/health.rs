@@ -1,0 +1,167 @@
+//! Faults appear in `cluster status`, `node list` and `/readyz`, and disappear when they end.
+
+use std::net::{SocketAddr, TcpListener};
+use std::time::Instant;
+
+use anyhow::{Context as _, Result, ensure};
+use fleet_cluster_tests::cluster::Cluster;
+use fleet_cluster_tests::history::Outcome;
+use fleet_cluster_tests::process::Role;
+use fleet_cluster_tests::{clocks, faults, wait, workload};
+use fleet_proto::v1::NodeState;
+use serde_json::Value;
+
+const CHECK: [&str; 5] = ["cluster", "status", "--check", "-o", "json"];
+
+#[tokio::test(flavor = "multi_thread")]
+async fn members_that_do_not_follow_are_reported() -> Result<()> {
+    let mut cluster = Cluster::start(3).await?;
+    healthy(&cluster, &[0, 1, 2]).await?;
+
+    cluster.nodes[2].stop().await?;
+    let occupied = TcpListener::bind(cluster.nodes[2].api())?;
+    cluster.nodes[2].start().await?;
+    let error = format!("failed listening on {}", cluster.nodes[2].api());
+    for asked in [0, 1] {
+        reported(&cluster, asked, 2, "NOT_FOLLOWING", "its agent runs").await?;
+        reported(&cluster, asked, 2, "CONTROL_FAILED", &error).await?;
+    }
+    wait::until("the node commands to show it", wait::GENEROUS, async || {
+        let list = cluster.cli_to(&[0]).ok(&["node", "list"]).await?;
+        for text in ["DEGRADED", "does not follow the log", "(since 2", &error] {
+            ensure!(list.stdout.contains(text), "{list}");
+        }
+        let local = cluster
+            .local(&cluster.nodes[2])
+            .ok(&["node", "status"])
+            .await?;
+        ensure!(local.stdout.contains(&error), "{local}");
+        Ok(())
+    })
+    .await?;
+
+    // Node 0 founded the cluster and usually leads, so this leaves a follower alone.
+    let frozen = faults::freeze(&cluster.nodes[0], Role::Control)?;
+    reported(&cluster, 1, 1, "NO_QUORUM", "quorum reads fail").await?;
+    for node in [0, 2] {
+        reported(&cluster, 1, node, "NOT_FOLLOWING", "its agent runs").await?;
+    }
+    reported(&cluster, 1, 2, "CONTROL_FAILED", &error).await?;
+    cluster.cli_to(&[1]).ok(&["cluster", "status"]).await?;
+    let ingress = cluster.nodes[1].metrics();
+    let control = SocketAddr::new(ingress.ip(), ingress.port() + 1);
+    responds(control, "/readyz", 503).await?;
+    responds(control, "/healthz", 200).await?;
+    responds(ingress, "/readyz", 200).await?;
+
+    frozen.thaw();
+    drop(occupied);
+    let repaired = Instant::now();
+    responds(control, "/readyz", 200).await?;
+    cluster.agreed_state(3).await?;
+    let seconds = repaired.elapsed().as_secs_f64();
+    eprintln!("recovery: control process cannot start: {seconds:.1} s");
+    healthy(&cluster, &[0, 1, 2]).await?;
+    cluster.end()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn nodes_without_the_control_role_are_monitored() -> Result<()> {
+    if !clocks::possible() {
+        return Ok(());
+    }
+    let mut cluster = Cluster::start_with_clocks(1).await?;
+    for role in ["worker", "ingress"] {
+        let node = cluster.machine(role).await?;
+        let (cli, address) = (cluster.local(&node), cluster.nodes[0].api().to_string());
+        cluster.nodes.push(node);
+        let token = cluster.token(&["--role", role]).await?;
+        let join = ["node", "join", &address, "--token", &token, "--role", role];
+        wait::until("a node to join", wait::GENEROUS, async || {
+            cli.ok(&join).await
+        })
+        .await?;
+    }
+    wait::until("reports of all nodes", wait::GENEROUS, async || {
+        for node in cluster.api(0)?.nodes().await? {
+            ensure!(node.state() == NodeState::Ready, "{node:?}");
+            ensure!(
+                node.clock_offset_ms.is_some() && !node.version.is_empty(),
+                "{node:?}"
+            );
+        }
+        Ok(())
+    })
+    .await?;
+
+    clocks::set(&cluster.nodes[1], -2 * clocks::MINUTE - 5)?;
+    clocks::set(&cluster.nodes[2], 30 * clocks::DAY)?;
+    cluster.nodes[2].stop().await?;
+    let occupied = TcpListener::bind(cluster.nodes[2].http())?;
+    cluster.nodes[2].start().await?;
+    reported(&cluster, 0, 1, "CLOCK_OFFSET", "2 min behind").await?;
+    reported(&cluster, 0, 2, "CLOCK_OFFSET", "30 days ahead").await?;
+    reported(&cluster, 0, 2, "START_FAILED", "failed listening on").await?;
+
+    drop(occupied);
+    for node in &cluster.nodes {
+        clocks::set(node, 0)?;
+    }
+    healthy(&cluster, &[0]).await?;
+
+    // Without a stored table and without a control plane, an ingress has nothing to serve.
+    cluster.nodes[2].stop().await?;
+    let table = cluster.nodes[2].dir.join("ingress/table.pb");
+    if table.exists() {
+        std::fs::remove_file(table)?;
+    }
+    let frozen = faults::freeze(&cluster.nodes[0], Role::Control)?;
+    cluster.nodes[2].start().await?;
+    responds(cluster.nodes[2].metrics(), "/readyz", 503).await?;
+    frozen.thaw();
+    responds(cluster.nodes[2].metrics(), "/readyz", 200).await?;
+    cluster.end()
+}
+
+async fn healthy(cluster: &Cluster, asked: &[usize]) -> Result<()> {
+    for index in asked {
+        let cli = cluster.cli_to(&[*index]);
+        wait::until("no problems", wait::GENEROUS, async || cli.ok(&CHECK).await).await?;
+    }
+    Ok(())
+}
+
+/// Waits until the check fails on node `asked` with a problem of `node`.
+async fn reported(
+    cluster: &Cluster,
+    asked: usize,
+    node: usize,
+    kind: &str,
+    text: &str,
+) -> Result<()> {
+    let cli = cluster.cli_to(&[asked]);
+    let subject = format!("node {}: ", cluster.nodes[node].name);
+    let expected = |problem: &Value| {
+        let message = problem["message"].as_str().unwrap_or_default();
+        problem["kind"] == kind && message.starts_with(&subject) && message.contains(text)
+    };
+    wait::until(&format!("{subject}{kind}"), wait::GENEROUS, async || {
+        let output = cli.refused(1, &["UNHEALTHY"], &CHECK).await?;
+        let status: Value = serde_json::from_str(&output.stdout)?;
+        let problems = status["problem_details"].as_array().context("no details")?;
+        ensure!(problems.iter().any(expected), "{output}");
+        Ok(())
+    })
+    .await
+}
+
+async fn responds(address: SocketAddr, path: &str, expected: u16) -> Result<()> {
+    let what = format!("{expected} from {address}{path}");
+    wait::until(&what, wait::GENEROUS, async || {
+        let outcome = workload::get(address, "health", path).await.outcome;
+        let matches = matches!(outcome, Outcome::Answered { status, .. } if status == expected);
+        ensure!(matches, "{outcome:?}");
+        Ok(())
+    })
+    .await
+}

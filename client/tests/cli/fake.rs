@@ -7,6 +7,7 @@ mod logs;
 mod registries;
 mod releases;
 mod services;
+mod variables;
 mod whitelists;
 
 pub(crate) use backups::CHUNKS;
@@ -78,6 +79,8 @@ pub(crate) struct Script {
     pub(crate) registries: Vec<fleet_proto::v1::AddRegistryRequest>,
     /// Names whose values are not to be shown.
     pub(crate) masked: Vec<String>,
+    /// Returned in addition to the fixed variables.
+    pub(crate) variables: Vec<(String, String)>,
     /// The next backups break off after so many chunks.
     pub(crate) backup_breaks: VecDeque<usize>,
     /// The next backup stops after its first chunk, without an end; this is told when it begins.

@@ -225,3 +225,16 @@ async fn without_another_editor_there_is_vi() {
     assert!(edited.status.success(), "{edited:?}");
     assert_eq!(fake.seen().last().unwrap().release, "FOO=new");
 }
+
+#[tokio::test]
+async fn variables_above_the_default_message_size_can_be_read() {
+    let fake = Fake::default();
+    let variables = (0..80).map(|number| (format!("V{number}"), "x".repeat(60_000)));
+    fake.script.lock().unwrap().variables = variables.collect();
+    let address = fake.serve().await;
+    for words in ["env -a shop", "releases info RCDEFGHIJK -a shop"] {
+        let shown = line(words, &[&address]).run().await;
+        assert_eq!(shown.exit, Exit::Done, "{}", shown.errors);
+        assert!(shown.output.len() > 80 * 60_000, "{words}");
+    }
+}

@@ -55,7 +55,9 @@ impl releases_server::Releases for Fake {
         )?;
         let mut found = release(&asked.release, false, 61, "env add:FOO");
         found.variables = [("FOO".to_owned(), "bar".to_owned())].into();
-        found.masked = self.script.lock().unwrap().masked.clone();
+        let script = self.script.lock().unwrap();
+        found.variables.extend(script.variables.clone());
+        found.masked = script.masked.clone();
         found.manifest =
             "services:\n  web:\n    build: .\n    command: bin/web\n    port: 5000\n".to_owned();
         Ok(Response::new(GetReleaseResponse {

@@ -8,7 +8,7 @@ use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
-use fleet_images::space::{self, Space};
+use fleet_images::space;
 
 use crate::error::{At as _, Error};
 
@@ -68,8 +68,9 @@ impl Cache {
 }
 
 fn prune_except(cache: &Path, keep: Option<&Path>) -> io::Result<()> {
-    let usage_above =
-        |percent| Space::of(cache).map(|disk| disk.available < disk.total / 100 * (100 - percent));
+    let usage_above = |percent| {
+        space::measure(cache).map(|disk| disk.free_bytes < disk.total_bytes / 100 * (100 - percent))
+    };
     remove(&cache.join(TRASH))?;
     let pressure = usage_above(HIGH_USAGE)?;
     let mut entries = Vec::new();

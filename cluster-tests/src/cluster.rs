@@ -74,6 +74,18 @@ impl Cluster {
         Cluster::start_in(Self::unfounded_below(parent, None)?, 1).await
     }
 
+    /// Like [`Cluster::start`], but first calls `prepare` with the data directory of each node.
+    pub async fn start_prepared(
+        count: usize,
+        mut prepare: impl FnMut(&Path) -> Result<()>,
+    ) -> Result<Cluster> {
+        let cluster = Self::unfounded(None)?;
+        for number in 1..=count {
+            prepare(&cluster.path.join(format!("node{number}")))?;
+        }
+        Cluster::start_in(cluster, count).await
+    }
+
     async fn start_in(mut cluster: Cluster, count: usize) -> Result<Cluster> {
         cluster.found(&["node", "init", "--domain", DOMAIN]).await?;
         for _ in 1..count {

@@ -88,6 +88,14 @@ macro_rules! letters {
                 Self(spell($prefix, index).into())
             }
 
+            /// The inverse of [`Self::from_index`]. It gives the order of creation without a clock.
+            #[must_use]
+            pub fn index(&self) -> u64 {
+                let digits = self.0.bytes().skip(1).map(|letter| u128::from(letter - b'A'));
+                let number = digits.fold(0, |number, digit| number * 26 + digit);
+                (number * UNSCATTER % SPELLINGS) as u64
+            }
+
             /// Orders before every id; the start of a range.
             #[must_use]
             pub fn lowest() -> Self {
@@ -137,6 +145,9 @@ const SPELLINGS: u128 = 141_167_095_653_376;
 /// Odd and not a multiple of 13, hence coprime to 26^10: multiplying by it is a bijection, so that
 /// neighbours in the log do not look alike and no two indexes below 26^10 share an id.
 const SCATTER: u128 = 87_244_560_871_353;
+
+/// The multiplicative inverse of [`SCATTER`] modulo [`SPELLINGS`].
+const UNSCATTER: u128 = 41_917_120_787_081;
 
 fn spell(prefix: char, index: u64) -> String {
     let mut rest = u128::from(index) * SCATTER % SPELLINGS;

@@ -33,6 +33,7 @@ pub mod reference;
 pub mod registry;
 pub mod release;
 pub mod report;
+pub mod retention;
 pub mod rollout;
 pub mod route;
 pub mod scaling;

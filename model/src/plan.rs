@@ -22,6 +22,7 @@ pub mod balance;
 pub mod builds;
 mod certificates;
 pub mod copies;
+mod disks;
 pub mod drain;
 mod guard;
 pub mod ingress;
@@ -63,6 +64,8 @@ pub struct Load {
     pub answers: BTreeMap<LoadedKey, Answers>,
     /// What agents and ingresses measured ([`Signals::look`]).
     pub signals: Signals,
+    /// Nodes that report less free disk space than the reserve.
+    pub full_disks: BTreeSet<NodeId>,
 }
 
 /// Answers of the frontends of a release.
@@ -107,17 +110,21 @@ pub fn plan(state: &State, load: &Load, now: Time) -> Plan {
     let ingresses = ingress::Ingresses::of(state, load, now);
     lease::plan(state, load, &mut draft);
     let leases = draft.commands.len();
-    slots::plan(state, &mut draft);
+    slots::plan(state, &load.full_disks, &mut draft);
     withdrawal::plan(state, &ingresses, &mut draft);
     loading::plan(state, &mut draft);
     rollout::plan(state, load, &ingresses, &mut draft);
-    builds::plan(state, &mut draft);
+    builds::plan(state, &load.full_disks, &mut draft);
     copies::plan(state, &mut draft);
     trust::plan(state, &mut draft);
     certificates::plan(state, &mut draft);
     acme::plan(state, &ingresses, &mut draft);
-    balance::plan(state, &mut draft);
+    // Rebalancing would keep trying to fill the nodes that placement avoids.
+    if load.full_disks.is_empty() {
+        balance::plan(state, &mut draft);
+    }
     scaling::plan(state, load, &ingresses, &mut draft);
+    disks::report(state, &load.full_disks, &mut draft);
     if leases > 0 {
         // Who is lost changes what all others would decide: they wait for the next look.
         draft.commands.truncate(leases);

@@ -82,6 +82,8 @@ pub enum Reason {
     NoBuilder { refusals: Vec<Refusal> },
     /// Control nodes are copying the artefact.
     Copies { have: u32, want: u32 },
+    /// These nodes cannot store artefacts.
+    DiskFull { nodes: Vec<NodeName> },
 }
 
 /// Id and name of a node, as sentences name it.
@@ -188,6 +190,11 @@ impl fmt::Display for Reason {
                 f.write_str("no worker can take the build step")?;
                 refused(f, refusals)
             }
+            Self::DiskFull { nodes } => write!(
+                f,
+                "the disk is full on {}; run `fleet node disk` there",
+                List(nodes)
+            ),
             Self::Copies { have, want } => {
                 write!(f, "{have} of {want} control nodes hold the artefact")
             }

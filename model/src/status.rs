@@ -46,10 +46,16 @@ pub struct Disk {
 }
 
 impl Disk {
-    /// A file system without a size limit reports a total of zero.
+    /// The bytes that stay free for the Raft log: 10 % of the file system, at most 2 GiB.
+    #[must_use]
+    pub fn reserve(self) -> u64 {
+        (self.total_bytes / 10).min(2 << 30)
+    }
+
+    /// A file system without a size limit reports a total of zero, and is never full.
     #[must_use]
     pub fn is_full(self) -> bool {
-        self.total_bytes > 0 && self.free_bytes < 16 << 20
+        self.free_bytes < self.reserve()
     }
 }
 

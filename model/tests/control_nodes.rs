@@ -176,7 +176,7 @@ fn others_fetch_what_the_next_in_line_has_not_fetched_in_time() {
         .partition(|node| !copies::to_fetch(state, **node).is_empty());
     assert_eq!((next.len(), other.len()), (1, 1));
     let mut lacking = Lacking::default();
-    let mut due = |state, now| lacking.due(state, other[0], now);
+    let mut due = |state, now| lacking.due(state, other[0], &[].into(), now);
     assert_eq!(due(state, NOW), [].into());
     assert_eq!(due(state, NOW.plus(Millis(TURN.0 - 1))), [].into());
     assert_eq!(due(state, NOW.plus(TURN)), [digest(1)].into());
@@ -184,7 +184,10 @@ fn others_fetch_what_the_next_in_line_has_not_fetched_in_time() {
     // Whoever was next has it by now.
     copy(&mut checked, digest(1), next[0]);
     let later = NOW.plus(TURN);
-    assert_eq!(lacking.due(&checked.state, other[0], later), [].into());
+    assert_eq!(
+        lacking.due(&checked.state, other[0], &[].into(), later),
+        [].into()
+    );
     assert!(lacking.is_empty());
     assert_eq!(copies::held(&checked.state, next[0]), [digest(1)].into());
     assert_eq!(copies::held(&checked.state, other[0]), [].into());

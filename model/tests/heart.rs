@@ -23,6 +23,7 @@ mod builds;
 mod certificates;
 mod common;
 mod control_nodes;
+mod disks;
 mod nodes;
 mod promises;
 mod properties;

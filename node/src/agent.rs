@@ -5,7 +5,9 @@
 //! cluster. Nothing ends with it: killed, crashed, stopped or upgraded, it finds everything
 //! running when it comes back, and goes on. To stop a node, there is [`stop`].
 
+mod ballast;
 mod change;
+mod disk_usage;
 mod found;
 mod halt;
 mod join;
@@ -61,8 +63,11 @@ pub async fn run(settings: Settings) -> anyhow::Result<()> {
     let paths = settings.paths();
     make_directories(&paths)
         .with_context(|| format!("failed preparing {}", paths.root().display()))?;
+    // Taking the lock already needs space.
+    ballast::adjust(&paths);
     let _lock = Lock::take(&paths.agent_lock())?;
     Seat::check(&paths)?;
+    tokio::spawn(ballast::maintain(paths.clone()));
     let exe = executable()?;
     let holder = holder::Client::ensure(&settings.data_dir, &exe)
         .await

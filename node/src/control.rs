@@ -28,6 +28,7 @@ mod monitor;
 mod reconciler;
 mod refusal;
 mod registries;
+mod retention;
 mod routes;
 mod self_renewal;
 mod server;
@@ -85,6 +86,7 @@ pub async fn run(node: &config::Node) -> anyhow::Result<()> {
         tokio::spawn(discovery::run(context.clone())),
         tokio::spawn(self_renewal::run(context.clone())),
         tokio::spawn(copies::run(context.clone(), stopped.clone())),
+        tokio::spawn(retention::run(context.clone(), stopped.clone())),
         tokio::spawn(backups::run(context.clone(), stopped.clone())),
         tokio::spawn(certificates::run(context.clone(), stopped.clone())),
         tokio::spawn(acme::run(context.clone(), stopped)),

@@ -10,7 +10,7 @@ use fleet_model::{
     Time,
     format::FormatLevel,
     ids::NodeId,
-    status::{Disk, REPORT_INTERVAL, Report},
+    status::{REPORT_INTERVAL, Report},
 };
 
 pub(crate) use self::{alarms::Alarms, publish::publish};
@@ -20,15 +20,11 @@ pub(crate) const INTERVAL: Duration = Duration::from_millis(REPORT_INTERVAL.0);
 
 /// The current status of this process.
 pub(crate) fn report(node: &Node, alarms: &Alarms) -> Report {
-    let disk = rustix::fs::statvfs(&node.settings.data_dir).ok();
     Report {
         build: crate::version::get().to_owned(),
         format_level: FormatLevel::LATEST.0,
         clock: Time(clock::unix_ms()),
-        disk: disk.map(|disk| Disk {
-            free_bytes: disk.f_bavail.saturating_mul(disk.f_frsize),
-            total_bytes: disk.f_blocks.saturating_mul(disk.f_frsize),
-        }),
+        disk: fleet_images::space::measure(&node.settings.data_dir).ok(),
         problems: alarms.problems(NodeId(node.identity.node_id)),
     }
 }

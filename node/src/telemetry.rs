@@ -14,6 +14,8 @@ pub fn init() {
     use std::io::IsTerminal as _;
     let filter = EnvFilter::try_from_env("FLEETD_LOG").unwrap_or_else(|_| EnvFilter::new(FILTER));
     let lines = tracing_subscriber::fmt()
+        // A failed write would be reported with `eprintln!`, which panics when it fails too.
+        .log_internal_errors(false)
         .with_env_filter(filter)
         .with_writer(std::io::stderr);
     // Only the first call of a process counts; a test may have set its own subscriber.

@@ -105,6 +105,8 @@ pub enum NodeVerb {
     },
     /// Show the daemon of this machine and its processes
     Status,
+    /// Show this machine's disk usage by kind of data
+    Disk,
     /// Start a new ingress on the same sockets; the old one ends its requests
     ReplaceIngress,
     /// Connect this node to its cluster after the addresses of all control nodes have changed

@@ -147,6 +147,7 @@ const NODE: Noun = Noun {
         "moves",
         "leave",
         "status",
+        "disk",
         "replace-ingress",
         "reconnect",
         "token",

@@ -21,6 +21,7 @@ mod certificates;
 mod command_line_killed;
 mod contention;
 mod convox_transcript;
+mod disks;
 mod frontend_killed;
 mod health;
 mod held_back_ingress;

@@ -2,7 +2,7 @@
 
 use std::{fs, io::Read as _, process::Stdio};
 
-use fleet_images::space::Space;
+use fleet_images::space;
 use tar::EntryType;
 
 use crate::harness::{MTIME, Scratch, dir, entry, file, hard_link, pax, symlink, unpack};
@@ -209,6 +209,6 @@ fn unpacking_stops_before_the_reserve() {
         assert_eq!(fs::read_dir(&disk).unwrap().count(), 0);
     }
     unpack(&files(88, 100), &disk.join("l")).unwrap();
-    assert_eq!(Space::of(&disk).unwrap().total, 10 << 20);
+    assert_eq!(space::measure(&disk).unwrap().total_bytes, 10 << 20);
     shell.wait().unwrap();
 }

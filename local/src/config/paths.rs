@@ -144,6 +144,11 @@ impl Paths {
         self.root.join("run")
     }
 
+    /// Holds disk space that the agent releases when the disk is full.
+    pub fn ballast(&self) -> PathBuf {
+        self.run().join("ballast")
+    }
+
     pub fn agent_socket(&self) -> PathBuf {
         self.run().join("agent.sock")
     }

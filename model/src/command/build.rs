@@ -98,6 +98,9 @@ pub(super) fn layers_of(
     new: &[(Digest, u64)],
     holder: NodeId,
 ) -> Result<Vec<Blob>, Rejection> {
+    if images.is_empty() {
+        return Ok(Vec::new());
+    }
     let mut layers = BTreeMap::new();
     let stored = copies::layers(state);
     for digest in images

@@ -1,6 +1,6 @@
 //! Build steps: which worker runs which, and which will not end any more.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::Draft;
 use crate::{
@@ -13,7 +13,7 @@ use crate::{
     report::{NodeName, Reason, Refusal, Waiting},
 };
 
-pub(super) fn plan(state: &State, draft: &mut Draft) {
+pub(super) fn plan(state: &State, full_disks: &BTreeSet<NodeId>, draft: &mut Draft) {
     let mut due: Vec<(&Build, &BuildStep)> = state
         .builds
         .values()
@@ -41,7 +41,7 @@ pub(super) fn plan(state: &State, draft: &mut Draft) {
                     format!("{STEP_ATTEMPTS} workers were lost during its step, {lost} the last");
                 fail(build, why, draft);
             }
-            Some((_, None)) | None => match choose(state, build, &running) {
+            Some((_, None)) | None => match choose(state, build, &running, full_disks) {
                 Ok(node) => {
                     *running.entry(node).or_default() += 1;
                     draft.commands.push(Command::AssignBuild {
@@ -64,9 +64,10 @@ fn alive(state: &State, node: NodeId) -> Option<&Node> {
         .filter(|node| node.lease != Lease::Lost)
 }
 
-/// Policy, read downwards: the layer cache of the app, the fewest frontends, then the oldest node.
+/// In order of priority: disk space, the layer cache of the app, fewest frontends, oldest node.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Score {
+    disk_full: bool,
     without_cache: bool,
     frontends: usize,
     node: NodeId,
@@ -77,6 +78,7 @@ fn choose(
     state: &State,
     build: &Build,
     running: &BTreeMap<NodeId, usize>,
+    full_disks: &BTreeSet<NodeId>,
 ) -> Result<NodeId, Vec<Refusal>> {
     let mut refused: BTreeMap<&'static str, u32> = BTreeMap::new();
     let mut best: Option<Score> = None;
@@ -88,6 +90,7 @@ fn choose(
             continue;
         }
         let score = Score {
+            disk_full: full_disks.contains(&node.id),
             without_cache: build.needs(BUILDER) && cache != Some(node.id),
             frontends: state.frontends_on(node.id).count(),
             node: node.id,

@@ -63,12 +63,23 @@ pub struct Lacking(BTreeMap<Digest, Time>);
 
 impl Lacking {
     /// What `node` should fetch at `now`: [`to_fetch`], and what others have had their [`TURN`] for.
-    pub fn due(&mut self, state: &State, node: NodeId, now: Time) -> BTreeSet<Digest> {
+    /// Nodes with full disks get no turn.
+    pub fn due(
+        &mut self,
+        state: &State,
+        node: NodeId,
+        full_disks: &BTreeSet<NodeId>,
+        now: Time,
+    ) -> BTreeSet<Digest> {
         let mut due = to_fetch(state, node);
+        let skipped: BTreeSet<_> = full_disks
+            .iter()
+            .flat_map(|full| to_fetch(state, *full))
+            .collect();
         let before = std::mem::take(&mut self.0);
         for (digest, _) in lacking(state, node) {
             let since = before.get(digest).copied().unwrap_or(now);
-            if now.since(since) >= TURN {
+            if now.since(since) >= TURN || skipped.contains(digest) {
                 due.insert(digest.clone());
             }
             self.0.insert(digest.clone(), since);
@@ -131,6 +142,32 @@ pub fn layers(state: &State) -> BTreeMap<&Digest, &Blob> {
     let all = state.builds.values().flat_map(|build| &build.layers);
     let held = all.filter(|layer| !layer.holders.is_empty());
     held.map(|layer| (&layer.digest, layer)).collect()
+}
+
+/// The [`layers`] that `node` can obtain: `on_disk` finds them, or another reachable node holds them.
+#[must_use]
+pub fn available_layers(
+    state: &State,
+    node: NodeId,
+    on_disk: impl Fn(&Digest) -> bool,
+) -> BTreeSet<&Digest> {
+    let reachable = |holder: &Node| {
+        holder.id != node
+            && holder.mute.is_none()
+            && !matches!(holder.lease, Lease::Suspect | Lease::Lost)
+    };
+    let available = layers(state).into_iter().filter(|(digest, layer)| {
+        let mut holders = layer.holders.iter().filter_map(|id| state.nodes.get(id));
+        holders.any(reachable) || on_disk(digest)
+    });
+    available.map(|(digest, _)| digest).collect()
+}
+
+/// Every object that a build refers to.
+#[must_use]
+pub fn referenced(state: &State) -> BTreeSet<Digest> {
+    let kept = state.builds.values().flat_map(Build::kept);
+    kept.map(|(digest, ..)| digest.clone()).collect()
 }
 
 fn next_in_line<'a>(

@@ -31,6 +31,7 @@ pub struct Tally<'a> {
     /// Where the artefacts are of the releases that were placed so far.
     holding: BTreeMap<LoadedKey, BTreeSet<NodeId>>,
     nodes: Vec<&'a Node>,
+    full_disks: BTreeSet<NodeId>,
     total: BTreeMap<NodeId, u32>,
     of_service: BTreeMap<(LoadedKey, ServiceName), BTreeMap<NodeId, u32>>,
 }
@@ -38,6 +39,8 @@ pub struct Tally<'a> {
 /// Best first when sorted: the order of the fields is the policy.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Score {
+    /// Not a filter: the frontend can still start there if its artefact is cached.
+    disk_full: bool,
     /// Weights of the labels the service is drawn to and the node carries: most first.
     affinity: Reverse<u32>,
     /// Frontends of the same service of the same release in the same zone: fewest first.
@@ -210,6 +213,7 @@ impl<'a> Tally<'a> {
             requested: OnceCell::new(),
             holding: BTreeMap::new(),
             nodes: state.nodes.values().collect(),
+            full_disks: BTreeSet::new(),
             total: BTreeMap::new(),
             of_service: BTreeMap::new(),
         };
@@ -221,6 +225,12 @@ impl<'a> Tally<'a> {
             tally.add(&frontend.loaded, &frontend.service, frontend.node);
         }
         tally
+    }
+
+    /// Makes these nodes the last choice.
+    pub(super) fn avoiding(mut self, full_disks: &BTreeSet<NodeId>) -> Self {
+        self.full_disks.clone_from(full_disks);
+        self
     }
 
     /// Chooses a node for one more frontend and counts it there.
@@ -327,6 +337,7 @@ impl<'a> Tally<'a> {
             }
         };
         Score {
+            disk_full: self.full_disks.contains(&node.id),
             affinity: affinity(entry, node),
             in_zone,
             on_node: on(&node.id),

@@ -19,12 +19,12 @@ use crate::{
     environment::{Environment, Loaded},
     frontend::{Desired, Frontend, Phase},
     health::{START_ATTEMPTS, back_off},
-    ids::{LoadedKey, ServiceName},
+    ids::{LoadedKey, NodeId, ServiceName},
     report::{Reason, Waiting},
     state::Group,
 };
 
-pub(super) fn plan(state: &State, draft: &mut Draft) {
+pub(super) fn plan(state: &State, full_disks: &BTreeSet<NodeId>, draft: &mut Draft) {
     // Counting what every node carries costs a walk, and mostly there is nothing to place.
     let mut tally = None;
     let mut restraint = Restraint::of(state, draft.now);
@@ -68,7 +68,8 @@ pub(super) fn plan(state: &State, draft: &mut Draft) {
                 restraint.hold(&mut missing);
             }
             if !missing.is_empty() {
-                let tally = tally.get_or_insert_with(|| Tally::of(state, draft.now));
+                let tally =
+                    tally.get_or_insert_with(|| Tally::of(state, draft.now).avoiding(full_disks));
                 place(key, loaded, service, &missing, tally, draft);
             }
         }

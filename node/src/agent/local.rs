@@ -25,7 +25,7 @@ use super::progress::Progress;
 use super::reconnect::reconnect;
 use super::recover::recover;
 use super::restore::restore;
-use super::{Agent, found, ready};
+use super::{Agent, disk_usage, found, ready};
 use crate::config::{IdentityError, Node};
 use crate::holder::{Phase, ProcessInfo};
 use crate::trust::read_operator_token;
@@ -138,6 +138,20 @@ impl Local for Service {
             answer.refused = agent.refused.borrow().clone().unwrap_or_default();
         }
         Ok(Response::new(answer))
+    }
+
+    async fn disk_usage(
+        &self,
+        _: Request<v1::DiskUsageRequest>,
+    ) -> Result<Response<v1::DiskUsageResponse>, Status> {
+        let root = self.0.paths.root().to_owned();
+        tokio::task::spawn_blocking(move || disk_usage::measure(&root))
+            .await
+            .map_err(|_| Status::internal("measuring the data directory panicked"))?
+            .map(Response::new)
+            .map_err(|error| {
+                Status::internal(format!("cannot measure the data directory: {error}"))
+            })
     }
 
     async fn restore(

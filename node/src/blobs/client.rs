@@ -122,6 +122,7 @@ impl Client {
         if blocking(intact).await? {
             return Ok(());
         }
+        store.ensure_space(object.size)?;
         let mut attempts = Vec::new();
         if self
             .fetch_together(object, holders, store, &mut attempts)

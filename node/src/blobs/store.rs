@@ -57,6 +57,8 @@ struct Inner {
     /// Held while an object's name appears, is confirmed or goes, so that [`Store::collect`] never
     /// removes what an upload has just been told is already there.
     names: Mutex<()>,
+    /// Cloned by [`Store::pause_collection`].
+    pauses: Arc<()>,
     /// Keeps the lock on the directory.
     _lock: File,
 }
@@ -84,6 +86,7 @@ impl Store {
             next_upload: AtomicU64::new(0),
             claims: partial::Claims::default(),
             names: Mutex::new(()),
+            pauses: Arc::default(),
             _lock: lock(dir)?,
         };
         for part in [&inner.objects, &inner.incoming, &inner.quarantine] {
@@ -106,6 +109,11 @@ impl Store {
     pub fn begin(&self) -> Result<Upload, Error> {
         let number = self.inner.next_upload.fetch_add(1, Ordering::Relaxed);
         Upload::begin(self.clone(), self.inner.incoming.join(number.to_string()))
+    }
+
+    /// Fails if `bytes` more would use the disk reserve.
+    pub fn ensure_space(&self, bytes: u64) -> Result<(), Error> {
+        fleet_images::space::ensure(&self.inner.objects, bytes).map_err(Error::Reserve)
     }
 
     /// Takes in all that `source` gives.

@@ -9,9 +9,8 @@ use std::{
 
 use fleet_model::{
     Command, State,
-    build::Build,
     ids::{Digest, NodeId},
-    node::{Lease, Node, Role},
+    node::{Node, Role},
     plan::copies::{self, Lacking},
 };
 use fleet_proto::internal::{HasRequest, blobs_client::BlobsClient};
@@ -37,7 +36,8 @@ pub(super) async fn run(context: Arc<Context>, mut stopped: watch::Receiver<bool
     let mut lost = Vec::new();
     loop {
         let snapshot = state.borrow_and_update().clone();
-        let due = lacking.due(&snapshot, context.id(), context.now());
+        let full_disks = context.monitor.full_disks(&snapshot);
+        let due = lacking.due(&snapshot, context.id(), &full_disks, context.now());
         // What others are to fetch may become this node's to fetch.
         let missing = fetch_all(&context, &snapshot, due).await || !lacking.is_empty();
         // One at a time, for new builds wait for the others.
@@ -112,19 +112,9 @@ pub(super) async fn fetch(
     Ok(())
 }
 
-/// The layers that a new build need not send. One that only an unreachable node holds, or that this
-/// node's disk has lost, is sent again.
+/// The layers that a new build need not send.
 pub(super) fn available_layers<'a>(context: &Context, state: &'a State) -> BTreeSet<&'a Digest> {
-    let reachable = |node: &Node| {
-        node.id != context.id()
-            && node.mute.is_none()
-            && !matches!(node.lease, Lease::Suspect | Lease::Lost)
-    };
-    let available = copies::layers(state).into_iter().filter(|(digest, layer)| {
-        let mut holders = layer.holders.iter().filter_map(|id| state.nodes.get(id));
-        holders.any(reachable) || context.blobs.has(digest)
-    });
-    available.map(|(digest, _)| digest).collect()
+    copies::available_layers(state, context.id(), |digest| context.blobs.has(digest))
 }
 
 /// Asks who has an object that no build names yet, for its size.
@@ -184,12 +174,7 @@ fn lost(store: &blobs::Store, state: &State, node: NodeId) -> Vec<Digest> {
 }
 
 async fn collect(context: &Context, state: &State) {
-    let referenced: BTreeSet<Digest> = state
-        .builds
-        .values()
-        .flat_map(Build::kept)
-        .map(|(digest, ..)| digest.clone())
-        .collect();
+    let referenced = copies::referenced(state);
     let store = context.blobs.clone();
     let collected =
         tokio::task::spawn_blocking(move || store.collect(&referenced, GRACE, SystemTime::now()))
@@ -207,7 +192,7 @@ mod tests {
 
     use fleet_model::{
         Time,
-        build::BuildStatus,
+        build::{Build, BuildStatus},
         ids::{AppName, BuildId},
         manifest::Manifest,
     };

@@ -3,7 +3,7 @@
 mod service;
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
@@ -31,6 +31,15 @@ impl Monitor {
     /// The latest report of a process; `None` if it is not connected.
     pub(crate) fn report(&self, node: NodeId, source: Source) -> Option<Report> {
         self.lock().report(node, source, now())
+    }
+
+    /// The nodes whose agents report a full disk.
+    pub(crate) fn full_disks(&self, state: &State) -> BTreeSet<NodeId> {
+        let disk = |node| self.report(node, Source::Agent)?.disk;
+        let nodes = state.nodes.keys().copied();
+        nodes
+            .filter(|node| disk(*node).is_some_and(model::Disk::is_full))
+            .collect()
     }
 
     fn lock(&self) -> MutexGuard<'_, model::Monitor> {

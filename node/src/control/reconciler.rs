@@ -59,7 +59,9 @@ async fn lead(context: &Context) {
             context.board.forget_measures(&snapshot);
         }
         let now = context.now();
-        let plan = plan::plan(&snapshot, &context.board.look(now), now);
+        let mut load = context.board.look(now);
+        load.full_disks = context.monitor.full_disks(&snapshot);
+        let plan = plan::plan(&snapshot, &load, now);
         publish(context, plan.waiting);
         if !plan.commands.is_empty() {
             if carry_out(context, &plan.commands).await == 0 {

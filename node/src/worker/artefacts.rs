@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
 
-use fleet_images::space::Space;
+use fleet_images::space;
 use fleet_model::ids::Digest;
 
 use super::assignment::Artefact;
@@ -97,8 +97,8 @@ impl<S: Source> Artefacts<S> {
         now: SystemTime,
     ) -> io::Result<()> {
         let percent_used = || {
-            let Space { total, available } = Space::of(&self.root)?;
-            Ok(total.saturating_sub(available) / (total / 100).max(1))
+            let disk = space::measure(&self.root)?;
+            Ok(disk.total_bytes.saturating_sub(disk.free_bytes) / (disk.total_bytes / 100).max(1))
         };
         self.collect_with(in_use, now, percent_used).await
     }

@@ -35,6 +35,13 @@ pub(crate) enum LedgerError {
     Newer { path: PathBuf, found: u32 },
 }
 
+impl LedgerError {
+    pub(crate) fn is_disk_full(&self) -> bool {
+        use io::ErrorKind::{QuotaExceeded, StorageFull};
+        matches!(self, Self::Write { source, .. } if matches!(source.kind(), StorageFull | QuotaExceeded))
+    }
+}
+
 impl Ledger {
     pub(crate) fn at(path: impl Into<PathBuf>) -> Self {
         Self { path: path.into() }

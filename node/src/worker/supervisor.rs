@@ -5,9 +5,9 @@
 //! the ledger, then actions are carried out, orders acknowledged and states published. So an agent
 //! killed at any instruction finds in the ledger everything it may have done.
 //!
-//! While the disk refuses the ledger, nothing is started and nobody outside is told anything. But
-//! frontends are stopped and orders taken, for it may be a frontend that fills the disk, and
-//! singletons run only while orders come through.
+//! While the ledger cannot be written, nothing is started. Frontends are still stopped and orders
+//! accepted, because a frontend may be what fills the disk, and singletons run only while orders
+//! arrive. If the disk is full, health checks and reports continue too, and new frontends fail.
 //!
 //! Invariants: one call to the world per frontend at a time (a check may run beside a stop); no
 //! frontend is started while one of the same id may run; nothing here ends a frontend because control
@@ -323,8 +323,12 @@ impl<H: Hands> Shell<H> {
             // As above: a session that has ended asks again.
             let _ = answer.send(Ok(()));
         }
-        if !written {
+        if let Err(error) = written {
+            tracing::error!(%error, "nothing is started until the ledger can be written");
             self.carry_out_stops();
+            if error.is_disk_full() {
+                self.continue_on_full_disk(&format!("disk is full: {error}"));
+            }
             return Some(Instant::now() + WRITE_RETRY);
         }
         for (id, action) in std::mem::take(&mut self.pending) {
@@ -333,17 +337,14 @@ impl<H: Hands> Shell<H> {
         self.book.next_wake(clock::now())
     }
 
-    /// Brings the ledger up to date, and then whoever looks on; false if the disk refuses.
-    async fn write_down(&mut self) -> bool {
+    /// Writes the ledger if the book has changed, then publishes the book.
+    async fn write_down(&mut self) -> Result<(), LedgerError> {
         if self.book.is_dirty() {
-            if let Err(error) = self.write().await {
-                tracing::error!(%error, "nothing is started until the ledger can be written");
-                return false;
-            }
+            self.write().await?;
             self.book.written();
             self.publish.send_replace(View::of(&self.book));
         }
-        true
+        Ok(())
     }
 
     async fn write(&self) -> Result<(), LedgerError> {

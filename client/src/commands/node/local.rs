@@ -6,8 +6,8 @@ use std::future::Future;
 
 use fleet_proto::v1::local_client::LocalClient;
 use fleet_proto::v1::{
-    InitRequest, JoinRequest, LeaveRequest, LocalProgress, LocalStatusRequest, NodeRole,
-    ReconnectRequest, ReplaceIngressRequest,
+    DiskUsageRequest, InitRequest, JoinRequest, LeaveRequest, LocalProgress, LocalStatusRequest,
+    NodeRole, ReconnectRequest, ReplaceIngressRequest,
 };
 use tonic::transport::Channel;
 use tonic::{Response, Status, Streaming};
@@ -19,7 +19,7 @@ use crate::context::socket_path;
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::session::Session;
-use crate::view::{FoundedView, JoinedView, LocalView};
+use crate::view::{DiskUsageView, FoundedView, JoinedView, LocalView};
 
 pub(super) async fn run(session: &mut Session, verb: NodeVerb) -> Result<(), Failure> {
     match verb {
@@ -51,6 +51,7 @@ pub(super) async fn run(session: &mut Session, verb: NodeVerb) -> Result<(), Fai
             join(session, command).await
         }
         NodeVerb::Leave { force, no_confirm } => leave(session, force, no_confirm).await,
+        NodeVerb::Disk => disk_usage(session).await,
         NodeVerb::ReplaceIngress => replace_ingress(session).await,
         NodeVerb::Reconnect { addresses } => reconnect(session, addresses).await,
         // What is asked of the cluster does not come here.
@@ -122,6 +123,14 @@ async fn status(session: &mut Session) -> Result<(), Failure> {
     session
         .console
         .result(&LocalView::from(&answer), LocalView::text)
+}
+
+async fn disk_usage(session: &mut Session) -> Result<(), Failure> {
+    let mut daemon = daemon(session).await?;
+    let answer = answered(session, daemon.disk_usage(DiskUsageRequest {})).await?;
+    session
+        .console
+        .result(&DiskUsageView::from(answer), DiskUsageView::text)
 }
 
 pub(in crate::commands) async fn daemon(

@@ -466,6 +466,10 @@ impl local_server::Local for Fake {
         Err(Status::unimplemented("reconnect"))
     }
 
+    async fn disk_usage(&self, _: Request<DiskUsageRequest>) -> Answer<DiskUsageResponse> {
+        Ok(Response::new(DiskUsageResponse::default()))
+    }
+
     async fn replace_ingress(
         &self,
         _: Request<ReplaceIngressRequest>,

@@ -56,9 +56,16 @@ async fn scenario(disk: &Path) -> Result<()> {
     // Less than the 10 % that fleet keeps free for its state.
     let filler = fill(disk, 5)?;
     expect_full(&["releases", "promote"]).await?;
-    expect_full(&["release", "create", "--image", &reference]).await?;
+    // Its source is stored already, so the build fails on the worker.
+    expect_full(&["build"]).await?;
     app.write("index.html", "after the disk was full")?;
-    expect_full(&["deploy"]).await?;
+    // These need an upload, which is refused.
+    for command in [
+        &["release", "create", "--image", &reference][..],
+        &["deploy"],
+    ] {
+        app.cli.refused(3, &["disk is full"], command).await?;
+    }
     app.cli.ok(&["apps", "create", "other"]).await?;
     drop(filler);
 

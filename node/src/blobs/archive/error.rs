@@ -46,7 +46,10 @@ pub enum Error {
     Read { source: io::Error },
     #[error("{} exists already", path.display())]
     Exists { path: PathBuf },
-    #[error("no space left to unpack {entry:?}")]
+    /// Unpacking would use the disk reserve.
+    #[error(transparent)]
+    Reserve(fleet_images::space::Error),
+    #[error("disk is full: no space left to unpack {entry:?}")]
     NoSpace { entry: String, source: io::Error },
     #[error("failed to {action} {entry:?}")]
     Write {

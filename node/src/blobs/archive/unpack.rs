@@ -16,6 +16,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use fleet_images::space;
 use rustix::fs::{AtFlags, CWD, Mode as Permissions, OFlags, Timespec, Timestamps};
 
 use super::{
@@ -129,6 +130,8 @@ const PROGRAM: Permissions = Permissions::from_raw_mode(0o755);
 /// The sink that writes.
 struct Writer {
     root: OwnedFd,
+    /// Where free space is measured.
+    parent: PathBuf,
     /// The directories open now, each inside the one before: where the last entry went.
     open: Vec<(Vec<u8>, OwnedFd)>,
     buffer: Vec<u8>,
@@ -136,12 +139,18 @@ struct Writer {
 
 impl Writer {
     fn new(root: &Path) -> io::Result<Self> {
+        let parent = parent(root).to_owned();
         let root = rustix::fs::openat(CWD, root, OPEN_DIRECTORY, Permissions::empty())?;
         Ok(Self {
             root,
+            parent,
             open: Vec::new(),
             buffer: vec![0; 256 << 10],
         })
+    }
+
+    fn ensure_space(&self, bytes: usize) -> Result<(), Error> {
+        space::ensure(&self.parent, bytes as u64).map_err(Error::Reserve)
     }
 
     /// Opens the directory `path`, creating what is missing of it.
@@ -209,6 +218,7 @@ fn open_or_create(parent: BorrowedFd<'_>, name: &OsStr) -> io::Result<OwnedFd> {
 
 impl Sink for Writer {
     fn directory(&mut self, name: &Name) -> Result<(), Error> {
+        self.ensure_space(0)?;
         match self.enter(name.bytes()) {
             Ok(_) => Ok(()),
             Err(error) => Err(write_error("create", &name.printable(), error)),
@@ -219,16 +229,19 @@ impl Sink for Writer {
         let failed = |action| move |error| write_error(action, &name.printable(), error);
         let mut file = fs::File::from(self.create(name, mode).map_err(failed("create"))?);
         loop {
-            match body.read(&mut self.buffer)? {
-                0 => break,
-                read => io::Write::write_all(&mut file, &self.buffer[..read])
-                    .map_err(failed("write"))?,
+            let read = body.read(&mut self.buffer)?;
+            // An empty file needs an inode too.
+            self.ensure_space(read)?;
+            if read == 0 {
+                break;
             }
+            io::Write::write_all(&mut file, &self.buffer[..read]).map_err(failed("write"))?;
         }
         set_modified(&file, mode.modified).map_err(failed("date"))
     }
 
     fn symlink(&mut self, name: &Name, target: &[u8]) -> Result<(), Error> {
+        self.ensure_space(target.len())?;
         let (parent, own) = name.split();
         self.enter(parent)
             .and_then(|parent| {

@@ -4,6 +4,7 @@ use std::{
     collections::BTreeSet,
     fs,
     path::Path,
+    sync::Arc,
     time::{Duration, SystemTime},
 };
 
@@ -21,6 +22,12 @@ pub struct Collected {
 }
 
 impl Store {
+    /// No object is collected until the returned guard is dropped.
+    #[must_use]
+    pub fn pause_collection(&self) -> impl Send + use<> {
+        self.inner.pauses.clone()
+    }
+
     /// Removes every object that is not in `referenced` and older than `grace`. An upload is
     /// younger than the command that will refer to it; the grace is what lets that command arrive.
     ///
@@ -34,7 +41,9 @@ impl Store {
     ) -> Result<Collected, Error> {
         let mut collected = Collected::default();
         for object in self.list()? {
-            if !referenced.contains(&object.digest) && self.remove_aged(&object, grace, now)? {
+            if !referenced.contains(&object.digest)
+                && self.remove_aged(&object.digest, grace, now)?
+            {
                 collected.freed += object.size;
                 collected.removed.push(object);
             }
@@ -48,17 +57,20 @@ impl Store {
         Ok(collected)
     }
 
+    /// Removes an object that is older than `grace`, and returns whether it did.
+    ///
     /// Looks at the age and removes under one lock, so that an upload of the same content comes
     /// either before (and makes it young) or after (and stores it again).
-    fn remove_aged(
+    pub fn remove_aged(
         &self,
-        object: &Object,
+        digest: &Digest,
         grace: Duration,
         now: SystemTime,
     ) -> Result<bool, Error> {
         let _names = self.names();
-        let path = self.path(&object.digest);
-        let goes = aged(&path, grace, now)?;
+        let path = self.path(digest);
+        let paused = Arc::strong_count(&self.inner.pauses) > 1;
+        let goes = !paused && aged(&path, grace, now)?;
         if goes {
             fs::remove_file(&path).map_err(Error::io("remove", &path))?;
         }

@@ -12,9 +12,9 @@ pub enum Error {
     #[error("the artefact store {} is open in another process", dir.display())]
     InUse { dir: PathBuf },
     /// The disk or the quota is full. Nothing was stored; what is there stays readable.
-    #[error("no space left for artefacts in {}", path.display())]
+    #[error("disk is full: no space left for artefacts in {}", path.display())]
     NoSpace { path: PathBuf, source: io::Error },
-    /// An image layer would use the space that is kept free.
+    /// The object would use the space that is kept free.
     #[error(transparent)]
     Reserve(fleet_images::space::Error),
     #[error("artefact is larger than {largest} bytes")]

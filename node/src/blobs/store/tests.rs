@@ -8,7 +8,7 @@ use std::{
 };
 
 use super::*;
-use crate::blobs::digest;
+use crate::blobs::{archive, digest};
 
 const HOUR: Duration = Duration::from_secs(3600);
 
@@ -203,8 +203,27 @@ fn fill(dir: &Path) {
     let store = Store::open(dir, 16 << 20).unwrap();
     let small = store.put(&b"small"[..]).unwrap().digest;
     let error = store.put(io::repeat(7).take(4 << 20)).unwrap_err();
-    assert!(matches!(error, Error::NoSpace { .. }), "{error:?}");
+    assert!(matches!(error, Error::Reserve(_)), "{error:?}");
+    // This file fits on the disk only by using the reserve.
+    let source = tempfile::tempdir().unwrap();
+    fs::write(source.path().join("file"), vec![7; 980 << 10]).unwrap();
+    let mut tar = Vec::new();
+    archive::pack(source.path(), 0, &mut tar).unwrap();
+    let error =
+        archive::unpack(&tar[..], &dir.join("tree"), &archive::Limits::default()).unwrap_err();
+    assert!(matches!(error, archive::Error::Reserve(_)), "{error:?}");
     assert_eq!(content(&store, &small).unwrap(), b"small");
     // What the refused upload had taken is free again.
     store.put(io::repeat(7).take(512 << 10)).unwrap();
+}
+
+#[test]
+fn nothing_is_collected_during_a_pause() {
+    let (_dir, store) = store();
+    let digest = store.put(&b"unused"[..]).unwrap().digest;
+    let later = SystemTime::now() + 2 * HOUR;
+    let pause = store.pause_collection();
+    assert!(!store.remove_aged(&digest, HOUR, later).unwrap());
+    drop(pause);
+    assert!(store.remove_aged(&digest, HOUR, later).unwrap());
 }

@@ -6,8 +6,6 @@ use std::{
     path::PathBuf,
 };
 
-use fleet_images::space;
-
 use super::{Digest, Error, Hasher, Store, partial::Claim, sync_directory};
 
 /// An object being written. It gets its name only when complete and on disk; dropped before that,
@@ -75,7 +73,7 @@ impl Upload {
     /// Appends `bytes`.
     ///
     /// # Errors
-    /// [`Error::TooLarge`] as soon as the object would exceed the store's limit, [`Error::NoSpace`]
+    /// [`Error::TooLarge`] as soon as the object would exceed the store's limit, [`Error::Reserve`]
     /// on a full disk, [`Error::TakenOver`]. The upload is of no use afterwards.
     pub fn write(&mut self, bytes: &[u8]) -> Result<(), Error> {
         let _mine = self.claim.as_ref().map(Claim::hold).transpose()?;
@@ -87,11 +85,7 @@ impl Upload {
         if written > largest {
             return Err(Error::TooLarge { largest });
         }
-        // Images must not take the space that the Raft log and the logs of frontends need.
-        if self.hasher.is_layer() {
-            let reserve = space::ensure(&self.store.inner.objects, bytes.len() as u64);
-            reserve.map_err(Error::Reserve)?;
-        }
+        self.store.ensure_space(bytes.len() as u64)?;
         self.file
             .write_all(bytes)
             .map_err(Error::io("write", &self.path))?;

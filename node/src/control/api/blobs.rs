@@ -29,6 +29,7 @@ impl Blobs for Api {
         &self,
         request: Request<Streaming<v1::UploadBlobRequest>>,
     ) -> Result<Response<v1::UploadBlobResponse>, Status> {
+        let stored = |error| store_status(&self.0, &error);
         let mut parts = request.into_inner();
         let header = match parts.message().await?.and_then(|part| part.part) {
             Some(Part::Header(header)) => header,
@@ -53,6 +54,8 @@ impl Blobs for Api {
         };
         // Only the first chunk shows whether the higher limit of layers applies.
         fits(true)?;
+        let remaining = header.size.saturating_sub(header.offset);
+        self.0.blobs.ensure_space(remaining).map_err(stored)?;
         let mut incoming = Incoming::resume(&self.0.blobs, digest.clone(), header.offset)
             .await
             .map_err(stored)?;
@@ -83,6 +86,9 @@ impl Blobs for Api {
         request: Request<v1::HasBlobRequest>,
     ) -> Result<Response<v1::HasBlobResponse>, Status> {
         let digest = parse(&message(request).sha256)?;
+        let stored = |error| store_status(&self.0, &error);
+        // The client skips the upload, so the object must stay until its build is created.
+        self.0.blobs.confirm(&digest).map_err(stored)?;
         let size = self.0.blobs.size(&digest).map_err(stored)?;
         let received = match size {
             Some(_) => 0,
@@ -114,8 +120,10 @@ pub(super) fn parse(sha256: &str) -> Result<Digest, Status> {
     Digest::parse(sha256).ok_or_else(|| invalid(format!("{sha256:?} is no sha256"), hint))
 }
 
-fn stored(error: store::Error) -> Status {
-    let (code, reason, hint) = match &error {
+fn store_status(context: &Context, error: &store::Error) -> Status {
+    let node = &context.node.identity.name;
+    let disk_hint = format!("see what uses the space: fleet node disk (on node {node})");
+    let (code, reason, hint) = match error {
         store::Error::TooLarge { .. } => (
             tonic::Code::ResourceExhausted,
             "TOO_LARGE",
@@ -139,7 +147,7 @@ fn stored(error: store::Error) -> Status {
         _ if error.is_disk_full() => (
             tonic::Code::ResourceExhausted,
             "DISK_FULL",
-            "free some space under the node's data directory",
+            disk_hint.as_str(),
         ),
         _ => (
             tonic::Code::Internal,

@@ -306,6 +306,7 @@ pub(super) fn sentence(waiting: &Waiting) -> v1::Waiting {
         Reason::Listening { .. } => "LEADER_LISTENING",
         Reason::Building { .. } => "BUILD_RUNNING",
         Reason::NoBuilder { .. } => "NO_BUILDER",
+        Reason::DiskFull { .. } => "DISK_FULL",
         Reason::Copies { .. } => "COPIES_MISSING",
     };
     v1::Waiting {

@@ -44,10 +44,7 @@ impl Holders {
         let holders: Vec<_> = artefact.holders.iter().map(ToString::to_string).collect();
         let fetched = self.client.fetch(&object, &holders, &self.archives).await;
         fetched.map_err(|error| match error {
-            blobs::client::Error::Store(blobs::store::Error::Reserve(error)) => FetchError {
-                reason: format!("could not fetch a layer: {error}"),
-                hopeless: true,
-            },
+            blobs::client::Error::Store(error) if error.is_disk_full() => disk_full(&error),
             error => later("could not fetch the artefact", &error),
         })?;
         let file = self
@@ -72,16 +69,25 @@ impl Source for Holders {
 fn unpack(file: File, directory: &Path) -> Result<(), FetchError> {
     match archive::unpack(file, directory, &archive::Limits::default()) {
         Ok(_) | Err(archive::Error::Exists { .. }) => Ok(()),
-        Err(
-            error @ (archive::Error::NoSpace { .. }
-            | archive::Error::Write { .. }
-            | archive::Error::Read { .. }),
-        ) => Err(later("could not unpack the artefact", &error)),
+        Err(error @ (archive::Error::NoSpace { .. } | archive::Error::Reserve(_))) => {
+            Err(disk_full(&error))
+        }
+        Err(error @ (archive::Error::Write { .. } | archive::Error::Read { .. })) => {
+            Err(later("could not unpack the artefact", &error))
+        }
         // The archive itself is at fault, and stays so.
         Err(error) => Err(FetchError {
             reason: format!("the artefact was refused: {}", chain(&error)),
             hopeless: true,
         }),
+    }
+}
+
+/// Not retried: the failure makes the reason visible, and the replacement can go to another node.
+fn disk_full(error: &(dyn std::error::Error + 'static)) -> FetchError {
+    FetchError {
+        reason: chain(error),
+        hopeless: true,
     }
 }
 

@@ -82,10 +82,8 @@ async fn attempt<W: Workshop, S: Source>(
         .as_ref()
         .map_err(|reason| failed(reason.clone()))?;
     let directory = directory(&shared.root, key);
-    if !plan.images.is_empty() {
-        let reserve = fleet_images::space::ensure(&shared.root, plan.source.size_bytes);
-        reserve.map_err(|error| failed(chain(&error)))?;
-    }
+    let reserve = fleet_images::space::ensure(&shared.root, plan.source.size_bytes);
+    reserve.map_err(|error| failed(chain(&error)))?;
     prepare(shared, key, plan, &directory).await?;
     let log = log_in(&directory);
     let mut copy = blocking(move || Copy::create(&log))
@@ -223,11 +221,10 @@ fn packed(directory: &Path, created: u64) -> Result<Packed, Trouble> {
     let later = |error: io::Error| Trouble::Later(format!("{}: {error}", file.display()));
     let mut out = BufWriter::new(File::create(&file).map_err(later)?);
     let packed = archive::pack(&directory.join(TREE), created, &mut out);
-    packed.map_err(|error| match error.source.kind() {
-        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => Trouble::Later(chain(&error)),
-        _ => failed(format!(
+    packed.map_err(|error| {
+        failed(format!(
             "what the build step left cannot be packed: {error}"
-        )),
+        ))
     })?;
     out.flush().map_err(later)?;
     let packed = BufReader::new(File::open(&file).map_err(later)?);

@@ -18,7 +18,7 @@ use crate::worker::launch::{Launch, Site};
 use crate::worker::runtime::Step;
 
 /// Between two looks for artefacts that nobody uses any more.
-const COLLECT_EVERY: Duration = Duration::from_secs(600);
+const COLLECT_EVERY: Duration = Duration::from_secs(60);
 
 impl<H: Hands> Shell<H> {
     /// A port that no frontend of ours has and nobody else listens on. Chosen before the ledger is
@@ -146,6 +146,28 @@ impl<H: Hands> Shell<H> {
         for (id, action) in stops {
             self.carry_out(id, action);
         }
+    }
+
+    /// Fails new frontends, checks running ones and reports both, so that control replaces them.
+    ///
+    /// After a restart, the outdated ledger may start a frontend that was reported as ended. The next
+    /// order stops it, and a singleton does not start before that order.
+    pub(super) fn continue_on_full_disk(&mut self, reason: &str) {
+        for (id, action) in std::mem::take(&mut self.pending) {
+            match action {
+                Action::Fetch => {
+                    let reason = reason.to_owned();
+                    self.spawn(id, async move |_| Outcome::FetchFailed {
+                        reason,
+                        hopeless: true,
+                    });
+                }
+                Action::Probe(_) => self.carry_out(id, action),
+                _ => self.pending.push((id, action)),
+            }
+        }
+        let census = self.book.census();
+        self.publish.send_modify(|view| view.census = census);
     }
 
     fn launch(&self, frontend: &Frontend) -> Launch {

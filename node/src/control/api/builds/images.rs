@@ -52,8 +52,11 @@ pub(super) fn new_layers<'a>(
     state: &State,
     options: &'a BuildOptions,
 ) -> BTreeSet<&'a Digest> {
+    let Some(image) = &options.uploaded else {
+        return BTreeSet::new();
+    };
     let stored = copies::available_layers(context, state);
-    let layers = options.uploaded.iter().flat_map(|image| &image.layers);
+    let layers = image.layers.iter();
     layers.filter(|layer| !stored.contains(layer)).collect()
 }
 

@@ -37,6 +37,8 @@ pub(super) type Parts = ReceiverStream<Result<v1::BackupResponse, Status>>;
 
 /// Begins a backup of the state no older than now; its bytes follow as they are made.
 pub(super) async fn take(context: &Arc<Context>, with_artefacts: bool) -> Result<Parts, Status> {
+    // Builds can be deleted while their artefacts are being sent.
+    let pause = with_artefacts.then(|| context.blobs.pause_collection());
     let state = context.read(false).await.map_err(unread)?;
     let artefacts = match with_artefacts {
         true => Some(gather(context, &state).await?),
@@ -52,6 +54,7 @@ pub(super) async fn take(context: &Arc<Context>, with_artefacts: bool) -> Result
     let (parts, stream) = mpsc::channel(QUEUE);
     let store = context.blobs.clone();
     tokio::task::spawn_blocking(move || {
+        let _pause = pause;
         let header = subject.header();
         let head = v1::BackupHead {
             cluster_id: header.cluster_id.clone(),

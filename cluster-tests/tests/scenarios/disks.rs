@@ -1,0 +1,263 @@
+//! Old builds are deleted, and a disk that fills and is freed loses no request and no write.
+
+use std::fs::{self, File};
+use std::io::{self, Read as _, Write as _};
+use std::process::Command;
+use std::time::{Duration, Instant, SystemTime};
+
+use anyhow::{Context as _, Result, ensure};
+use fleet_cluster_tests::app::{self, APP, Shop};
+use fleet_cluster_tests::cli::Cli;
+use fleet_cluster_tests::cluster::Cluster;
+use fleet_cluster_tests::node::Node;
+use fleet_cluster_tests::process::Role;
+use fleet_cluster_tests::programs::run;
+use fleet_cluster_tests::workload::Load;
+use fleet_cluster_tests::{faults, netns, wait};
+use serde_json::Value;
+
+const DISK_BYTES: u64 = 200 << 20;
+const FULL: &str = "disk is full";
+
+#[tokio::test(flavor = "multi_thread")]
+async fn builds_are_deleted_with_their_releases() -> Result<()> {
+    let cluster = Cluster::start(1).await?;
+    let mut shop = Shop::create(cluster.path())?;
+    let cli = cluster.cli.in_dir(&shop.repository.dir);
+    cli.ok(&["apps", "create", APP]).await?;
+    for version in 0..23 {
+        shop.version(&version.to_string())?;
+        cli.ok(&["build"]).await?;
+    }
+    let objects = cluster.nodes[0].dir.join("blobs/objects");
+    // Past the grace for deleted builds, but within that of the periodic collection.
+    let earlier = SystemTime::now() - Duration::from_secs(600);
+    for object in fs::read_dir(&objects)? {
+        File::open(object?.path())?.set_modified(earlier)?;
+    }
+    wait::until("20 builds and their objects", wait::GENEROUS, async || {
+        let stored = fs::read_dir(&objects)?.count();
+        ensure!(stored == 20, "{stored} objects");
+        let builds = json(&cli, &["builds", "--limit", "100"]).await?;
+        ensure!(builds.as_array().map(Vec::len) == Some(20), "{builds}");
+        Ok(())
+    })
+    .await?;
+    cluster.end()
+}
+
+#[test]
+fn three_nodes_serve_while_disks_fill_and_are_freed() -> Result<()> {
+    on_small_disks(3, async |cluster| {
+        let mut shop = Shop::create(cluster.path())?;
+        app::go_live(&cluster.cli, &mut shop, "one").await?;
+        cluster.cli.ok(&["apps", "create", "writes"]).await?;
+        let load = Load {
+            host: app::host("www"),
+            path: app::VERSION_PAGE.to_owned(),
+            ingresses: cluster.ingresses(),
+            rate: 200,
+        }
+        .start();
+        let mut acknowledged = Vec::new();
+        let writer = async {
+            for number in 0.. {
+                let variable = format!("V{number}=set");
+                let set = ["env", "set", &variable, "-a", "writes"];
+                if cluster.cli.ok(&set).await.is_ok() {
+                    acknowledged.push(variable);
+                }
+                load.more(50).await?;
+            }
+            anyhow::Ok(())
+        };
+        tokio::select! {
+            result = writer => result?,
+            result = fill_and_free(cluster, &mut shop) => result?,
+        }
+        let history = load.stop().await?;
+        ensure!(history.failed() == 0, "{history}");
+        ensure!(!acknowledged.is_empty(), "no write was acknowledged");
+        let stored = cluster.cli.ok(&["env", "-a", "writes"]).await?.stdout;
+        acknowledged.retain(|variable| !stored.contains(variable));
+        ensure!(acknowledged.is_empty(), "lost: {acknowledged:?}");
+        cluster.agreed_state(3).await.map(drop)
+    })
+}
+
+#[allow(clippy::print_stderr, reason = "reports the time to recovery")]
+async fn fill_and_free(cluster: &Cluster, shop: &mut Shop) -> Result<()> {
+    let leader = cluster.leader().await?;
+    let others = [(leader + 1) % 3, (leader + 2) % 3];
+    let node = &cluster.nodes[leader];
+    let survivors = [node.process(Role::Holder)?, node.process(Role::Agent)?];
+    let mut fillers = vec![fill_until_ballast_is_released(node).await?, fill(node)?];
+    // The last page of the holder's log still has space.
+    append_until_full(
+        &File::options()
+            .append(true)
+            .open(node.dir.join("logs/holder.log"))?,
+    )?;
+    let cli = cluster.cli_to(&others);
+    shows_full_disk(&cli, &["cluster", "status"]).await?;
+    faults::kill(node, Role::Control).await?;
+    app::go_live(&cli, shop, "two").await?;
+
+    for other in others {
+        let node = &cluster.nodes[other];
+        fillers.extend([fill_until_ballast_is_released(node).await?, fill(node)?]);
+        faults::kill(node, Role::Control).await?;
+    }
+    drop(fillers);
+    let freed = Instant::now();
+    cluster.ready().await?;
+    eprintln!(
+        "recovery: full disks: {:.1} s",
+        freed.elapsed().as_secs_f64()
+    );
+    app::go_live(&cluster.cli, shop, "three").await?;
+    for process in survivors {
+        ensure!(process.is_alive(), "{process:?} has exited");
+    }
+    Ok(())
+}
+
+#[test]
+fn a_single_node_reports_its_full_disk_and_still_commits() -> Result<()> {
+    on_small_disks(1, async |cluster| {
+        let node = &cluster.nodes[0];
+        let mut shop = Shop::create(cluster.path())?;
+        app::go_live(&cluster.cli, &mut shop, "one").await?;
+        let cli = cluster.cli.in_dir(&shop.repository.dir);
+        let stored = shop.version("two")?;
+        app::create_release(&cli, &stored).await?;
+        check_usage(&cluster.local(node)).await?;
+
+        // Only the reserve is left.
+        let filler = fill_until_ballast_is_released(node).await?;
+        shop.version("three")?;
+        let figures = [FULL, "of 200 MiB", "20 MiB must stay free", "node1"];
+        cli.refused(3, &figures, &["deploy"]).await?;
+        let load = ["env", "prod", "load", &stored, "--wait"];
+        cli.refused(1, &[FULL, "must stay free"], &load).await?;
+        shows_full_disk(&cli, &["env", "describe", "prod"]).await?;
+        shows_full_disk(&cli, &["events"]).await?;
+        shows_full_disk(&cli, &["cluster", "status"]).await?;
+
+        // Nothing is left, not even for the worker's ledger. The Raft log is preallocated.
+        let rest = fill(node)?;
+        wait::until(
+            "a failure to write the ledger",
+            wait::GENEROUS,
+            async || {
+                // The node can free a few pages meanwhile.
+                append_until_full(&rest)?;
+                cli.refused(1, &[FULL, "ledger"], &load).await
+            },
+        )
+        .await?;
+        drop(rest);
+
+        // The space of the ballast is enough to open the Raft log and to commit.
+        faults::kill(node, Role::Control).await?;
+        cluster.ready().await?;
+        cli.ok(&["env", "set", "A=1"]).await?;
+
+        drop(filler);
+        cli.ok(&load).await?;
+        wait::until_true("new ballast", async || has_ballast(node)).await
+    })
+}
+
+async fn check_usage(cli: &Cli) -> Result<()> {
+    let usage = json(cli, &["node", "disk"]).await?;
+    let text = cli.ok(&["node", "disk"]).await?.stdout;
+    ensure!(usage["total_bytes"] == DISK_BYTES, "{usage}");
+    ensure!(text.contains("200.00 MiB"), "{text}");
+    for kind in [
+        "raft-log",
+        "builds",
+        "unpacked-artefacts",
+        "logs",
+        "ballast",
+    ] {
+        ensure!(usage["bytes_by_kind"][kind].as_u64() > Some(0), "{usage}");
+        ensure!(text.contains(kind), "{text}");
+    }
+    Ok(())
+}
+
+/// Runs the calling test in its own mount namespace, with one tmpfs per node.
+#[allow(clippy::print_stderr, reason = "a skipped test reports why")]
+fn on_small_disks(nodes: usize, test: impl AsyncFnOnce(&Cluster) -> Result<()>) -> Result<()> {
+    if let Err(reason) = run(Command::new("unshare").args(["--net", "--mount", "true"])) {
+        eprintln!("SKIPPED: mounting a tmpfs needs root: {reason:#}");
+        return Ok(());
+    }
+    let thread = std::thread::current();
+    // A wrong name would select no test, and that passes.
+    let name = thread.name().filter(|name| name.starts_with("disks::"));
+    if netns::alone(name.context("the thread is not named after the test")?)? {
+        return Ok(());
+    }
+    tokio::runtime::Runtime::new()?.block_on(async {
+        let options = format!("size={DISK_BYTES},mode=755");
+        let mut cluster = Cluster::start_prepared(nodes, |dir| {
+            fs::create_dir(dir)?;
+            run(Command::new("mount")
+                .args(["-t", "tmpfs", "-o", &options, "tmpfs"])
+                .arg(dir))
+            .map(drop)
+        })
+        .await?;
+        let result = test(&cluster).await.with_context(|| cluster.logs());
+        for mut node in cluster.nodes.drain(..) {
+            node.end()?;
+            run(Command::new("umount").arg("--lazy").arg(&node.dir))?;
+        }
+        result.and(cluster.end())
+    })
+}
+
+fn has_ballast(node: &Node) -> bool {
+    node.dir.join("run/ballast").exists()
+}
+
+/// Leaves 1 MiB, so that the space of the ballast stays free whenever the agent releases it.
+async fn fill_until_ballast_is_released(node: &Node) -> Result<File> {
+    ensure!(has_ballast(node), "{} has no ballast", node.name);
+    let space = rustix::fs::statvfs(&node.dir)?;
+    let mut file = tempfile::tempfile_in(&node.dir)?;
+    let bytes = space.f_bavail * space.f_frsize - (1 << 20);
+    io::copy(&mut File::open("/dev/zero")?.take(bytes), &mut file)?;
+    wait::until_true("the release of the ballast", async || !has_ballast(node)).await?;
+    Ok(file)
+}
+
+/// Uses all free space until the file is dropped.
+fn fill(node: &Node) -> Result<File> {
+    let file = tempfile::tempfile_in(&node.dir)?;
+    append_until_full(&file)?;
+    Ok(file)
+}
+
+fn append_until_full(mut file: &File) -> Result<()> {
+    let error = (0..DISK_BYTES / 4096).find_map(|_| file.write_all(&[b'\n'; 4096]).err());
+    let kind = error.map(|error| error.kind());
+    ensure!(kind == Some(io::ErrorKind::StorageFull), "{kind:?}");
+    Ok(())
+}
+
+async fn shows_full_disk(cli: &Cli, command: &[&str]) -> Result<()> {
+    wait::until(&command.join(" "), wait::GENEROUS, async || {
+        let shown = cli.ok(command).await?.stdout;
+        ensure!(shown.contains(FULL), "{shown}");
+        Ok(())
+    })
+    .await
+}
+
+async fn json(cli: &Cli, command: &[&str]) -> Result<Value> {
+    let output = cli.ok(&[command, &["-o", "json"]].concat()).await?;
+    Ok(serde_json::from_str(&output.stdout)?)
+}

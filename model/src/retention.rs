@@ -1,0 +1,66 @@
+//! Which builds are deleted.
+//!
+//! Deletion is an ordinary [`Command::DestroyBuild`](crate::Command::DestroyBuild), so all versions
+//! apply it in the same way, and `apply` refuses it if the build was loaded in the meantime.
+
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+};
+
+use crate::{
+    State,
+    build::{Build, BuildStatus},
+    ids::{AppName, BuildId},
+};
+
+/// The most builds without a release that are kept per app.
+pub const KEPT_BUILDS: usize = 20;
+
+/// Follows the state to learn which builds have lost their last release.
+///
+/// It is not stored. After a restart such a build counts as never released, and is kept longer.
+#[derive(Debug, Default)]
+pub struct Retention {
+    released: BTreeSet<BuildId>,
+}
+
+impl Retention {
+    /// The builds to delete.
+    pub fn expired<'a>(&mut self, state: &'a State) -> Vec<&'a Build> {
+        let used: BTreeSet<_> = state.releases.values().flat_map(|r| &r.build).collect();
+        self.released.retain(|id| state.builds.contains_key(id));
+        self.released.extend(used.iter().copied().cloned());
+        let mut apps: BTreeMap<&AppName, Vec<&Build>> = BTreeMap::new();
+        for build in state.builds.values() {
+            apps.entry(&build.app).or_default().push(build);
+        }
+        apps.into_values()
+            .flat_map(|builds| self.expired_of_app(builds, &used))
+            .collect()
+    }
+
+    fn expired_of_app<'a>(
+        &self,
+        mut builds: Vec<&'a Build>,
+        used: &BTreeSet<&BuildId>,
+    ) -> Vec<&'a Build> {
+        builds.sort_by_cached_key(|build| Reverse(build.id.index()));
+        // A running step does not send the layers that the cluster had when it started.
+        let step_running = builds.iter().any(|build| build.due().is_some());
+        let (mut kept, mut expired) = (0, Vec::new());
+        for (newer, build) in builds.into_iter().enumerate() {
+            if used.contains(&build.id) || build.status == BuildStatus::Running {
+                continue;
+            }
+            // A recent build outlives the environment in which it was tested.
+            let wanted = newer < KEPT_BUILDS || !self.released.contains(&build.id);
+            if wanted && kept < KEPT_BUILDS {
+                kept += 1;
+            } else if !step_running || build.layers.is_empty() {
+                expired.push(build);
+            }
+        }
+        expired
+    }
+}

@@ -1,0 +1,165 @@
+//! Build retention, and planning around full disks.
+
+use std::collections::BTreeSet;
+
+use fleet_model::{
+    Command, Time,
+    build::{Blob, Build},
+    command::NewBuild,
+    ids::{BuildId, NodeId},
+    node::Lease,
+    plan::{copies, plan},
+    retention::Retention,
+};
+
+use crate::{
+    builds::source,
+    common::{Fleet, count, digest, manifest, prod, web},
+};
+
+fn cluster(nodes: u64) -> Fleet {
+    Fleet::of(nodes, &[("web", count(1, |_| ()))])
+}
+
+/// Creates the build `bNUMBER`, which needs no step.
+fn build(fleet: &mut Fleet, number: u64, with_release: bool) {
+    let Command::CreateBuild(new) = source(&format!("b{number}"), 100 + number) else {
+        unreachable!()
+    };
+    fleet.commit(Command::CreateBuild(NewBuild {
+        manifest: manifest(&[("web", web())]),
+        environment: with_release.then(|| prod().name),
+        ..new
+    }));
+}
+
+fn named<'a>(fleet: &'a mut Fleet, name: &str) -> &'a mut Build {
+    let builds = &mut fleet.checked.state.builds;
+    let id = builds.values().find(|b| b.name == name).unwrap().id.clone();
+    builds.get_mut(&id).unwrap()
+}
+
+fn add_layer(build: &mut Build) {
+    let holders = imbl::OrdSet::unit(NodeId(1));
+    build.layers.push(Blob {
+        digest: digest(999),
+        size: 1,
+        holders,
+    });
+}
+
+fn expired(retention: &mut Retention, fleet: &Fleet) -> Vec<String> {
+    let builds = retention.expired(&fleet.checked.state);
+    builds.iter().map(|build| build.name.clone()).collect()
+}
+
+#[test]
+fn an_id_gives_its_index() {
+    for index in [0, 1, 26, 123_456_789, 26_u64.pow(10) - 1] {
+        assert_eq!(BuildId::from_index(index).index(), index);
+    }
+}
+
+#[test]
+fn a_build_expires_with_its_last_release() {
+    let (mut fleet, mut retention) = (cluster(1), Retention::default());
+    for number in 0..=20 {
+        build(&mut fleet, number, number > 0);
+        assert!(expired(&mut retention, &fleet).is_empty());
+        fleet.pass(1);
+    }
+    build(&mut fleet, 21, true);
+    // The active build and b0, which never had a release, are older.
+    assert_eq!(expired(&mut retention, &fleet), ["b1"]);
+}
+
+#[test]
+fn a_recent_build_outlives_its_releases() {
+    let (mut fleet, mut retention) = (cluster(1), Retention::default());
+    assert!(expired(&mut retention, &fleet).is_empty());
+    fleet.checked.state.releases.clear();
+    assert!(expired(&mut retention, &fleet).is_empty());
+}
+
+#[test]
+fn the_last_twenty_without_a_release_are_kept_whatever_their_timestamps() {
+    let mut fleet = cluster(1);
+    (1..=22).for_each(|number| build(&mut fleet, number, false));
+    named(&mut fleet, "b1").created = Time(u64::MAX);
+    assert_eq!(expired(&mut Retention::default(), &fleet), ["b2", "b1"]);
+}
+
+#[test]
+fn running_builds_are_kept() {
+    // Each waits for its second copy.
+    let mut fleet = cluster(2);
+    (1..=22).for_each(|number| build(&mut fleet, number, false));
+    assert!(expired(&mut Retention::default(), &fleet).is_empty());
+}
+
+#[test]
+fn layers_are_kept_while_a_step_runs() {
+    let mut fleet = cluster(1);
+    (1..=22).for_each(|number| build(&mut fleet, number, false));
+    add_layer(named(&mut fleet, "b1"));
+    assert_eq!(expired(&mut Retention::default(), &fleet), ["b2", "b1"]);
+    fleet.commit(source("step", 50));
+    assert_eq!(expired(&mut Retention::default(), &fleet), ["b2"]);
+}
+
+#[test]
+fn a_layer_is_available_from_the_local_disk_or_a_reachable_node() {
+    let mut fleet = cluster(2);
+    add_layer(named(&mut fleet, "aaaa111"));
+    let available = |fleet: &Fleet, node, on_disk| {
+        !copies::available_layers(&fleet.checked.state, fleet.node(node), |_| on_disk).is_empty()
+    };
+    assert!(available(&fleet, 1, true) && !available(&fleet, 1, false));
+    assert!(available(&fleet, 2, false));
+    fleet.commit(fleet.checked.mark(NodeId(1), Lease::Ready, Lease::Suspect));
+    assert!(!available(&fleet, 2, false));
+}
+
+#[test]
+fn frontends_and_steps_avoid_a_full_disk() {
+    let mut fleet = cluster(3);
+    fleet.load.full_disks.insert(fleet.node(1));
+    fleet.promote("bbbb222", &[("web", count(4, |_| ()))]);
+    fleet.pass(600);
+    assert_eq!(fleet.spread("web"), [0, 2, 2]);
+    assert_eq!(fleet.said("moves from"), 0);
+    fleet.commit(source("step", 50));
+    fleet.look();
+    let worker = named(&mut fleet, "step").step.unwrap().node;
+    assert_eq!(worker, Some(fleet.node(2)));
+}
+
+#[test]
+fn a_copy_does_not_wait_for_a_full_disk() {
+    let mut fleet = cluster(3);
+    build(&mut fleet, 1, false);
+    let state = &fleet.checked.state;
+    let mut nodes = [fleet.node(2), fleet.node(3)];
+    nodes.sort_by_key(|node| copies::to_fetch(state, *node).is_empty());
+    let [next, other] = nodes;
+    let due = |full: BTreeSet<_>| copies::Lacking::default().due(state, other, &full, fleet.now);
+    assert!(due([].into()).is_empty());
+    assert_eq!(due([next].into()), [digest(101)].into());
+}
+
+#[test]
+fn a_waiting_deploy_names_the_full_disk() {
+    let mut fleet = cluster(1);
+    fleet.load.full_disks.insert(fleet.node(1));
+    let reported = |fleet: &Fleet| {
+        let waiting = plan(&fleet.checked.state, &fleet.load, fleet.now).waiting;
+        waiting.iter().any(|waiting| {
+            waiting.environment == Some(prod())
+                && waiting.reason.to_string().contains("disk is full on")
+        })
+    };
+    assert!(!reported(&fleet));
+    fleet.promote("bbbb222", &[("web", web())]);
+    fleet.look();
+    assert!(reported(&fleet));
+}

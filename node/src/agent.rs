@@ -21,6 +21,7 @@ mod recover;
 mod restore;
 mod status;
 mod tenants;
+mod upgrade;
 
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::PathBuf;
@@ -72,6 +73,9 @@ pub async fn run(settings: Settings) -> anyhow::Result<()> {
     let holder = holder::Client::ensure(&settings.data_dir, &exe)
         .await
         .context("no holder")?;
+    if let Err(error) = upgrade::replace_holder(&holder, &paths).await {
+        tracing::warn!("the holder was not replaced: {error:#}; restart fleetd to try again");
+    }
     let node = match Identity::read(&paths)? {
         Some(_) => Some(Arc::new(Node::load(settings.clone())?)),
         None => None,

@@ -3,17 +3,25 @@
 use std::process::ExitCode;
 
 use anyhow::Context as _;
-use clap::Parser as _;
+use clap::{CommandFactory as _, FromArgMatches as _};
 use fleet_node::config::{Node, Process, Run, Settings};
 use fleet_node::worker::runtime::workshop::BUILD_IMAGE;
-use fleet_node::{agent, control, holder, telemetry};
+use fleet_node::{agent, control, holder, telemetry, version};
+
+/// `./dev` sets the variable to the version and the commit.
+const VERSION: &str = match option_env!("FLEET_BUILD_VERSION") {
+    Some(version) => version,
+    None => env!("CARGO_PKG_VERSION"),
+};
 
 fn main() -> ExitCode {
     // Both enter namespaces, which needs a single thread, and neither reads the node's settings.
     if let Some(status) = fleet_container::dispatch().or_else(build_image) {
         return status;
     }
-    let run = Run::parse();
+    version::set(VERSION);
+    let matches = Run::command().version(VERSION).get_matches();
+    let run = Run::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     telemetry::init();
     match dispatch(run) {
         Ok(()) => ExitCode::SUCCESS,

@@ -63,7 +63,7 @@ async fn end_agent(settings: &Settings) -> anyhow::Result<()> {
 }
 
 /// Waits until nobody holds a lock; `tell` hears at every look who does.
-async fn ended(
+pub(super) async fn ended(
     lock: &Path,
     within: Duration,
     who: &str,

@@ -118,7 +118,7 @@ impl Local for Service {
     ) -> Result<Response<v1::LocalStatusResponse>, Status> {
         let agent = &self.0;
         let mut answer = v1::LocalStatusResponse {
-            version: env!("CARGO_PKG_VERSION").to_owned(),
+            version: crate::version::get().to_owned(),
             data_dir: agent.paths.root().display().to_string(),
             processes: processes(agent).await,
             ..v1::LocalStatusResponse::default()

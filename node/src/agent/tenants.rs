@@ -1,5 +1,5 @@
 //! The node's own two tenants of the holder, `control` and `ingress`: that they run, as the
-//! settings say, by this version.
+//! settings say, with the agent's build.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -11,6 +11,7 @@ use fleet_model::status::ProblemKind;
 use sha2::{Digest as _, Sha256};
 use tokio::sync::Mutex;
 
+use super::upgrade::runs_other_build;
 use crate::config::{Node, write_atomic};
 use crate::holder::{
     self, EventKind, Limits, ProcessEvent, ProcessId, ProcessInfo, ProcessSpec, Refusal, Restart,
@@ -89,8 +90,7 @@ impl Tenants {
         }
     }
 
-    /// Starts what does not run, and starts anew what runs with other settings or by another
-    /// version.
+    /// Starts missing processes and replaces outdated ones: control first, then the ingress.
     pub(super) async fn ensure(&self, node: &Node) -> anyhow::Result<()> {
         let _changing = self.changing.lock().await;
         let settings = node.settings.to_toml();
@@ -174,16 +174,11 @@ impl Tenants {
 
     async fn ensure_control(&self, node: &Node) -> anyhow::Result<()> {
         let spec = self.spec(node, CONTROL, "control", CONTROL_GRACE)?;
-        match self.holder.start(spec.clone()).await {
-            Err(error) if error.refusal() == Some(Refusal::Conflict) => {
-                tracing::info!(
-                    "control runs with other settings or by another version: starting it anew"
-                );
-                self.holder.stop(&spec.id, CONTROL_GRACE).await?;
-                self.holder.forget(&spec.id).await?;
-                self.holder.start(spec).await?;
-            }
-            started => drop(started?),
+        if !self.start_or_check(spec.clone()).await? {
+            tracing::info!("control runs another build or has other settings: restarting it");
+            self.holder.stop(&spec.id, CONTROL_GRACE).await?;
+            self.holder.forget(&spec.id).await?;
+            self.holder.start(spec).await?;
         }
         Ok(())
     }
@@ -198,17 +193,21 @@ impl Tenants {
             return Ok(());
         };
         let same = self.ingress_spec(node, number(old).unwrap_or_default())?;
-        match self.holder.start(same).await {
-            Err(error) if error.refusal() == Some(Refusal::Conflict) => {
-                tracing::info!(
-                    "the ingress runs with other settings or by another version: replacing it"
-                );
-                let next = self.ingress_spec(node, next_number(&held))?;
-                self.holder.replace(&old.id, next).await?;
-            }
-            started => drop(started?),
+        if !self.start_or_check(same).await? {
+            tracing::info!("the ingress runs another build or has other settings: replacing it");
+            let next = self.ingress_spec(node, next_number(&held))?;
+            self.holder.replace(&old.id, next).await?;
         }
         Ok(())
+    }
+
+    /// Starts a process unless it is running. Returns whether it has this spec and the agent's build.
+    async fn start_or_check(&self, spec: ProcessSpec) -> Result<bool, holder::Error> {
+        match self.holder.start(spec).await {
+            Ok(process) => Ok(!runs_other_build(process.pid).await),
+            Err(error) if error.refusal() == Some(Refusal::Conflict) => Ok(false),
+            Err(error) => Err(error),
+        }
     }
 
     async fn listen(&self, node: &Node) -> anyhow::Result<()> {
@@ -300,7 +299,7 @@ fn environment(settings: &str) -> BTreeMap<String, String> {
         ("PATH".to_owned(), "/usr/local/bin:/usr/bin:/bin".to_owned()),
         (
             "FLEETD_VERSION".to_owned(),
-            env!("CARGO_PKG_VERSION").to_owned(),
+            crate::version::get().to_owned(),
         ),
         ("FLEETD_SETTINGS".to_owned(), digest),
     ]);
@@ -312,7 +311,7 @@ fn environment(settings: &str) -> BTreeMap<String, String> {
     environment
 }
 
-fn is_ingress(process: &ProcessInfo) -> bool {
+pub(super) fn is_ingress(process: &ProcessInfo) -> bool {
     process.id.as_str().starts_with(INGRESS)
 }
 

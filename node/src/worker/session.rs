@@ -114,7 +114,7 @@ impl Session {
                 .collect(),
             obeyed: Some(view.obeyed.into()),
             advertise_host: self.introduction.host.clone(),
-            version: env!("CARGO_PKG_VERSION").to_owned(),
+            version: crate::version::get().to_owned(),
         }))
     }
 }

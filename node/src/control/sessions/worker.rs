@@ -318,7 +318,7 @@ fn facts(hello: &WorkerHello, capabilities: &[fleet_proto::internal::Capability]
         detail: rung.sentence.clone(),
     };
     Facts {
-        version: env!("CARGO_PKG_VERSION").to_owned(),
+        version: hello.version.clone(),
         boot: hello.boot_id.clone(),
         cpu_millicores: hello.cpu_millicores.into(),
         memory_bytes: hello.memory_bytes,

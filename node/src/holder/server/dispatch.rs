@@ -60,7 +60,7 @@ fn answer_to(
     let done = || Ok(Some(answer::Result::Done(answer::Done {})));
     match request {
         ask::Request::Ping(_) => Ok(Some(answer::Result::Pong(answer::Pong {
-            version: env!("CARGO_PKG_VERSION").to_owned(),
+            version: crate::version::get().to_owned(),
             pid: std::process::id(),
             capabilities: Some(convert::capabilities_to_wire(&table.capabilities)),
         }))),

@@ -56,6 +56,7 @@ use crate::{
     State, Time,
     backup::Schedule,
     environment::Limits,
+    format::FormatLevel,
     ids::{
         AppName, BuildId, Digest, EnvironmentKey, EnvironmentName, FrontendId, LoadedKey, NodeId,
         RequestId, RolloutId, ServiceName,
@@ -95,6 +96,11 @@ pub enum Command {
     RestoreCluster(Restored),
     /// The first command of a log that goes on with one control node of many.
     RecoverCluster(Recovered),
+    RaiseFormatLevel {
+        level: FormatLevel,
+        /// The control nodes that confirmed that they support it.
+        confirmed: BTreeSet<NodeId>,
+    },
     /// `None`: no backups by schedule.
     SetBackupSchedule {
         schedule: Option<Schedule>,

@@ -4,12 +4,14 @@
 //! cluster has reached its level, and the level is raised only when every control node supports it
 //! (docs/compatibility.md).
 
-use std::fmt;
+use std::{collections::BTreeMap, fmt};
 
 use crate::{
-    Command, State,
-    command::Built,
+    Command, Rejection, State,
+    command::{Built, Code},
+    ids::NodeId,
     manifest::{Manifest, RuntimeOptions, Service},
+    node::Role,
 };
 
 /// A version of the replicated data. Each level includes the lower ones.
@@ -61,6 +63,7 @@ impl Command {
     #[must_use]
     pub fn format_level(&self) -> FormatLevel {
         match self {
+            Self::RaiseFormatLevel { level, .. } => *level,
             Self::SetRegistry(_) | Self::RemoveRegistry { .. } => FormatLevel::V2,
             Self::ChangeNode {
                 change: crate::command::NodeChange::Address(_),
@@ -80,6 +83,52 @@ impl Command {
             _ => FormatLevel::V1,
         }
     }
+}
+
+/// The command that raises the cluster to `level`. `supported` has the highest level of each control
+/// node that responded.
+///
+/// # Errors
+/// If a control node did not respond or does not support the level.
+pub fn raise(
+    state: &State,
+    level: FormatLevel,
+    supported: &BTreeMap<NodeId, FormatLevel>,
+) -> Result<Command, Rejection> {
+    for node in state.nodes_with(Role::Control) {
+        let name = &node.name;
+        let (problem, hint) = match supported.get(&node.id) {
+            Some(highest) if *highest >= level => continue,
+            Some(highest) => (
+                format!("supports only level {highest}"),
+                "upgrade fleetd on all nodes first; `fleet node list` shows their versions".into(),
+            ),
+            None => (
+                "does not respond".to_owned(),
+                format!("start it, or remove it: fleet node remove {name}"),
+            ),
+        };
+        let message = format!("this needs format level {level}, but control node {name} {problem}");
+        return Err(Rejection::new(Code::Unsupported, message).hint(hint));
+    }
+    let confirmed = supported.keys().copied().collect();
+    Ok(Command::RaiseFormatLevel { level, confirmed })
+}
+
+/// Checks that a node that supports levels up to `supported` can join with the control role.
+///
+/// # Errors
+/// If the cluster is at a higher level.
+pub fn check_join(state: &State, supported: FormatLevel) -> Result<(), Rejection> {
+    let level = state.format_level();
+    if supported >= level {
+        return Ok(());
+    }
+    let message = format!(
+        "the cluster is at format level {level}, but this fleetd supports only level {supported}: \
+         upgrade it, then join again"
+    );
+    Err(Rejection::new(Code::Unsupported, message))
 }
 
 impl Manifest {

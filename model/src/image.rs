@@ -10,10 +10,8 @@ use std::{
 
 pub use self::select::{BuildInput, BuildOptions, Selection, SourceTree, select, source_path};
 use crate::{
-    Rejection, State,
-    command::Code,
     ids::{Digest, EnvironmentName, ServiceName},
-    node::{Node, Role},
+    node::Node,
 };
 
 /// The capability of a worker that can pull and run images.
@@ -21,23 +19,6 @@ pub const CONTAINERS: &str = "containers";
 
 /// The capability of a worker that can build a Dockerfile.
 pub const BUILDER: &str = "image builder";
-
-/// Version 0.1.0 cannot apply log entries with images or registries. Its workers are recognised by
-/// not reporting [`CONTAINERS`] at all.
-///
-/// # Errors
-/// While a control node is known to run that version.
-pub fn check_upgraded(state: &State) -> Result<(), Rejection> {
-    let mut control = state.nodes_with(Role::Control);
-    match control.find(|node| node.facts.is_some() && node.capability(CONTAINERS).is_none()) {
-        None => Ok(()),
-        Some(node) => Err(Rejection::new(
-            Code::Unsupported,
-            format!("node {} runs a version of fleetd without images", node.name),
-        )
-        .hint("upgrade all control nodes first")),
-    }
-}
 
 /// One image of a build. Services with the same source share it.
 #[derive(Clone, Debug, PartialEq, Eq)]

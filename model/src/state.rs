@@ -38,6 +38,8 @@ use crate::{
 pub struct State {
     pub cluster: Cluster,
     pub format: FormatLevel,
+    /// Log index at which the format level was last raised; 0 at level 1.
+    pub format_since: u64,
     pub backups: Backups,
     /// Log index of the last applied command.
     pub index: u64,

@@ -24,6 +24,7 @@ mod certificates;
 mod common;
 mod control_nodes;
 mod disks;
+mod format;
 mod nodes;
 mod promises;
 mod properties;

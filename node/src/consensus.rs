@@ -56,4 +56,4 @@ pub use machine::{Committed, RestoreError, SnapshotView, StateMachine};
 pub use membership::{Leadership, Members, Peer};
 pub use open::Consensus;
 pub use options::{Clock, Connect, Expelled, Fatal, MAX_PROPOSAL_BYTES, Options, Timers};
-pub use transport::{FROM, Service};
+pub use transport::{FROM, PROTOCOL_VERSIONS, Service};

@@ -19,6 +19,7 @@ mod context;
 mod convert;
 mod copies;
 mod discovery;
+mod format;
 mod forward;
 mod guard;
 mod guesses;
@@ -85,6 +86,7 @@ pub async fn run(node: &config::Node) -> anyhow::Result<()> {
         tokio::spawn(membership::run(context.clone(), stopped.clone())),
         tokio::spawn(discovery::run(context.clone())),
         tokio::spawn(self_renewal::run(context.clone())),
+        tokio::spawn(format::exclude_older_versions(context.clone())),
         tokio::spawn(copies::run(context.clone(), stopped.clone())),
         tokio::spawn(retention::run(context.clone(), stopped.clone())),
         tokio::spawn(backups::run(context.clone(), stopped.clone())),

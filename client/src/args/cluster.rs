@@ -39,6 +39,12 @@ pub enum ClusterVerb {
         #[arg(long)]
         no_confirm: bool,
     },
+    /// Finish an upgrade: raise the format level once all nodes run the new version
+    #[command(
+        after_help = "Older versions of fleetd cannot run control nodes afterwards. \
+                            See docs/compatibility.md."
+    )]
+    Upgrade,
     /// The authority that signs the certificates of nodes
     #[command(subcommand)]
     Ca(CaVerb),

@@ -5,7 +5,7 @@ mod backup;
 
 use fleet_proto::v1::cluster_client::ClusterClient;
 use fleet_proto::v1::trust_client::TrustClient;
-use fleet_proto::v1::{ClusterStatusRequest, RotateAuthorityRequest};
+use fleet_proto::v1::{ClusterStatusRequest, RotateAuthorityRequest, UpgradeClusterRequest};
 
 use crate::args::{BackupArgs, BackupVerb, CaVerb, ClusterVerb};
 use crate::connection::Connection;
@@ -32,9 +32,23 @@ pub(super) async fn run(session: &mut Session, verb: ClusterVerb) -> Result<(), 
             with_artefacts,
             ..
         }) => backup::take(session, &file.unwrap_or_default(), with_artefacts).await,
+        ClusterVerb::Upgrade => upgrade(session).await,
         ClusterVerb::Restore { file, name } => anew::restore(session, &file, name).await,
         ClusterVerb::Recover { no_confirm, .. } => anew::recover(session, no_confirm).await,
     }
+}
+
+async fn upgrade(session: &mut Session) -> Result<(), Failure> {
+    let answer = session
+        .write(UpgradeClusterRequest {}, |c, r| async move {
+            ClusterClient::new(c).upgrade(r).await
+        })
+        .await?;
+    let level = answer.format_level;
+    let view = serde_json::json!({ "format_level": level });
+    session.console.result(&view, |_| {
+        format!("The cluster is at format level {level}.\n")
+    })
 }
 
 async fn rotate(session: &mut Session) -> Result<(), Failure> {

@@ -98,7 +98,7 @@ const NOUNS: &[Noun] = &[
         word: "cluster",
         canonical: &["cluster"],
         default: "status",
-        now: &["status", "backup", "restore", "recover", "ca"],
+        now: &["status", "backup", "restore", "recover", "upgrade", "ca"],
         later: &[],
     },
     REGISTRIES,

@@ -319,6 +319,7 @@ fn nodes() {
 #[test]
 fn cluster_status() {
     let status = ClusterStatusResponse {
+        supported_format_level: 2,
         cluster_id: "c0ffee".to_owned(),
         node_id: 1,
         leader_id: 2,

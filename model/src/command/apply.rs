@@ -41,6 +41,9 @@ impl State {
             Command::InitCluster { id, name, domain } => cluster::init(self, id, name, domain),
             Command::RestoreCluster(restored) => anew::restore(self, restored),
             Command::RecoverCluster(recovered) => anew::recover(self, &recovered, actor),
+            Command::RaiseFormatLevel { level, confirmed } => {
+                cluster::raise_format_level(self, level, &confirmed, actor)
+            }
             Command::SetBackupSchedule { schedule } => backup::schedule(self, schedule, actor),
             Command::RecordBackup { node, at, result } => backup::record(self, node, at, result),
             Command::RegisterNode(registration) => node::register(self, registration, actor),

@@ -1,9 +1,9 @@
 //! Making the cluster.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use super::{Code, Detail, Rejection, itself};
-use crate::{State, event::Kind, state::Cluster};
+use crate::{State, event::Kind, format::FormatLevel, ids::NodeId, node::Role, state::Cluster};
 
 pub(super) fn init(
     state: &mut State,
@@ -35,6 +35,33 @@ pub(super) fn init(
     let environments: Vec<_> = state.environments.keys().cloned().collect();
     for environment in &environments {
         state.reroute(environment);
+    }
+    Ok(Detail::Done)
+}
+
+pub(super) fn raise_format_level(
+    state: &mut State,
+    level: FormatLevel,
+    confirmed: &BTreeSet<NodeId>,
+    actor: &Arc<str>,
+) -> Result<Detail, Rejection> {
+    if level <= state.format {
+        return Ok(Detail::Done);
+    }
+    if state
+        .nodes_with(Role::Control)
+        .any(|node| !confirmed.contains(&node.id))
+    {
+        return Err(Rejection::stale("the set of control nodes"));
+    }
+    state.format = level;
+    state.format_since = state.index;
+    // A new cluster gets its level before its first node. That is not an upgrade.
+    if !state.nodes.is_empty() {
+        let message = format!(
+            "format level raised to {level}; older versions can no longer run control nodes"
+        );
+        state.record(Kind::Cluster, actor, None, "format level", message);
     }
     Ok(Detail::Done)
 }

@@ -12,6 +12,7 @@ use crate::{
     build::Build,
     environment::{Environment, Loaded, LoadedStatus, Previous, Slot},
     event::Kind,
+    format::FormatLevel,
     ids::{EnvironmentKey, LoadedKey, ReleaseId, ServiceName},
     manifest::{Manifest, Service},
     plan::placement,
@@ -114,7 +115,7 @@ pub(super) fn first_time(
             ))
         })?;
     reference::available(build)?;
-    let manifest = manifest_of(build, release)?;
+    let manifest = manifest_of(build, release, state.format_level())?;
     Ok(Loaded {
         release: id.clone(),
         build: build.id.clone(),
@@ -135,7 +136,17 @@ pub(super) fn first_time(
 }
 
 /// The manifest of a build as a release runs it; refused before anything starts.
-fn manifest_of(build: &Build, release: &Release) -> Result<Manifest, Rejection> {
+fn manifest_of(
+    build: &Build,
+    release: &Release,
+    level: FormatLevel,
+) -> Result<Manifest, Rejection> {
+    if level == FormatLevel::V1
+        && build.images.is_empty()
+        && let Some(sentence) = build.manifest.unsupported_service_at_v1()
+    {
+        return Err(Rejection::new(Code::Unsupported, sentence));
+    }
     // Builds of stored format 1 may name an image or a Dockerfile, and have no images.
     for (name, service) in &build.manifest.services {
         let needs_image = service.image.is_some() || service.command.is_none();

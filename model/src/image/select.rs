@@ -7,8 +7,9 @@ use crate::{
     Rejection, State,
     build::BuildStatus,
     command::{Code, builds_newest_first},
+    format::FormatLevel,
     ids::{EnvironmentKey, ServiceName},
-    manifest::{Build, Manifest, Service, interpolated, names_in},
+    manifest::{Build, Manifest, RuntimeOptions, Service, interpolated, names_in},
     node::{Node, Role},
 };
 
@@ -70,7 +71,23 @@ pub fn select(state: &State, input: &BuildInput<'_>) -> Selection {
         }
     }
     selector.check_images();
-    selector.selection
+    let mut selection = selector.selection;
+    if state.format_level() == FormatLevel::V1 && selection.images.is_empty() {
+        omit_unused_options(&mut selection.manifest);
+    }
+    selection
+}
+
+/// Keeps a build of plain processes at format level 1 where possible. Of the runtime options they
+/// use only the directory, whose default is the root.
+fn omit_unused_options(manifest: &mut Manifest) {
+    for service in manifest.services.values_mut() {
+        let directory = service.runtime.directory.take();
+        service.runtime = RuntimeOptions {
+            directory: directory.filter(|path| !path.is_empty()),
+            ..RuntimeOptions::default()
+        };
+    }
 }
 
 /// A path relative to the root of the source, without `.` and `..`; the root itself is empty.
@@ -289,9 +306,6 @@ impl Selector<'_> {
         if !builds && !self.input.options.args.is_empty() {
             notices
                 .push("--build-args has no effect: no service is built from a Dockerfile".into());
-        }
-        if !images.is_empty() {
-            problems.extend(super::check_upgraded(self.state).err());
         }
         problems.extend(check_workers(self.state, images));
     }

@@ -30,6 +30,22 @@ impl Manifest {
                 first(&self.balancers, says)
             })
     }
+
+    /// Why version 0.1.0 refuses a service. Rejections are stored in the state, so at format level 1
+    /// the text must be exactly that version's.
+    pub(crate) fn unsupported_service_at_v1(&self) -> Option<String> {
+        self.services.iter().find_map(|(name, service)| {
+            let problem = match (&service.image, &service.command) {
+                (Some(image), _) => format!("cannot run image {image:?}"),
+                (None, None) => "has no command, and the one of its Dockerfile is not known".into(),
+                (None, Some(_)) => return unsupported(name, service),
+            };
+            let name = name.as_str();
+            Some(format!(
+                "service {name:?} {problem} yet: images come with a later version"
+            ))
+        })
+    }
 }
 
 fn unsupported(name: &ServiceName, service: &Service) -> Option<String> {

@@ -2,6 +2,7 @@
 
 use fleet_model::{
     command::{RegistryChange, VariableChange},
+    format::FormatLevel,
     image::{
         self, BUILDER, BuildInput, BuildOptions, CONTAINERS, Image, ImageSource, Selection,
         SourceTree,
@@ -30,6 +31,10 @@ impl SourceTree for Files<'_> {
 impl Shop {
     fn with(capabilities: [&[&str]; 3]) -> Self {
         let mut shop = Self::new();
+        shop.commit(Command::RaiseFormatLevel {
+            level: FormatLevel::V2,
+            confirmed: [1, 2, 3].map(NodeId).into(),
+        });
         for (node, names) in (1..).zip(capabilities) {
             shop.equip(node, names);
         }
@@ -211,18 +216,47 @@ fn a_new_plain_process_starts_in_its_directory_and_uses_a_dockerfile_once_there_
 }
 
 #[test]
-fn images_are_refused_until_all_control_nodes_are_upgraded() {
-    let mut shop = Shop::with([BOTH; 3]);
-    shop.commit(Command::RecordFacts {
-        node: NodeId(3),
-        facts: Facts::default(),
-    });
-    let refused = shop.select(&[("web", pulled("nginx"))], &[]);
-    assert_eq!(
-        problems(&refused),
-        ["node n3 runs a version of fleetd without images"]
-    );
-    assert!(shop.select(&[("web", web())], &[]).problems.is_empty());
+fn a_build_needs_format_level_2_only_for_what_it_uses() {
+    let mut with_health = web();
+    with_health.runtime.overrides_healthcheck = true;
+    let cases = [
+        (web(), FormatLevel::V1),
+        (with_health, FormatLevel::V1),
+        (built("./web", "Dockerfile"), FormatLevel::V2),
+        (pulled("nginx"), FormatLevel::V2),
+    ];
+    for (service, level) in cases {
+        let selection = Shop::new().select(&[("web", service)], &["web/app.py"]);
+        let Command::CreateBuild(new) = build_of("aaaa111", 1) else {
+            unreachable!()
+        };
+        let command = Command::CreateBuild(NewBuild {
+            manifest: selection.manifest.into(),
+            images: selection.images,
+            ..new
+        });
+        assert_eq!(command.format_level(), level, "{command:?}");
+    }
+}
+
+#[test]
+fn an_old_build_that_names_an_image_is_refused_as_its_format_level_requires() {
+    let v1 = r#"service "web" cannot run image "nginx" yet: images come with a later version"#;
+    let v2 = "build aaaa111 has no image for service web";
+    for (mut shop, expected) in [(Shop::new(), v1), (Shop::with([BOTH; 3]), v2)] {
+        let Command::CreateBuild(new) = build_of("aaaa111", 1) else {
+            unreachable!()
+        };
+        let manifest = manifest(&[("web", pulled("nginx"))]);
+        shop.commit(Command::CreateBuild(NewBuild { manifest, ..new }));
+        shop.copy(1);
+        let load = Command::Load {
+            environment: environment("shop/prod"),
+            reference: "aaaa111".to_owned(),
+        };
+        let refused = shop.checked.commit(shop.now, load).unwrap_err();
+        assert_eq!(refused.message, expected);
+    }
 }
 
 #[test]

@@ -5,6 +5,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use fleet_model::format::FormatLevel;
 use fleet_model::node::Role;
 use fleet_proto::internal as wire;
 use fleet_proto::internal::membership_client::MembershipClient;
@@ -75,6 +76,7 @@ pub(super) async fn join(agent: &Agent, invitation: Invitation) -> Result<Arc<No
             .advertise
             .with_port(settings.http_listen.port())
             .to_string(),
+        format_level: FormatLevel::LATEST.0,
         token_id: token.id.clone(),
         token_secret: token.secret().to_vec().into(),
         public_key: key.public().as_bytes().to_vec().into(),

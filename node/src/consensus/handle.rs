@@ -71,6 +71,11 @@ impl Handle {
             .max_encoding_message_size(MAX_MESSAGE_BYTES)
     }
 
+    /// Sets the protocol version of outgoing calls. Nodes that do not support it refuse them.
+    pub fn set_protocol_version(&self, version: u64) {
+        self.0.credentials.set_version(version);
+    }
+
     /// Who leads, now and from now on.
     pub fn leadership(&self) -> watch::Receiver<Leadership> {
         self.0.leadership.clone()

@@ -19,7 +19,7 @@ mod snapshot;
 
 pub(super) use client::NetworkFactory;
 pub(super) use credentials::Credentials;
-pub use credentials::FROM;
+pub use credentials::{FROM, PROTOCOL_VERSIONS};
 pub(super) use pool::{Lane, Pool};
 pub use server::Service;
 

@@ -11,7 +11,19 @@ mod state;
 #[cfg(test)]
 mod tests;
 
+use fleet_model::format::FormatLevel;
+
 pub use answer::{decode_answer, encode_answer};
 pub use command::{decode_command, encode_command};
 pub use error::DecodeError;
 pub use state::{hash, read_state, write_state};
+
+/// The level in the version field of a command or a state, if this build supports it.
+fn format_level(what: &'static str, found: u32) -> Result<FormatLevel, DecodeError> {
+    let level = FormatLevel(found);
+    if level.is_supported() {
+        return Ok(level);
+    }
+    let known = FormatLevel::LATEST.0;
+    Err(DecodeError::Version { what, found, known })
+}

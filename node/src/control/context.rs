@@ -9,7 +9,7 @@ use fleet_model::{
 };
 use tokio::sync::watch;
 
-use super::{board::Board, codec, monitor::Monitor};
+use super::{board::Board, codec, format, monitor::Monitor};
 use crate::{
     blobs, clock, config,
     consensus::{self, ProposeError, ReadError},
@@ -131,6 +131,21 @@ impl Context {
     }
 
     async fn propose(
+        &self,
+        request: Option<&RequestId>,
+        actor: &str,
+        command: &Command,
+    ) -> Result<Done, Refused> {
+        let level = self.state.borrow().format_level();
+        if command.format_level() > level {
+            // Boxed so that this rare path does not enlarge the future of every proposal.
+            Box::pin(format::raise_for(self, actor, command)).await?;
+        }
+        self.propose_unchecked(request, actor, command).await
+    }
+
+    /// Proposes without checking the format level. Only for the command that raises it.
+    pub(super) async fn propose_unchecked(
         &self,
         request: Option<&RequestId>,
         actor: &str,

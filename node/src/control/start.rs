@@ -6,6 +6,7 @@ use anyhow::Context as _;
 use fleet_model::{
     Command, State,
     command::{NewAuthority, Recovered, Registration, Restored, TrustChange},
+    format::FormatLevel,
     ids::NodeId,
 };
 use fleet_trust::Whom;
@@ -14,7 +15,7 @@ use tokio::sync::watch;
 use super::{
     Context,
     authority::{instant, key_digest, operator_digest},
-    membership,
+    format, membership,
     state_machine::Machine,
 };
 use crate::{
@@ -132,6 +133,9 @@ async fn found(context: &Context) -> anyhow::Result<()> {
         domain: identity.domain.clone(),
     };
     once(context, &cluster, context.snapshot().cluster.id.is_empty()).await?;
+    format::raise(context, &context.snapshot(), "fleet", FormatLevel::LATEST)
+        .await
+        .context("failed setting the format level")?;
     let registration = Command::RegisterNode(registration(&context.node));
     let known = context.snapshot().nodes.contains_key(&context.id());
     once(context, &registration, !known).await

@@ -79,6 +79,10 @@ impl cluster_server::Cluster for Fake {
         Ok(Response::new(SetBackupScheduleResponse {}))
     }
 
+    async fn upgrade(&self, _: Request<UpgradeClusterRequest>) -> Answer<UpgradeClusterResponse> {
+        Ok(Response::new(UpgradeClusterResponse { format_level: 2 }))
+    }
+
     async fn list_backups(&self, _: Request<ListBackupsRequest>) -> Answer<ListBackupsResponse> {
         let schedule = self.script.lock().unwrap().schedule.clone();
         let at = |unix_ms| Some(Instant { unix_ms });

@@ -4,7 +4,9 @@
 //! only what is meant for it. Without that, an address that passed from one node to another would
 //! let a single process vote under two ids.
 
+use std::ops::RangeInclusive;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use tonic::metadata::{Ascii, MetadataMap, MetadataValue};
 use tonic::{Request, Status};
@@ -16,8 +18,9 @@ pub const FROM: &str = "fleet-from-node";
 const TO: &str = "fleet-to-node";
 const INSTANCE: &str = "fleet-raft-instance";
 
-/// Version of the messages. Nodes of different versions do not talk to each other.
-const VERSION: u64 = 1;
+/// The protocol versions that this node accepts. It sends the lowest until all members support a
+/// higher one, so adjacent releases interoperate.
+pub const PROTOCOL_VERSIONS: RangeInclusive<u64> = 1..=2;
 
 /// What this node says about itself, and demands of others. That the sender is who it says is not
 /// checked here: the port that takes the call has seen its certificate.
@@ -25,6 +28,8 @@ const VERSION: u64 = 1;
 pub(crate) struct Credentials {
     cluster: MetadataValue<Ascii>,
     cluster_id: Arc<str>,
+    /// The protocol version of outgoing calls.
+    version: Arc<AtomicU64>,
     node_id: u64,
     /// Of this process: two with one node id are told apart by it.
     instance: u64,
@@ -48,9 +53,14 @@ impl Credentials {
         Ok(Self {
             cluster,
             cluster_id: cluster_id.into(),
+            version: Arc::new(AtomicU64::new(*PROTOCOL_VERSIONS.start())),
             node_id,
             instance: rand::random(),
         })
+    }
+
+    pub(crate) fn set_version(&self, version: u64) {
+        self.version.store(version, Ordering::Relaxed);
     }
 
     /// Addresses a message to a node.
@@ -62,7 +72,7 @@ impl Credentials {
 
     fn attach(&self, to: u64, metadata: &mut MetadataMap) {
         metadata.insert(CLUSTER, self.cluster.clone());
-        metadata.insert(VERSION_KEY, VERSION.into());
+        metadata.insert(VERSION_KEY, self.version.load(Ordering::Relaxed).into());
         metadata.insert(FROM, self.node_id.into());
         metadata.insert(TO, to.into());
         metadata.insert(INSTANCE, self.instance.into());
@@ -80,8 +90,12 @@ impl Credentials {
             ));
         }
         let version = number(metadata, VERSION_KEY)?;
-        if version != VERSION {
-            let text = format!("raft messages of version {version}, this node speaks {VERSION}");
+        if !PROTOCOL_VERSIONS.contains(&version) {
+            let (lowest, highest) = PROTOCOL_VERSIONS.into_inner();
+            let text = format!(
+                "the caller uses Raft protocol version {version}, but this node supports {lowest} to \
+                 {highest}: upgrade the older fleetd"
+            );
             return Err(Status::failed_precondition(text));
         }
         let to = number(metadata, TO)?;
@@ -129,16 +143,25 @@ mod tests {
         for (from, to, code) in refused {
             assert_eq!(check(&from, to).unwrap_err().code(), code);
         }
-        let mut bare = MetadataMap::new();
+        let bare = MetadataMap::new();
         assert_eq!(
             here.check(&bare).unwrap_err().code(),
             Code::FailedPrecondition
         );
-        bare = node("c", 1).request(2, ()).metadata().clone();
-        bare.insert(VERSION_KEY, 2u64.into());
+    }
+
+    #[test]
+    fn a_range_of_versions_is_accepted_and_the_lowest_is_sent_first() {
+        let (caller, here) = (node("c", 1), node("c", 2));
         assert_eq!(
-            here.check(&bare).unwrap_err().code(),
-            Code::FailedPrecondition
+            number(caller.request(2, ()).metadata(), VERSION_KEY).unwrap(),
+            1
         );
+        let refused = Some(Code::FailedPrecondition);
+        for (version, expected) in [(0, refused), (1, None), (2, None), (3, refused)] {
+            caller.set_version(version);
+            let checked = here.check(caller.request(2, ()).metadata());
+            assert_eq!(checked.err().map(|status| status.code()), expected);
+        }
     }
 }

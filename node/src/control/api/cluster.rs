@@ -4,7 +4,7 @@ mod backup;
 
 use std::sync::Arc;
 
-use fleet_model::{Command, State, ids::EnvironmentName, node::Role};
+use fleet_model::{Command, State, format::FormatLevel, ids::EnvironmentName, node::Role};
 use fleet_proto::v1::{self, cluster_server::Cluster};
 use tonic::{Request, Response, Status};
 
@@ -12,7 +12,7 @@ use super::{ACTOR, message, problems, request_id, resolve};
 use crate::control::{
     Context,
     authority::fingerprints,
-    codec, membership, monitor,
+    codec, format, membership, monitor,
     refusal::{detail, refused, unread, with_detail},
 };
 
@@ -20,6 +20,17 @@ pub(crate) struct Api(pub(super) Arc<Context>);
 
 #[tonic::async_trait]
 impl Cluster for Api {
+    async fn upgrade(
+        &self,
+        _request: Request<v1::UpgradeClusterRequest>,
+    ) -> Result<Response<v1::UpgradeClusterResponse>, Status> {
+        let state = self.0.read(false).await.map_err(unread)?;
+        let raised = format::raise(&self.0, &state, ACTOR, FormatLevel::LATEST).await;
+        raised.map_err(refused)?;
+        let format_level = FormatLevel::LATEST.0;
+        Ok(Response::new(v1::UpgradeClusterResponse { format_level }))
+    }
+
     async fn get_config(
         &self,
         request: Request<v1::GetConfigRequest>,
@@ -92,7 +103,8 @@ impl Cluster for Api {
             format_level: state.format_level().0,
             problems: found.iter().map(|p| p.message.clone()).collect(),
             problem_details: found,
-            version: env!("CARGO_PKG_VERSION").to_owned(),
+            version: crate::version::get().to_owned(),
+            supported_format_level: FormatLevel::LATEST.0,
             authorities: fingerprints(&state)
                 .map(|(_, print)| print.to_string())
                 .collect(),

@@ -13,6 +13,7 @@ use bytes::Bytes;
 use fleet_model::{
     Command, Detail, State,
     command::{Presented, Registration, TrustChange},
+    format::{self, FormatLevel},
     ids::{Digest, NodeId, RequestId},
     node::Role,
     plan::membership::address_change,
@@ -58,6 +59,11 @@ impl Membership for Api {
         let key = proven(&asked.public_key, &asked.proof, &asked.request_id)?;
         let (joining, actor) = joining(&asked, &key)?;
         self.check_token(&id, &joining.token).await?;
+        if joining.registration.roles.contains(&Role::Control) {
+            let supported = FormatLevel::reported(asked.format_level);
+            format::check_join(&self.context.snapshot(), supported)
+                .map_err(|rejection| rejected(&rejection))?;
+        }
         let command = Command::Trust(Box::new(joining.into()));
         let context = &self.context;
         let outcome = context.ask(&id, &actor, &command).await.map_err(refused)?;

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use fleet_model::{
     Command,
     command::RegistryChange,
-    image::check_upgraded,
     registry::{self, Login, Registry},
 };
 use fleet_proto::v1::{self, registries_server::Registries};
@@ -27,7 +26,6 @@ impl Registries for Api {
         request: Request<v1::AddRegistryRequest>,
     ) -> Result<Response<v1::AddRegistryResponse>, Status> {
         let asked = message(request);
-        check_upgraded(&self.0.snapshot()).map_err(|rejection| rejected(&rejection))?;
         let server = server_name(&asked.server)?;
         let mirrors = asked.mirrors.iter().map(|mirror| server_name(mirror));
         let command = Command::SetRegistry(RegistryChange {

@@ -5,16 +5,14 @@ use fleet_model::{Command, Entry, Time, ids::RequestId};
 use fleet_proto::stored::CommandEnvelope;
 use prost::Message as _;
 
-use super::DecodeError;
+use super::{DecodeError, format_level};
 use crate::control::convert::Stored;
-
-const VERSION: u32 = 1;
 
 /// The bytes to propose.
 #[must_use]
 pub fn encode_command(request: Option<&RequestId>, actor: &str, command: &Command) -> Bytes {
     let envelope = CommandEnvelope {
-        version: VERSION,
+        version: command.format_level().0,
         request: request.map(RequestId::to_stored),
         actor: actor.to_owned(),
         command: Some(command.to_stored()),
@@ -38,13 +36,7 @@ pub fn decode_command(payload: &[u8], index: u64, time_ms: u64) -> Result<Entry,
         actor,
         command,
     } = CommandEnvelope::decode(payload).map_err(malformed)?;
-    if version != VERSION {
-        return Err(DecodeError::Version {
-            what: "a command",
-            found: version,
-            known: VERSION,
-        });
-    }
+    format_level("a command", version)?;
     let command = command.ok_or(DecodeError::Missing { field: "command" })?;
     Ok(Entry {
         index,

@@ -14,8 +14,6 @@ use sha2::{Digest as _, Sha256};
 
 pub use self::{read::read_state, write::write_state};
 
-const VERSION: u32 = 1;
-
 /// A fingerprint of a state, equal on all nodes at the same log index.
 #[must_use]
 pub fn hash(state: &State) -> [u8; 32] {

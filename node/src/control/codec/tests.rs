@@ -166,8 +166,8 @@ fn records_stand_in_one_order_only() {
             "taken",
         ),
         (
-            vec![header(2), end(1)],
-            "a state has version 2, this fleet reads version 1",
+            vec![header(9), end(1)],
+            "a state has version 9, this fleet reads version 2",
         ),
         (vec![end(0)], "record 0 of the state is out of order"),
         (
@@ -233,7 +233,7 @@ fn what_is_not_understood_is_named() {
     let cases = [
         (
             envelope(9, None),
-            "a command has version 9, this fleet reads version 1",
+            "a command has version 9, this fleet reads version 2",
         ),
         (envelope(1, None), "command is missing"),
         (

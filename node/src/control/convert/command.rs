@@ -247,6 +247,7 @@ impl Stored for Command {
                 assumed: *assumed,
             }),
             Self::Move { frontend, assumed } => node::moved_to_stored(*frontend, *assumed),
+            Self::RaiseFormatLevel { level, confirmed } => node::level_to_stored(*level, confirmed),
             Self::SetMoves { per_minute } => node::moves_to_stored(*per_minute),
             Self::Observe { node, reports } => Wire::Observe(stored::Observe {
                 node: node.0,
@@ -471,6 +472,7 @@ impl Stored for Command {
                 assumed,
             },
             Wire::Move(wire) => node::moved_from_stored(&wire),
+            Wire::RaiseFormatLevel(wire) => node::level_from_stored(wire),
             Wire::SetMoves(stored::SetMoves { per_minute }) => Self::SetMoves { per_minute },
             Wire::Observe(stored::Observe { node, reports }) => Self::Observe {
                 node: NodeId(node),

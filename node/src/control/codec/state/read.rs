@@ -29,7 +29,7 @@ use fleet_proto::stored::{RouteChange, StateHeader, StateRecord, state_record::R
 use imbl::OrdMap;
 use prost::Message as _;
 
-use super::VERSION;
+use super::super::format_level;
 use crate::control::{
     codec::DecodeError,
     convert::{LoadedAt, Stored},
@@ -208,6 +208,7 @@ fn follows<K: Ord, V>(map: &OrdMap<K, V>, key: &K) -> bool {
 fn from_header(header: StateHeader) -> Result<State, DecodeError> {
     let StateHeader {
         version,
+        format_since,
         cluster,
         index,
         now_ms,
@@ -221,18 +222,14 @@ fn from_header(header: StateHeader) -> Result<State, DecodeError> {
         accounts,
         registries,
     } = header;
-    if version != VERSION {
-        return Err(DecodeError::Version {
-            what: "a state",
-            found: version,
-            known: VERSION,
-        });
-    }
+    let format = format_level("a state", version)?;
     let cluster = cluster.ok_or(DecodeError::Missing {
         field: "state.cluster",
     })?;
     let mut state = State::default();
     state.cluster = Cluster::from_stored(cluster)?;
+    state.format = format;
+    state.format_since = format_since;
     state.index = index;
     state.now = Time(now_ms);
     state.generation = generation;

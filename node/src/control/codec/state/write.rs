@@ -13,7 +13,6 @@ use fleet_model::{
 use fleet_proto::stored::{RouteChange, StateEnd, StateHeader, StateRecord, state_record::Record};
 use prost::Message as _;
 
-use super::VERSION;
 use crate::control::convert::{LoadedAt, Stored};
 
 /// Writes `state` record by record.
@@ -74,7 +73,8 @@ pub fn write_state(state: &State, out: &mut dyn Write) -> io::Result<()> {
 
 fn header(state: &State) -> StateHeader {
     StateHeader {
-        version: VERSION,
+        version: state.format.0,
+        format_since: state.format_since,
         cluster: Some(Cluster::to_stored(&state.cluster)),
         index: state.index,
         now_ms: state.now.0,

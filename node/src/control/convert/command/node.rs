@@ -1,8 +1,11 @@
 //! Changes of nodes.
 
+use std::collections::BTreeSet;
+
 use fleet_model::{
     Command,
     command::NodeChange,
+    format::FormatLevel,
     ids::{FrontendId, NodeId},
     node::{Facts, Lease, Vote},
     time::Millis,
@@ -121,5 +124,19 @@ impl Stored for NodeChange {
             Wire::Address(address) => Self::Address(address),
             Wire::Twin(boot) => Self::Twin { boot },
         })
+    }
+}
+
+pub(super) fn level_to_stored(level: FormatLevel, confirmed: &BTreeSet<NodeId>) -> WireCommand {
+    WireCommand::RaiseFormatLevel(stored::RaiseFormatLevel {
+        level: level.0,
+        confirmed: confirmed.iter().map(|node| node.0).collect(),
+    })
+}
+
+pub(super) fn level_from_stored(wire: stored::RaiseFormatLevel) -> Command {
+    Command::RaiseFormatLevel {
+        level: FormatLevel(wire.level),
+        confirmed: wire.confirmed.into_iter().map(NodeId).collect(),
     }
 }

@@ -1,6 +1,8 @@
 //! Changes of nodes, and moves between them.
 
-use fleet_model::{Command, command::NodeChange, node::Vote, time::Millis};
+use fleet_model::{
+    Command, command::NodeChange, format::FormatLevel, ids::NodeId, node::Vote, time::Millis,
+};
 use proptest::{collection::vec, option, prelude::*, sample::select};
 
 use super::{frontend, text};
@@ -31,5 +33,9 @@ pub(super) fn moves() -> impl Strategy<Value = Command> {
     prop_oneof![
         (frontend(), 0..40_u64).prop_map(|(frontend, assumed)| Command::Move { frontend, assumed }),
         (0..700_u32).prop_map(|per_minute| Command::SetMoves { per_minute }),
+        (0..40_u64).prop_map(|last| Command::RaiseFormatLevel {
+            level: FormatLevel::LATEST,
+            confirmed: (0..last).map(NodeId).collect(),
+        }),
     ]
 }

@@ -69,6 +69,13 @@ impl Cluster {
         Cluster::start_in(cluster, count).await
     }
 
+    /// The same with another `fleetd` than the one under test.
+    pub async fn start_with_daemon(count: usize, fleetd: &Path) -> Result<Cluster> {
+        let mut cluster = Self::unfounded(None)?;
+        cluster.binaries.fleetd = fleetd.to_owned();
+        Cluster::start_in(cluster, count).await
+    }
+
     /// One node whose data directory is below `parent`.
     pub async fn start_below(parent: &Path) -> Result<Cluster> {
         Cluster::start_in(Self::unfounded_below(parent, None)?, 1).await

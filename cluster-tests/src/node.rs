@@ -244,6 +244,12 @@ impl Node {
         self.reap()
     }
 
+    /// Like [`Node::stop`]; returns the agent's exit status, as a service manager would see it.
+    pub async fn stop_with_status(&mut self) -> Result<std::process::ExitStatus> {
+        self.fleetd("stop").await?;
+        Ok(self.agent.take().context("no agent was started")?.wait()?)
+    }
+
     /// Says that the node's disk was moved to where it is.
     pub async fn moved(&self) -> Result<()> {
         self.fleetd("moved").await

@@ -1,0 +1,48 @@
+//! `contrib/fleetd.service` is valid and does not undo `fleetd stop`.
+
+use std::fs;
+use std::process::Command;
+
+use anyhow::{Result, ensure};
+use fleet_cluster_tests::binaries::{binaries, source_root};
+use fleet_cluster_tests::cluster::Cluster;
+use fleet_cluster_tests::programs;
+
+fn unit() -> Result<String> {
+    Ok(fs::read_to_string(
+        source_root().join("contrib/fleetd.service"),
+    )?)
+}
+
+#[test]
+fn systemd_accepts_the_unit() -> Result<()> {
+    let Some(analyze) = programs::installed("systemd-analyze") else {
+        eprintln!("SKIPPED: systemd-analyze is not installed");
+        return Ok(());
+    };
+    let dir = tempfile::tempdir()?;
+    let file = dir.path().join("fleetd.service");
+    // The program in ExecStart must exist.
+    let fleetd = binaries()?.fleetd.canonicalize()?;
+    fs::write(
+        &file,
+        unit()?.replace("/usr/local/bin/fleetd", &fleetd.to_string_lossy()),
+    )?;
+    let output = Command::new(analyze).arg("verify").arg(&file).output()?;
+    // Unknown keys and invalid values are only warnings.
+    let warnings = String::from_utf8_lossy(&output.stderr);
+    ensure!(
+        output.status.success() && !warnings.contains("fleetd.service"),
+        "{warnings}"
+    );
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_stopped_agent_does_not_meet_the_restart_condition() -> Result<()> {
+    ensure!(unit()?.lines().any(|line| line == "Restart=on-failure"));
+    let mut cluster = Cluster::start(1).await?;
+    let status = cluster.nodes[0].stop_with_status().await?;
+    ensure!(status.success(), "the agent ended with {status}");
+    cluster.end()
+}

@@ -1,0 +1,301 @@
+//! Installing another `fleetd` and restarting the agent replaces every process except the frontends.
+//! `FLEET_RELEASED_BIN_DIR` holds the binaries of the last release; `./dev test` builds them.
+
+use std::fs::{self, File};
+use std::io::Write as _;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+use std::time::Instant;
+
+use anyhow::{Result, ensure};
+use fleet_cluster_tests::app::{self, Shop};
+use fleet_cluster_tests::binaries::binaries;
+use fleet_cluster_tests::cli::Cli;
+use fleet_cluster_tests::cluster::Cluster;
+use fleet_cluster_tests::node::Node;
+use fleet_cluster_tests::process::Role;
+use fleet_cluster_tests::workload::{Load, Running};
+use fleet_cluster_tests::{census, faults, wait};
+use rustix::process::Signal;
+use tempfile::TempDir;
+
+const DAEMONS: [Role; 3] = [Role::Holder, Role::Control, Role::Ingress];
+
+/// A command of format level 2. It only stores the name.
+const ADD_REGISTRY: [&str; 4] = ["registries", "add", "localhost:5000", "--insecure"];
+
+#[tokio::test(flavor = "multi_thread")]
+async fn three_nodes_are_upgraded_and_downgraded_under_load() -> Result<()> {
+    let Some(released) = released() else {
+        return Ok(());
+    };
+    let installed = Installed::new(&released)?;
+    let mut cluster = Cluster::start_with_daemon(3, &installed.path()).await?;
+    let mut shop = Shop::create(cluster.path())?;
+    app::go_live(&cluster.cli, &mut shop, "one").await?;
+    let frontends = census::of(&cluster.dirs(), &[Role::Frontend]);
+    let load = start_load(&cluster);
+    let mut acknowledged = Vec::new();
+
+    installed.replace(&binaries()?.fleetd)?;
+    // The holder of the newer version stays after a downgrade.
+    for (direction, replaced) in [("upgrade", &DAEMONS[..]), ("downgrade", &DAEMONS[1..])] {
+        for index in 0..3 {
+            load.more(100).await?;
+            let (cli, began) = (cluster.cli.clone(), Instant::now());
+            let restart = async {
+                restart_agent(&mut cluster.nodes[index]).await?;
+                installed.is_run_by(&cluster.nodes[index], replaced).await?;
+                cluster.ready().await
+            };
+            tokio::select! {
+                ready = restart => drop(ready?),
+                failed = write(&cli, &load, &mut acknowledged) => failed?,
+            }
+            let seconds = began.elapsed().as_secs_f64();
+            eprintln!("recovery: {direction} of one node: {seconds:.1} s");
+
+            // Both versions apply a build that the restarted node proposes.
+            let cli = cluster.cli_to(&[index]).in_dir(&shop.repository.dir);
+            let commit = shop.version(&format!("{direction}-{index}"))?;
+            app::create_release(&cli, &commit).await?;
+            if direction == "upgrade" && index == 0 {
+                is_refused(&cli, &ADD_REGISTRY, "supports only level 1").await?;
+                is_refused(&cli, &["cluster", "upgrade"], "supports only level 1").await?;
+            }
+            cluster.agreed_state(3).await?;
+        }
+        if direction == "upgrade" {
+            installed.replace(&released)?;
+        }
+    }
+
+    census::unchanged(&frontends, &census::of(&cluster.dirs(), &[Role::Frontend]))?;
+    app::go_live(&cluster.cli, &mut shop, "two").await?;
+    let history = load.stop().await?;
+    ensure!(history.failed() == 0, "{history}");
+    let apps = cluster.cli.ok(&["apps"]).await?.stdout;
+    ensure!(!acknowledged.is_empty(), "no write was acknowledged");
+    for name in &acknowledged {
+        ensure!(apps.contains(name), "app {name} was lost");
+    }
+    cluster.end()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_released_version_is_kept_out_once_level_2_is_in_use() -> Result<()> {
+    let Some(released) = released() else {
+        return Ok(());
+    };
+    let installed = Installed::new(&released)?;
+    let mut cluster = two_upgraded_nodes(&installed).await?;
+    let cli = cluster.cli.clone();
+    let raised = async || anyhow::Ok(cli.ok(&["events"]).await?.stdout.contains("level raised"));
+    is_refused(
+        &cli,
+        &["registries", "remove", "localhost:5000"],
+        "localhost:5000",
+    )
+    .await?;
+    ensure!(!raised().await?, "a rejected command raised the level");
+    wait::until("a registry", wait::GENEROUS, async || {
+        cli.ok(&ADD_REGISTRY).await
+    })
+    .await?;
+    ensure!(raised().await?, "the level was not raised");
+    ensure!(
+        cli.ok(&["cluster", "upgrade"])
+            .await?
+            .stdout
+            .contains("format level 2")
+    );
+    let dir = cluster.nodes[1].dir.clone();
+    wait::until_true("a snapshot", async || {
+        let mut files = fs::read_dir(dir.join("snapshots"))
+            .into_iter()
+            .flatten()
+            .flatten();
+        files.any(|file| file.path().extension() == Some("snap".as_ref()))
+    })
+    .await?;
+
+    installed.replace(&released)?;
+    let (address, token) = (
+        cluster.nodes[0].api().to_string(),
+        cluster.token(&[]).await?,
+    );
+    let mut late = cluster.machine("late").await?;
+    let join = ["node", "join", &address, "--token", &token];
+    let refused = is_refused(&cluster.local(&late), &join, "format level 2").await;
+    late.stop().await.and(refused)?;
+
+    restart_agent(&mut cluster.nodes[1]).await?;
+    wait::until("control to refuse its data", wait::GENEROUS, async || {
+        let log = fs::read_to_string(dir.join("logs/control/current"))?;
+        ensure!(log.contains("a state has version 2"), "{log}");
+        Ok(())
+    })
+    .await?;
+    installed.replace(&binaries()?.fleetd)?;
+    restart_agent(&mut cluster.nodes[1]).await?;
+    cluster.agreed_state(2).await?;
+    cluster.end()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn another_build_with_the_same_version_is_an_upgrade() -> Result<()> {
+    let fleetd = binaries()?.fleetd;
+    let installed = Installed::new(&fleetd)?;
+    let mut cluster = Cluster::start_with_daemon(1, &installed.path()).await?;
+    app::go_live(&cluster.cli, &mut Shop::create(cluster.path())?, "one").await?;
+    let frontends = census::of(&cluster.dirs(), &[Role::Frontend]);
+    let load = start_load(&cluster);
+    load.more(100).await?;
+    installed.replace(&fleetd)?;
+    File::options()
+        .append(true)
+        .open(installed.path())?
+        .write_all(b"another build")?;
+
+    // A new holder would kill a process that has no record, so the old holder stays.
+    let node = &mut cluster.nodes[0];
+    let holder = node.process(Role::Holder)?;
+    fs::remove_file(node.dir.join("run/processes/control"))?;
+    restart_agent(node).await?;
+    installed.is_run_by(node, &DAEMONS[1..]).await?;
+    ensure!(holder.is_alive(), "the holder was replaced");
+
+    restart_agent(node).await?;
+    installed.is_run_by(node, &DAEMONS).await?;
+    cluster.ready().await?;
+    load.more(100).await?;
+    census::unchanged(&frontends, &census::of(&cluster.dirs(), &[Role::Frontend]))?;
+    let history = load.stop().await?;
+    ensure!(history.failed() == 0, "{history}");
+    cluster.end()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_changed_address_is_recorded_in_a_cluster_at_level_1() -> Result<()> {
+    let Some(released) = released() else {
+        return Ok(());
+    };
+    let installed = Installed::new(&released)?;
+    let mut cluster = two_upgraded_nodes(&installed).await?;
+    cluster.nodes[1].move_api(2);
+    restart_agent(&mut cluster.nodes[1]).await?;
+    let address = cluster.nodes[1].api().to_string();
+    wait::until("the new address", wait::GENEROUS, async || {
+        let status = cluster.api(0)?.status().await?;
+        let recorded = status.members.iter().any(|node| node.address == address);
+        ensure!(recorded && status.format_level == 2, "{status:?}");
+        Ok(())
+    })
+    .await?;
+    cluster.end()
+}
+
+async fn two_upgraded_nodes(installed: &Installed) -> Result<Cluster> {
+    let mut cluster = Cluster::start_with_daemon(2, &installed.path()).await?;
+    installed.replace(&binaries()?.fleetd)?;
+    for node in &mut cluster.nodes {
+        restart_agent(node).await?;
+        installed.is_run_by(node, &DAEMONS).await?;
+    }
+    cluster.ready().await?;
+    Ok(cluster)
+}
+
+#[allow(clippy::print_stderr, reason = "a skipped test reports why")]
+fn released() -> Option<PathBuf> {
+    let dir = std::env::var_os("FLEET_RELEASED_BIN_DIR");
+    if dir.is_none() {
+        eprintln!("SKIPPED: FLEET_RELEASED_BIN_DIR is not set");
+    }
+    Some(Path::new(&dir?).join("fleetd"))
+}
+
+/// The `fleetd` that the nodes start, at a path that stays the same.
+struct Installed(TempDir);
+
+impl Installed {
+    fn new(fleetd: &Path) -> Result<Self> {
+        let installed = Self(tempfile::tempdir()?);
+        installed.replace(fleetd)?;
+        Ok(installed)
+    }
+
+    fn path(&self) -> PathBuf {
+        self.0.path().join("fleetd")
+    }
+
+    fn replace(&self, fleetd: &Path) -> Result<()> {
+        let copy = self.path().with_extension("new");
+        fs::copy(fleetd, &copy)?;
+        Ok(fs::rename(copy, self.path())?)
+    }
+
+    /// Waits until each role has one process, which runs this file.
+    async fn is_run_by(&self, node: &Node, roles: &[Role]) -> Result<()> {
+        let inode = fs::metadata(self.path())?.ino();
+        // Without root, the kernel may forbid a new holder to take over the sockets.
+        let root = rustix::process::geteuid().is_root();
+        wait::until("the installed build to run", wait::GENEROUS, async || {
+            for role in roles.iter().filter(|role| root || **role != Role::Holder) {
+                let running = fs::metadata(format!("/proc/{}/exe", node.process(*role)?.pid))?;
+                ensure!(
+                    running.ino() == inode,
+                    "{role:?} runs another build; {}",
+                    node.last_log_lines()
+                );
+            }
+            Ok(())
+        })
+        .await
+    }
+}
+
+/// What `systemctl restart fleetd` does.
+async fn restart_agent(node: &mut Node) -> Result<()> {
+    let agent = wait::until("one agent", wait::GENEROUS, async || {
+        node.process(Role::Agent)
+    })
+    .await?;
+    agent.signal(Signal::TERM)?;
+    faults::gone(&agent).await?;
+    node.start().await
+}
+
+fn start_load(cluster: &Cluster) -> Running {
+    Load {
+        host: app::host("www"),
+        path: app::VERSION_PAGE.to_owned(),
+        ingresses: cluster.ingresses(),
+        rate: 200,
+    }
+    .start()
+}
+
+/// Creates apps, paced by the load, until it is cancelled.
+async fn write(cli: &Cli, load: &Running, acknowledged: &mut Vec<String>) -> Result<()> {
+    loop {
+        let name = format!("w{:08x}", rand::random::<u32>());
+        if cli.ok(&["apps", "create", &name]).await.is_ok() {
+            acknowledged.push(name);
+        }
+        load.more(50).await?;
+    }
+}
+
+/// Repeats a command until it fails for `reason`: on a busy machine it can time out first.
+async fn is_refused(cli: &Cli, command: &[&str], reason: &str) -> Result<()> {
+    wait::until(reason, wait::GENEROUS, async || {
+        let output = cli.run(command).await?;
+        ensure!(
+            output.code != 0 && output.stderr.contains(reason),
+            "{output:?}"
+        );
+        Ok(())
+    })
+    .await
+}

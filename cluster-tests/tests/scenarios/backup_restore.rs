@@ -62,6 +62,7 @@ async fn with_artefacts(backup: &BackedUp, releases: &[String], old_keys: &Keys)
     ensure!(now == releases, "the releases differ");
     let status = api.status().await?;
     ensure!(status.generation == 1, "{status:?}");
+    ensure!(status.snapshot_index >= backup.index, "{status:?}");
     ensure!(status.node_id == backup.index + 1, "{status:?}");
     ensure!(
         Api::of(api.address, old_keys)?.status().await.is_err(),

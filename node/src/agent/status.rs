@@ -2,14 +2,11 @@
 
 use std::time::Duration;
 
-use fleet_model::{
-    node::Role,
-    status::{ProblemKind, Source},
-};
+use fleet_model::status::{ProblemKind, Source};
 use serde::Deserialize as _;
 
 use crate::{
-    config::{Node, Peers},
+    config::Node,
     holder::{EventKind, ExitStatus, ProcessEvent},
     status::{self, Alarms},
 };
@@ -19,13 +16,7 @@ const STABLE_AFTER: Duration = Duration::from_secs(10);
 
 /// Reports until dropped.
 pub(super) async fn publish(node: &Node, alarms: &Alarms) {
-    let next = || {
-        let mut targets = Peers::read(&node.paths()).control;
-        if node.settings.roles.has(Role::Control) {
-            targets.push(node.settings.advertise.clone());
-        }
-        (status::report(node, alarms), targets)
-    };
+    let next = || (status::report(node, alarms), node.control_addresses());
     status::publish(&node.trust, Source::Agent, next).await;
 }
 

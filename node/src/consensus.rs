@@ -12,8 +12,9 @@
 //!    that everything written before it is durable.
 //! 3. After one failed fsync nothing is ever written or acknowledged again; the process aborts.
 //! 4. The log is purged only below a durable, verified snapshot ([`snapshot`]).
-//! 5. A node id lives on one disk only. A disk that was wiped, exchanged or lost its tail is
-//!    refused at start ([`identity`]), and the node has to come back under a new id.
+//! 5. A node id lives on one disk only. A disk that was wiped or exchanged is refused at start
+//!    ([`identity`]). A damaged store is rebuilt ([`salvage`]), and the node does not help to elect
+//!    a leader that lacks what was lost ([`repair`]).
 //! 6. Every call names the cluster and the node it is meant for; others are refused
 //!    ([`transport`]).
 //!
@@ -27,9 +28,12 @@
 mod addresses;
 mod anew;
 mod applier;
+mod checkpoints;
 mod codec;
 mod config;
+mod divergence;
 mod error;
+mod fault;
 mod forward;
 mod handle;
 mod identity;
@@ -38,6 +42,8 @@ mod machine;
 mod membership;
 mod open;
 mod options;
+mod repair;
+mod salvage;
 mod snapshot;
 mod status;
 mod transport;
@@ -47,12 +53,13 @@ mod vigil;
 #[cfg(test)]
 mod tests;
 
-pub use anew::{Position, Remains, begin_with, read_remains};
+pub use anew::{Damage, Position, Remains, begin_with, read_remains};
 pub use error::{FailedReason, MembershipError, OpenError, ProposeError, ReadError};
+pub use fault::Fault;
 pub use handle::{Applied, Handle};
 pub use identity::write as write_identity;
 pub use log_store::{Counters, LogIo, Mark, MemoryDisk, MetaKey, Op, Rocks, Visit};
-pub use machine::{Committed, RestoreError, SnapshotView, StateMachine};
+pub use machine::{ApplyError, Committed, RestoreError, SnapshotView, StateMachine};
 pub use membership::{Leadership, Members, Peer};
 pub use open::Consensus;
 pub use options::{Clock, Connect, Expelled, Fatal, MAX_PROPOSAL_BYTES, Options, Timers};

@@ -29,6 +29,7 @@ mod monitor;
 mod reconciler;
 mod refusal;
 mod registries;
+mod replica;
 mod retention;
 mod routes;
 mod self_renewal;
@@ -52,6 +53,7 @@ use tokio::sync::watch;
 use crate::{blobs, clock, config};
 
 pub(crate) use context::Context;
+pub(crate) use replica::VOTER_SERVICE;
 
 /// Runs the control process until it is told to stop.
 ///
@@ -99,6 +101,7 @@ pub async fn run(node: &config::Node) -> anyhow::Result<()> {
     let outcome = tokio::select! {
         () = crate::telemetry::terminated() => Ok(()),
         reason = context.consensus.failed() => Err(anyhow::Error::new(reason)),
+        fault = replica::watch(&context) => Err(anyhow::Error::new(fault)),
         ended = &mut server => ended.context("the server panicked")?,
     };
     if outcome.is_ok() {

@@ -222,6 +222,14 @@ pub(crate) struct RecoveredView {
     state_hash: String,
     removed: Vec<String>,
     set_aside: Vec<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    damage: Option<DamageView>,
+}
+
+#[derive(Debug, Serialize)]
+struct DamageView {
+    reason: String,
+    lost_entries: u64,
 }
 
 impl From<&RecoverResponse> for RecoveredView {
@@ -236,6 +244,10 @@ impl From<&RecoverResponse> for RecoveredView {
             state_hash: answer.state_hash.clone(),
             removed: answer.removed.clone(),
             set_aside: answer.set_aside.clone(),
+            damage: (!answer.damage.is_empty()).then(|| DamageView {
+                reason: answer.damage.clone(),
+                lost_entries: answer.lost_entries,
+            }),
         }
     }
 }
@@ -253,9 +265,13 @@ impl RecoveredView {
         block.row("state hash", &*self.state_hash);
         block.row("no members any more", self.removed.join(", "));
         block.row("old log kept in", self.set_aside.join(", "));
+        if let Some(damage) = &self.damage {
+            block.row("log damaged", &*damage.reason);
+            block.row("lost entries", format!("{} or more", damage.lost_entries));
+        }
         format!(
-            "{}\nLost is what was acknowledged after entry {} by the others alone. Nodes join as usual; \
-             one that was given up and comes back first leaves: fleet node leave --force\n",
+            "{}\nChanges after entry {} are lost. Before a removed node joins again, run on it: \
+             fleet node leave --force\n",
             block.render(),
             self.last_index
         )

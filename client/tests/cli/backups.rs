@@ -153,7 +153,7 @@ async fn the_daemon_restores_and_recovers() {
     old log kept in      /var/lib/fleet/raft
     -------------------  ------------------------
 
-    Lost is what was acknowledged after entry 99 by the others alone. Nodes join as usual; one that was given up and comes back first leaves: fleet node leave --force
+    Changes after entry 99 are lost. Before a removed node joins again, run on it: fleet node leave --force
     ");
     let whose = on_this_machine("cluster recover").run().await;
     assert_eq!(whose.exit, Exit::Usage);

@@ -21,6 +21,7 @@ mod certificates;
 mod command_line_killed;
 mod contention;
 mod convox_transcript;
+mod damaged_log;
 mod disks;
 mod frontend_killed;
 mod health;

@@ -184,11 +184,14 @@ impl Local for Service {
             .map_err(status)?;
         wait_ready(&alone.node).await;
         let identity = &alone.node.identity;
+        let damage = alone.damage.unwrap_or_default();
         Ok(Response::new(v1::RecoverResponse {
             cluster_id: identity.cluster_id.clone(),
             node_id: identity.node_id,
             name: identity.name.clone(),
             last_index: alone.last_index,
+            damage: damage.reason,
+            lost_entries: damage.lost_entries,
             index: alone.begun.index,
             state_hash: alone.begun.state_hash,
             generation: identity.generation,

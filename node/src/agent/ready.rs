@@ -10,6 +10,7 @@ use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::health_client::HealthClient;
 
 use crate::config::{Endpoint, Node};
+use crate::control::VOTER_SERVICE;
 use crate::trust::Trust;
 
 /// An election takes a second; opening a large log some more.
@@ -35,22 +36,43 @@ pub(super) async fn control(node: &Node) -> bool {
 
 /// Whether a control process of this node's cluster answers at `address` at all, ready or not.
 pub(super) async fn answers(trust: &Trust, address: &Endpoint) -> bool {
-    let asked = tokio::time::timeout(ANSWER_WITHIN, health(trust, address, Whom::Control)).await;
-    asked.is_ok_and(|health| health.is_some())
+    voter_status(trust, address).await.is_some()
+}
+
+/// Whether it answers and has an intact log.
+pub(super) async fn can_vote(trust: &Trust, address: &Endpoint) -> bool {
+    let status = voter_status(trust, address).await;
+    status.is_some_and(|status| status != ServingStatus::NotServing)
+}
+
+async fn voter_status(trust: &Trust, address: &Endpoint) -> Option<ServingStatus> {
+    let asked = health(trust, address, Whom::Control, VOTER_SERVICE);
+    tokio::time::timeout(ANSWER_WITHIN, asked).await.ok()?
 }
 
 async fn serves(node: &Node) -> bool {
     let whom = Whom::Node(node.identity.node_id);
-    health(&node.trust, &node.settings.advertise, whom).await == Some(ServingStatus::Serving)
+    health(&node.trust, &node.settings.advertise, whom, "").await == Some(ServingStatus::Serving)
 }
 
 /// Sends no certificate: with an expired one, running nodes would appear to be down.
-async fn health(trust: &Trust, address: &Endpoint, whom: Whom) -> Option<ServingStatus> {
+async fn health(
+    trust: &Trust,
+    address: &Endpoint,
+    whom: Whom,
+    service: &str,
+) -> Option<ServingStatus> {
     let transport = Transport::from_shared(address.uri()).ok()?;
     let channel = trust.connect_anonymously(&transport, whom).await.ok()?;
     let request = HealthCheckRequest {
-        service: String::new(),
+        service: service.to_owned(),
     };
-    let answer = HealthClient::new(channel).check(request).await.ok()?;
-    Some(answer.get_ref().status())
+    match HealthClient::new(channel).check(request).await {
+        Ok(answer) => Some(answer.get_ref().status()),
+        // An older version does not know every service.
+        Err(status) if status.code() == tonic::Code::NotFound => {
+            Some(ServingStatus::ServiceUnknown)
+        }
+        Err(_) => None,
+    }
 }

@@ -12,6 +12,7 @@ use futures::future::join_all;
 use super::change::ChangeError;
 use super::{Agent, ready};
 use crate::config::{Endpoint, FirstStart, Node, Peers};
+use crate::consensus::Damage;
 use crate::control::anew::{self, Begun};
 use crate::trust::Trust;
 
@@ -20,6 +21,7 @@ pub(super) struct Alone {
     pub(super) node: Arc<Node>,
     pub(super) begun: Begun,
     pub(super) last_index: u64,
+    pub(super) damage: Option<Damage>,
     /// Voters that are no members any more.
     pub(super) removed: Vec<(u64, String)>,
     pub(super) set_aside: Vec<std::path::PathBuf>,
@@ -39,7 +41,8 @@ pub(super) async fn recover(agent: &Agent) -> Result<Alone, ChangeError> {
     let own = &node.settings.advertise;
     let heard_of = Peers::read(&node.paths()).control;
     let others = heard_of.into_iter().filter(|address| address != own);
-    refuse_a_quorum(&node.trust, others.collect(), 1).await?;
+    let intact = ready::can_vote(&node.trust, own).await;
+    refuse_a_quorum(&node.trust, others.collect(), 1, intact).await?;
     // The keeper of the tenants would start again what is stopped now.
     agent.node.send_replace(None);
     let gone_on = go_on(agent, &node).await;
@@ -68,10 +71,16 @@ async fn go_on(agent: &Agent, node: &Arc<Node>) -> Result<Alone, ChangeError> {
         .iter()
         .filter_map(|(_, address)| address.parse().ok());
     let votes = usize::from(looked.voters.contains_key(&own));
-    refuse_a_quorum(&node.trust, addresses.collect(), votes).await?;
+    refuse_a_quorum(
+        &node.trust,
+        addresses.collect(),
+        votes,
+        looked.damage.is_none(),
+    )
+    .await?;
     let mut next = Node::clone(node);
     next.identity.generation += 1;
-    let last_index = looked.last_index;
+    let (last_index, damage) = (looked.last_index, looked.damage.clone());
     let (begun, next) = blocking(move || {
         let begun = looked.go_on(&next.settings, &next.identity);
         Ok((begun.map_err(ChangeError::Anew)?, next))
@@ -87,25 +96,28 @@ async fn go_on(agent: &Agent, node: &Arc<Node>) -> Result<Alone, ChangeError> {
         node: Arc::new(next),
         begun,
         last_index,
+        damage,
         removed: others,
         set_aside: anew::set_aside(node),
     })
 }
 
 /// Refuses if a majority of the voters answers: `others` where they can be reached, and `own` votes of
-/// this node.
+/// this node if its log is `intact`. A voter with a damaged log does not count.
 async fn refuse_a_quorum(
     trust: &Trust,
     others: Vec<Endpoint>,
     own: usize,
+    intact: bool,
 ) -> Result<(), ChangeError> {
     let voters = others.len() + own;
     let asked = others.iter().map(|address| async move {
-        let answers = ready::answers(trust, address).await;
+        let answers = ready::can_vote(trust, address).await;
         answers.then(|| address.to_string())
     });
     let answering: Vec<String> = join_all(asked).await.into_iter().flatten().collect();
-    if answering.len() + own > voters / 2 {
+    let own_votes = if intact { own } else { 0 };
+    if answering.len() + own_votes > voters / 2 {
         return Err(ChangeError::Quorum { answering, voters });
     }
     Ok(())

@@ -8,26 +8,22 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::ops::ControlFlow;
 
 use openraft::impls::BasicNode;
 use openraft::vote::RaftLeaderId;
 
 use super::codec;
 use super::identity;
-use super::log_store::{self, LogIo, Mark, MetaKey, Op, Rocks};
-use super::machine::{Committed, SnapshotView, StateMachine};
+use super::log_store::{LogIo, Mark, MetaKey, Op, Rocks};
+use super::machine::{SnapshotView, StateMachine};
 use super::snapshot::{SnapshotDir, SnapshotError};
 use super::types::{LeaderId, LogId, Membership, Payload, SnapshotMeta, StoredMembership, Vote};
-use super::{OpenError, Options};
+use super::{OpenError, Options, applier, open, salvage};
 
 /// Terms that are skipped when a log begins anew. Nodes of before that were wrongly given up may
 /// elect one another on and on; whoever has obeyed the new log must not take theirs for the newer
 /// one, and a thousand elections are more than anybody fails to notice.
 const TERMS_SKIPPED: u64 = 1_000;
-
-/// Entries applied at once while a log is read.
-const BATCH: usize = 512;
 
 /// A place in a log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -49,6 +45,17 @@ pub struct Remains {
     pub term: u64,
     /// Who voted, with addresses, by the last membership in the log.
     pub voters: BTreeMap<u64, String>,
+    /// Set if the log could not be read to its end.
+    pub damage: Option<Damage>,
+}
+
+/// What is missing from a damaged log.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Damage {
+    /// What was found.
+    pub reason: String,
+    /// Entries between the last intact one and the durable mark. More may have followed the mark.
+    pub lost_entries: u64,
 }
 
 /// Makes the store that `options` name: a log that goes on behind `at`, where the state was `view`,
@@ -103,127 +110,62 @@ pub fn begin_with(
     rocks.write_mark(Mark { index, term }).map_err(failed)
 }
 
-/// Reads what a node's store holds into `machine`: its snapshot and every entry behind it, also those
+/// Reads what a node's store holds into `machine`: its snapshot and the intact entries after it, also those
 /// that are not known to be committed, for some of them may have been acknowledged. Changes nothing
 /// on disk; no process may have the store open.
 ///
 /// # Errors
-/// See [`OpenError`]: a store that is another's, damaged, or shorter than it was.
+/// See [`OpenError`]: a store that is another's, or of which nothing is intact.
 pub fn read_remains(
     options: &Options,
     machine: &mut dyn StateMachine,
 ) -> Result<Remains, OpenError> {
-    let failed = |source: io::Error| match source.kind() {
-        io::ErrorKind::InvalidData => OpenError::Corrupt {
+    let prefix = salvage::longest_prefix(options)?;
+    let Some(last) = prefix.last else {
+        return Err(OpenError::NothingIntact {
             dir: options.dir.clone(),
-            what: source.to_string(),
-        },
-        _ => OpenError::Io {
-            dir: options.dir.clone(),
-            source,
-        },
-    };
-    if !Rocks::exists(&options.dir) {
-        return Err(identity::wiped(options));
-    }
-    let rocks = Rocks::open_to_read(&options.dir).map_err(failed)?;
-    identity::check(identity::read(&rocks).map_err(failed)?, options)?;
-    let (found, first) = log_store::survey(&rocks).map_err(failed)?;
-    identity::check_tail(&found, &options.dir)?;
-    let snapshot = SnapshotDir::newest_in(&options.snapshot_dir, &options.cluster_id)
-        .map_err(|error| damaged(options, &error))?;
-    let mut replay = Replay::new(machine);
-    if let Some((meta, file)) = snapshot {
-        let mut body = file.body().map_err(|error| damaged(options, &error))?;
-        let restored = replay.machine.restore(&mut body);
-        restored.map_err(|error| OpenError::Corrupt {
-            dir: options.snapshot_dir.clone(),
-            what: error.to_string(),
-        })?;
-        replay.last = meta.last_log_id;
-        replay.membership = meta.last_membership.membership().clone();
-    }
-    let next = replay.last.map_or(0, |id| id.index + 1);
-    if first > next {
-        return Err(OpenError::NoSnapshot {
-            dir: options.snapshot_dir.clone(),
-            purged: first - 1,
-            what: "no intact one reaches that far".to_owned(),
+            what: prefix
+                .damage
+                .unwrap_or_else(|| "the log is empty".to_owned()),
         });
+    };
+    let mut membership = Membership::default();
+    if let Some((meta, file)) = &prefix.snapshot {
+        let mut body = file.body().map_err(|error| damaged(options, &error))?;
+        machine
+            .restore(&mut body)
+            .map_err(|error| OpenError::Corrupt {
+                dir: options.snapshot_dir.clone(),
+                what: error.to_string(),
+            })?;
+        membership = meta.last_membership.membership().clone();
     }
-    replay.run(&rocks, next).map_err(failed)?;
-    let last = replay.last.ok_or_else(|| OpenError::Corrupt {
-        dir: options.dir.clone(),
-        what: "there is neither a snapshot nor an entry in it".to_owned(),
-    })?;
+    let replayed = prefix.for_each(|entry| {
+        if let Some(proposal) = applier::committed(&entry) {
+            machine.apply(&[proposal]).map_err(io::Error::other)?;
+        } else if let Payload::Membership(changed) = entry.payload {
+            membership = changed;
+        }
+        Ok(())
+    });
+    replayed.map_err(|error| open::failed(options, error))?;
     let leader = last.committed_leader_id();
-    let voters: BTreeSet<u64> = replay.membership.voter_ids().collect();
-    let nodes = replay.membership.nodes();
+    let with_address = |id| Some((id, membership.get_node(&id)?.addr.clone()));
     Ok(Remains {
         last: Position {
             index: last.index,
             term: leader.term(),
             leader: *leader.node_id(),
         },
-        term: found.term,
-        voters: nodes
-            .filter(|(id, _)| voters.contains(id))
-            .map(|(id, node)| (*id, node.addr.clone()))
-            .collect(),
+        term: prefix.term,
+        voters: membership.voter_ids().filter_map(with_address).collect(),
+        damage: prefix.damage.map(|reason| Damage {
+            reason,
+            lost_entries: prefix
+                .lost
+                .map_or(0, |lost| lost.index.saturating_sub(last.index)),
+        }),
     })
-}
-
-/// Applies a log to its end.
-struct Replay<'a> {
-    machine: &'a mut dyn StateMachine,
-    last: Option<LogId>,
-    membership: Membership,
-}
-
-impl<'a> Replay<'a> {
-    fn new(machine: &'a mut dyn StateMachine) -> Self {
-        Self {
-            machine,
-            last: None,
-            membership: Membership::default(),
-        }
-    }
-
-    fn run(&mut self, io: &dyn LogIo, next: u64) -> io::Result<()> {
-        let mut batch = Vec::new();
-        io.scan(next..u64::MAX, &mut |_, value| {
-            let entry = codec::entry_from_proto(codec::from_value(value)?)?;
-            match entry.payload {
-                Payload::Normal(proposal) => batch.push((entry.log_id, proposal)),
-                Payload::Membership(membership) => self.membership = membership,
-                Payload::Blank => {}
-            }
-            self.last = Some(entry.log_id);
-            if batch.len() == BATCH {
-                apply(self.machine, &mut batch);
-            }
-            Ok(ControlFlow::Continue(()))
-        })?;
-        apply(self.machine, &mut batch);
-        Ok(())
-    }
-}
-
-fn apply(machine: &mut dyn StateMachine, batch: &mut Vec<(LogId, super::types::Proposal)>) {
-    let entries: Vec<Committed<'_>> = batch
-        .iter()
-        .map(|(id, proposal)| Committed {
-            index: id.index,
-            term: id.committed_leader_id().term(),
-            time_ms: proposal.time_ms,
-            payload: &proposal.payload,
-        })
-        .collect();
-    if !entries.is_empty() {
-        // Whoever waited for these answers is gone.
-        machine.apply(&entries);
-    }
-    batch.clear();
 }
 
 fn damaged(options: &Options, error: &SnapshotError) -> OpenError {

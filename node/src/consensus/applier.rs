@@ -7,7 +7,7 @@
 use std::any::Any;
 use std::io::{self, Result};
 use std::panic::AssertUnwindSafe;
-use std::sync::Mutex;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::{Stream, TryStreamExt};
@@ -16,12 +16,10 @@ use openraft::storage::{ApplyResponder, EntryResponder, RaftStateMachine};
 use openraft::{OptionalSend, RaftSnapshotBuilder, Snapshot};
 use tokio::sync::watch;
 
+use super::checkpoints::{self, Checkpoints};
 use super::machine::{Committed, SnapshotView, StateMachine};
 use super::snapshot::{SnapshotDir, SnapshotFile};
 use super::types::{Entry, LogId, Payload, Proposal, SnapshotMeta, StoredMembership, TypeConfig};
-
-/// Most entries handed to the state machine at once: bounds how long a view has to wait.
-const MAX_BATCH: usize = 512;
 
 pub(super) type RaftSnapshot = openraft::type_config::alias::SnapshotOf<TypeConfig, SnapshotFile>;
 
@@ -29,6 +27,7 @@ pub(super) type RaftSnapshot = openraft::type_config::alias::SnapshotOf<TypeConf
 pub(crate) struct Applier {
     machine: Box<dyn StateMachine>,
     snapshots: SnapshotDir,
+    checkpoints: Checkpoints,
     last_applied: Option<LogId>,
     membership: StoredMembership,
     applied: watch::Sender<u64>,
@@ -43,10 +42,15 @@ impl Applier {
         Self {
             machine: Box::new(machine),
             snapshots,
+            checkpoints: Checkpoints::default(),
             last_applied: None,
             membership: StoredMembership::default(),
             applied,
         }
+    }
+
+    pub(super) fn checkpoints(&self) -> Checkpoints {
+        self.checkpoints.clone()
     }
 
     fn meta(&self) -> SnapshotMeta {
@@ -95,7 +99,8 @@ impl Applier {
         // A panic would end the task that applies and leave the rest of the node waiting for it; as
         // an error it stops consensus, and the process is told.
         let answers = std::panic::catch_unwind(AssertUnwindSafe(|| machine.apply(&proposals)))
-            .map_err(|panic| broken(format!("panicked: {}", message(&*panic))))?;
+            .map_err(|panic| broken(format!("panicked: {}", message(&*panic))))?
+            .map_err(io::Error::other)?;
         if answers.len() != proposals.len() {
             return Err(broken(format!(
                 "{} answers to {} entries",
@@ -108,6 +113,7 @@ impl Applier {
 
     fn publish(&self) {
         if let Some(last) = self.last_applied {
+            self.checkpoints.record(last.index, self.machine.view());
             self.applied.send_replace(last.index);
         }
     }
@@ -127,8 +133,9 @@ impl RaftStateMachine<TypeConfig> for Applier {
     {
         let mut batch = Vec::new();
         while let Some(entry) = entries.try_next().await? {
+            let index = entry.0.index();
             batch.push(entry);
-            if batch.len() == MAX_BATCH {
+            if checkpoints::is_common(index) {
                 self.apply_batch(&mut batch)?;
             }
         }
@@ -143,7 +150,7 @@ impl RaftStateMachine<TypeConfig> for Applier {
         // Taken here, between two applies: the view and the meta are of the same moment.
         Builder {
             meta: self.meta(),
-            view: Mutex::new(Some(self.machine.view())),
+            view: self.machine.view().into(),
             snapshots: self.snapshots.clone(),
         }
     }
@@ -179,8 +186,7 @@ impl RaftStateMachine<TypeConfig> for Applier {
 /// Writes one snapshot, while applying goes on.
 pub(crate) struct Builder {
     meta: SnapshotMeta,
-    // Taken by the build; a `Mutex` because a view need not be `Sync`.
-    view: Mutex<Option<Box<dyn SnapshotView>>>,
+    view: Arc<dyn SnapshotView>,
     snapshots: SnapshotDir,
 }
 
@@ -188,12 +194,7 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
     type SnapshotData = SnapshotFile;
 
     async fn build_snapshot(&mut self) -> Result<RaftSnapshot> {
-        let view = self
-            .view
-            .get_mut()
-            .unwrap_or_else(|poisoned| poisoned.into_inner())
-            .take();
-        let view = view.ok_or_else(|| broken("the view was already written".to_owned()))?;
+        let view = self.view.clone();
         let (meta, snapshots) = (self.meta.clone(), self.snapshots.clone());
         let write = move || write_or_keep(&snapshots, meta, view.as_ref());
         tokio::task::spawn_blocking(write)
@@ -221,7 +222,7 @@ fn write_or_keep(
     Ok(Snapshot { meta, snapshot })
 }
 
-fn committed(entry: &Entry) -> Option<Committed<'_>> {
+pub(super) fn committed(entry: &Entry) -> Option<Committed<'_>> {
     let Payload::Normal(Proposal { time_ms, payload }) = &entry.payload else {
         return None;
     };

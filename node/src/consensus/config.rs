@@ -13,7 +13,8 @@ use super::{OpenError, Options};
 /// - pre-vote on: a node that cannot win must not inflate its term and disturb the leader;
 /// - leader restore off: a restarted leader could serve reads from a state that is older than what
 ///   it acknowledged;
-/// - log reversion off: a follower that forgot its log must be refused, not accepted;
+/// - log reversion off: a follower that lost entries forces a new term instead;
+/// - elections off until the log is known to be complete (see [`super::fault`]);
 /// - a leader that lost its quorum alternates silence and heartbeats, so that five voters with
 ///   partial partitions can elect another one;
 /// - purging in large steps: many small range tombstones make reads of the log slow.
@@ -32,6 +33,7 @@ pub(super) fn raft_config(options: &Options) -> Result<Arc<Config>, OpenError> {
         replication_lag_threshold: options.snapshot_every + options.keep_entries + 1_000,
         purge_batch_size: 1_024.min(options.snapshot_every),
         quorum_loss_probe_interval: Some(2 * millis(timers.election_max)),
+        enable_elect: false,
         enable_pre_vote: Some(true),
         enable_leader_restore: Some(false),
         allow_log_reversion: Some(false),

@@ -35,11 +35,10 @@ pub enum OpenError {
         /// Node id this node believes to have.
         node_id: u64,
     },
-    /// The log ends before an index, or the vote lies before a term, that was once durable. A node
-    /// that forgot what it acknowledged must not vote again under the same id.
+    /// The log ends before an index, or the vote lies before a term, that was once durable. The
+    /// store must be repaired before it is used.
     #[error(
-        "the log in {dir} ends at {last_index} in term {term}, but {durable_index} in term {durable_term} was durable: \
-         the disk lost data; join again as a new node"
+        "the log in {dir} ends at {last_index} in term {term}, but {durable_index} in term {durable_term} was durable"
     )]
     LostTail {
         /// Where the store is.
@@ -81,6 +80,21 @@ pub enum OpenError {
         /// Why the newest snapshot cannot be used.
         what: String,
     },
+    /// The store is damaged and has no durable mark, so the node's last term is unknown.
+    #[error(
+        "{0}; it cannot be repaired without the durable mark: run `fleet node leave --force` and join again"
+    )]
+    Unrepairable(Box<OpenError>),
+    /// There is no state to recover from.
+    #[error(
+        "{dir} holds no usable state: {what}; recover on another control node or restore a backup"
+    )]
+    NothingIntact {
+        /// Where the store is.
+        dir: PathBuf,
+        /// The damage.
+        what: String,
+    },
     /// Timers or limits contradict one another.
     #[error("invalid consensus options: {0}")]
     Options(String),
@@ -103,7 +117,10 @@ impl OpenError {
     /// new id, 1 otherwise.
     pub fn exit_code(&self) -> u8 {
         match self {
-            OpenError::Wiped { .. } | OpenError::Foreign { .. } | OpenError::LostTail { .. } => 3,
+            OpenError::Wiped { .. }
+            | OpenError::Foreign { .. }
+            | OpenError::LostTail { .. }
+            | OpenError::Unrepairable(_) => 3,
             _ => 1,
         }
     }

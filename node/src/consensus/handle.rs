@@ -6,9 +6,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use fleet_proto::internal::raft_server::RaftServer;
+use fleet_proto::stored::RaftRepair;
 use tokio::sync::watch;
 
+use super::checkpoints::Checkpoints;
 use super::error::{FailedReason, ReadError};
+use super::fault::Fault;
 use super::log_store::{Counters, LogMeter};
 use super::membership::Leadership;
 use super::options::{Clock, Expelled, Timers};
@@ -40,6 +43,12 @@ pub(super) struct Core {
     pub(super) credentials: Credentials,
     pub(super) pool: Pool,
     pub(super) snapshots: SnapshotDir,
+    pub(super) snapshot_bytes_per_second: u64,
+    pub(super) checkpoints: Checkpoints,
+    pub(super) state_format: u32,
+    pub(super) fault: watch::Sender<Option<Fault>>,
+    /// The repair that was unfinished when the node started.
+    pub(super) repair: Option<RaftRepair>,
     pub(super) meter: LogMeter,
     pub(super) applied: watch::Receiver<u64>,
     pub(super) leadership: watch::Receiver<Leadership>,

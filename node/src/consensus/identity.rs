@@ -1,8 +1,8 @@
 //! Whose disk is this? A node id lives on exactly one disk, for ever.
 //!
 //! When a store is made, the cluster and node id are written into it, durably, before anything
-//! else. From then on the node starts only on that store: an empty directory, somebody else's, or
-//! one that lost what was durable is refused with exit code 3. Starting empty under an old id would
+//! else. From then on the node starts only on that store: an empty directory or
+//! another node's store is refused with exit code 3. Starting empty under an old id would
 //! let the node vote twice in one term, or elect a leader from a membership of the past; the way
 //! back is to join as a new node.
 

@@ -128,8 +128,20 @@ impl LogStore {
     /// If anything cannot be read. A vote that cannot be decoded is an error, never "no vote".
     pub(crate) fn open(io: Arc<dyn LogIo>, fatal: Fatal) -> Result<(Self, Found)> {
         let log = load(io.as_ref())?;
-        let mark = io.read_mark()?;
+        let mut mark = io.read_mark()?;
         let found = found(&log, mark);
+        if !found.lost_data() {
+            // The mark may lag, or be missing. What is in the log now is acknowledged without another
+            // write, so it is marked first.
+            let current = Mark {
+                index: found.last_index,
+                term: found.term,
+            };
+            if current != mark {
+                io.write_mark(current)?;
+                mark = current;
+            }
+        }
         let health = Arc::new(Health::default());
         let (open, closed) = mpsc::channel(1);
         let io = OpenIo { io, _open: open };
@@ -237,12 +249,14 @@ impl RaftLogStorage<TypeConfig> for LogStore {
                 codec::to_value(&codec::entry_to_proto(entry)),
             )
         };
+        let membership = entries.iter().any(|entry| entry.get_membership().is_some());
         let count = entries.len() as u64;
         self.write(entries.iter().map(put).collect())?;
         self.shared.lock().append(entries);
         self.flusher.submit(Request::Append {
             last_index: last.index,
             entries: count,
+            membership,
             done: callback,
         })
     }
@@ -388,11 +402,14 @@ fn load(io: &dyn LogIo) -> Result<Log> {
     })
 }
 
-/// What a store holds, and the index of its first entry or, without one, of the next. Nothing is
-/// started on it.
-pub(super) fn survey(io: &dyn LogIo) -> Result<(Found, u64)> {
-    let log = load(io)?;
-    Ok((found(&log, io.read_mark()?), log.first_index))
+/// What a store holds. Nothing is started on it.
+pub(super) fn survey(io: &dyn LogIo) -> Result<Found> {
+    Ok(found(&load(io)?, io.read_mark()?))
+}
+
+/// The last entry of a store, or the last purged one.
+pub(super) fn last_id(io: &dyn LogIo) -> Result<Option<LogId>> {
+    Ok(load(io)?.last_id())
 }
 
 fn found(log: &Log, mark: Mark) -> Found {
@@ -404,7 +421,7 @@ fn found(log: &Log, mark: Mark) -> Found {
     }
 }
 
-fn log_id(io: &dyn LogIo, key: MetaKey) -> Result<Option<LogId>> {
+pub(super) fn log_id(io: &dyn LogIo, key: MetaKey) -> Result<Option<LogId>> {
     let Some(value) = io.meta(key)? else {
         return Ok(None);
     };

@@ -23,7 +23,10 @@ pub trait StateMachine: Send + Sync + 'static {
     /// Must be deterministic (no clock, no randomness, no iteration over a hash map) and total: a
     /// panic, or a wrong number of answers, stops this node for good. Readers may see the new state
     /// as soon as this returns.
-    fn apply(&mut self, entries: &[Committed<'_>]) -> Vec<Bytes>;
+    ///
+    /// # Errors
+    /// If this version cannot apply an entry. The node stops, because skipping it would diverge.
+    fn apply(&mut self, entries: &[Committed<'_>]) -> Result<Vec<Bytes>, ApplyError>;
 
     /// The state as it is now, cheap to take (called between applies) and written out later, while
     /// applying goes on.
@@ -38,13 +41,25 @@ pub trait StateMachine: Send + Sync + 'static {
 }
 
 /// A frozen state that can write itself out.
-pub trait SnapshotView: Send {
+pub trait SnapshotView: Send + Sync {
     /// Writes everything `restore` needs. The bytes are framed, checksummed and compressed by the
-    /// consensus room.
+    /// consensus module. Equal states must write equal bytes: replicas compare their hashes.
     ///
     /// # Errors
     /// Those of `out`.
     fn write(&self, out: &mut dyn std::io::Write) -> std::io::Result<()>;
+}
+
+/// A committed entry that this version cannot decode.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "cannot decode log entry {index}: {reason}; install the version of fleet that the other control nodes run"
+)]
+pub struct ApplyError {
+    /// Index of the entry.
+    pub index: u64,
+    /// The decoder's error.
+    pub reason: String,
 }
 
 /// A snapshot's body could not become a state.

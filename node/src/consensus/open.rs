@@ -5,19 +5,20 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
+use fleet_proto::stored::RaftRepair;
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::watch;
 
 use super::applier::Applier;
 use super::config::raft_config;
 use super::handle::{Core, Handle};
-use super::identity;
 use super::log_store::{Closed, Found, LogIo, LogStore, Rocks};
 use super::snapshot::{SnapshotDir, SnapshotError};
 use super::status::watch_status;
-use super::transport::{Credentials, NetworkFactory, Pool};
+use super::transport::{Credentials, NetworkFactory, Pool, Voters};
 use super::types::Raft;
 use super::{OpenError, Options, StateMachine};
+use super::{fault, identity, repair, salvage};
 
 /// How long closing the log may take before the directory is left to the process's end.
 const CLOSE: Duration = Duration::from_secs(10);
@@ -55,21 +56,21 @@ impl Consensus {
     /// # Errors
     /// [`OpenError::Foreign`] if the directory holds the store of another node.
     pub async fn create(options: Options, machine: impl StateMachine) -> Result<Self, OpenError> {
-        let io = rocks(&options, true).await?;
+        let create = |options: &Options| {
+            Rocks::open(&options.dir, true).map_err(|error| failed(options, error))
+        };
+        let io = rocks(&options, create).await?;
         found(&options, io.as_ref())?;
         Self::start(options, io, machine).await
     }
 
-    /// Starts on the store of this node.
+    /// Starts on the store of this node, and repairs it if it is damaged.
     ///
     /// # Errors
-    /// If there is none, it is another's, it lost what was durable, or it is damaged: see
+    /// If there is none, it is another's, or it cannot be repaired: see
     /// [`OpenError`] and [`OpenError::exit_code`].
     pub async fn open(options: Options, machine: impl StateMachine) -> Result<Self, OpenError> {
-        if !Rocks::exists(&options.dir) {
-            return Err(identity::wiped(&options));
-        }
-        let io = rocks(&options, false).await?;
+        let io = rocks(&options, salvage::open).await?;
         Self::start(options, io, machine).await
     }
 
@@ -150,10 +151,11 @@ async fn build(
     io: Arc<dyn LogIo>,
     machine: impl StateMachine,
 ) -> Result<(Handle, Closed), OpenError> {
+    let repair = repair::unfinished(io.as_ref()).map_err(|error| failed(&options, error))?;
     let (mut store, found) =
         LogStore::open(io, options.on_fatal.clone()).map_err(|error| failed(&options, error))?;
     let mut closed = store.closed();
-    match assemble(options, store, found, machine).await {
+    match assemble(options, store, found, repair, machine).await {
         Ok(handle) => Ok((handle, closed)),
         Err(error) => {
             // Whoever is refused may try again at once: the flusher must have let go of the disk.
@@ -168,21 +170,18 @@ async fn assemble(
     options: Options,
     store: LogStore,
     found: Found,
+    repair: Option<RaftRepair>,
     machine: impl StateMachine,
 ) -> Result<Handle, OpenError> {
     let config = raft_config(&options)?;
     let credentials =
         Credentials::new(&options.cluster_id, options.node_id).map_err(OpenError::Options)?;
     identity::check_tail(&found, &options.dir)?;
-    let snapshots = SnapshotDir::open(
-        &options.snapshot_dir,
-        &options.cluster_id,
-        found.purged_index,
-    )
-    .map_err(|error| snapshot_failed(&options, found.purged_index, error))?;
-    check_snapshot(&options, &snapshots, found.purged_index)?;
+    let snapshots = open_snapshots(&options, found.purged_index)?;
     let pool = Pool::new(&options);
+    let voters = Voters::default();
     let network = NetworkFactory {
+        voters: voters.clone(),
         pool: pool.clone(),
         credentials: credentials.clone(),
         append_idle: options.timers.election_max,
@@ -191,13 +190,15 @@ async fn assemble(
     let meter = store.meter();
     let (applied_tx, applied) = watch::channel(0);
     let applier = Applier::new(machine, snapshots.clone(), applied_tx);
+    let checkpoints = applier.checkpoints();
     let raft = Raft::new(options.node_id, config, network, store, applier)
         .await
         .map_err(|fatal| OpenError::Start(fatal.to_string()))?;
     super::addresses::follow_membership(&raft, pool.clone());
+    voters.attach(&raft);
     let closing = Arc::new(AtomicBool::new(false));
     let status = watch_status(&raft, closing.clone());
-    Ok(Handle::new(Core {
+    let handle = Handle::new(Core {
         raft,
         node_id: options.node_id,
         advertise: options.advertise,
@@ -207,28 +208,38 @@ async fn assemble(
         credentials,
         pool,
         snapshots,
+        snapshot_bytes_per_second: options.snapshot_bytes_per_second,
+        checkpoints,
+        state_format: options.state_format,
+        fault: watch::Sender::new(None),
+        repair,
         meter,
         applied,
         leadership: status.leadership,
         failed: status.failed,
         closing,
         vigil: super::vigil::Watch::default(),
-    }))
+    });
+    fault::monitor(&handle);
+    Ok(handle)
 }
 
-/// The log must continue where the snapshot ends, or before.
-fn check_snapshot(
+/// Opens the snapshots. The log must continue where the newest one ends, or before.
+pub(super) fn open_snapshots(
     options: &Options,
-    snapshots: &SnapshotDir,
     purged: Option<u64>,
-) -> Result<(), OpenError> {
-    let Some(purged) = purged else { return Ok(()) };
+) -> Result<SnapshotDir, OpenError> {
+    let snapshots = SnapshotDir::open(&options.snapshot_dir, &options.cluster_id, purged)
+        .map_err(|error| snapshot_failed(options, purged, error))?;
+    let Some(purged) = purged else {
+        return Ok(snapshots);
+    };
     let covered = snapshots
         .current()
         .and_then(|(meta, _)| meta.last_log_id)
         .map(|id| id.index);
     if covered.is_some_and(|covered| covered >= purged) {
-        return Ok(());
+        return Ok(snapshots);
     }
     let what = covered.map_or("there is none".to_owned(), |index| {
         format!("it ends at {index}")
@@ -240,16 +251,14 @@ fn check_snapshot(
     })
 }
 
-async fn rocks(options: &Options, create: bool) -> Result<Arc<dyn LogIo>, OpenError> {
-    let dir = options.dir.clone();
-    let open = move || Rocks::open(&dir, create);
-    let opened = tokio::task::spawn_blocking(open)
-        .await
-        .map_err(io::Error::other);
-    match opened.and_then(std::convert::identity) {
-        Ok(rocks) => Ok(Arc::new(rocks)),
-        Err(error) => Err(failed(options, error)),
-    }
+async fn rocks(
+    options: &Options,
+    open: fn(&Options) -> Result<Rocks, OpenError>,
+) -> Result<Arc<dyn LogIo>, OpenError> {
+    let options = options.clone();
+    let opened = tokio::task::spawn_blocking(move || open(&options)).await;
+    let rocks = opened.map_err(|error| OpenError::Start(error.to_string()))??;
+    Ok(Arc::new(rocks))
 }
 
 /// Consensus gets threads of its own: planning, encoding and proxied calls on the same ones would
@@ -267,7 +276,7 @@ fn threads(options: &Options) -> Result<Threads, OpenError> {
         .map_err(|error| failed(options, error))
 }
 
-fn failed(options: &Options, error: io::Error) -> OpenError {
+pub(super) fn failed(options: &Options, error: io::Error) -> OpenError {
     let dir = options.dir.clone();
     match error.kind() {
         io::ErrorKind::InvalidData => OpenError::Corrupt {
@@ -278,7 +287,11 @@ fn failed(options: &Options, error: io::Error) -> OpenError {
     }
 }
 
-fn snapshot_failed(options: &Options, purged: Option<u64>, error: SnapshotError) -> OpenError {
+pub(super) fn snapshot_failed(
+    options: &Options,
+    purged: Option<u64>,
+    error: SnapshotError,
+) -> OpenError {
     let dir = options.snapshot_dir.clone();
     match (error, purged) {
         (SnapshotError::Io(source), _) => OpenError::Io { dir, source },

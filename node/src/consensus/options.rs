@@ -48,6 +48,8 @@ pub struct Options {
     /// Cap on the bytes per second of one snapshot being sent, so that it does not starve the
     /// append streams on the same link.
     pub snapshot_bytes_per_second: u64,
+    /// Version of the state machine. Only replicas with the same one compare their states.
+    pub state_format: u32,
     /// Threads of the runtime that consensus runs on, away from the work of the rest of the
     /// process. 0: the caller's runtime (simulation).
     pub threads: usize,
@@ -81,6 +83,7 @@ impl Options {
             snapshot_every: 10_000,
             keep_entries: 2_000,
             snapshot_bytes_per_second: 128 * 1024 * 1024,
+            state_format: 0,
             threads: 2,
             connect: None,
             clock: Arc::new(wall_clock),

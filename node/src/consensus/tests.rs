@@ -5,8 +5,10 @@
 mod anew;
 mod cluster;
 mod crash;
+mod divergence;
 mod harness;
 mod quorum;
 mod refusal;
+mod repair;
 mod snapshots;
 mod storage;

@@ -16,12 +16,15 @@ mod message;
 mod pool;
 mod server;
 mod snapshot;
+mod voters;
 
 pub(super) use client::NetworkFactory;
 pub(super) use credentials::Credentials;
 pub use credentials::{FROM, PROTOCOL_VERSIONS};
 pub(super) use pool::{Lane, Pool};
 pub use server::Service;
+pub(super) use server::receive_snapshot;
+pub(super) use voters::Voters;
 
 /// Largest message accepted, in bytes. A batch of entries is cut at 4 MiB and a proposal at
 /// 512 KiB, so nothing legitimate comes near it.

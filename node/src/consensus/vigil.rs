@@ -127,7 +127,7 @@ async fn succeed(handle: &Handle, dead: u64) {
     };
     let times = |turns: usize| core.timers.heartbeat * u32::try_from(turns).unwrap_or(u32::MAX);
     sleep(times(rank)).await;
-    while core.raft.trigger().elect(true).await.is_ok() {
+    while handle.may_lead() && core.raft.trigger().elect(true).await.is_ok() {
         sleep(times(voters.len())).await;
     }
 }

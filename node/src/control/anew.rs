@@ -11,6 +11,7 @@ use std::path::PathBuf;
 
 use anyhow::Context as _;
 use fleet_model::command::SKIPPED;
+use fleet_model::ids::NodeId;
 
 use super::backup::{Backup, hex};
 use super::codec;
@@ -18,7 +19,7 @@ use super::start;
 use super::state_machine::Machine;
 use crate::blobs;
 use crate::config::{Identity, Node, Paths, Settings};
-use crate::consensus::{self, OpenError, Options, Position, StateMachine as _};
+use crate::consensus::{self, Damage, OpenError, Options, Position, StateMachine as _};
 
 /// A store of a new generation.
 #[derive(Debug, Clone)]
@@ -44,8 +45,10 @@ pub struct Restored {
 pub struct Found {
     /// Who voted, with addresses.
     pub voters: BTreeMap<u64, String>,
-    /// Last entry of the log, whatever it says.
+    /// Last intact entry of the log.
     pub last_index: u64,
+    /// Set if the log could not be read to its end.
+    pub damage: Option<Damage>,
     machine: Machine,
     state: fleet_model::State,
     at: Position,
@@ -85,7 +88,7 @@ pub fn restore(
     })
 }
 
-/// Reads what is left in the store of `node`, to its very end. Blocks; control must not run.
+/// Reads what is left in the store of `node`, as far as it is intact. Blocks; control must not run.
 ///
 /// # Errors
 /// See [`OpenError`].
@@ -96,6 +99,7 @@ pub fn look(node: &Node) -> Result<Found, OpenError> {
     Ok(Found {
         voters: remains.voters,
         last_index: remains.last.index,
+        damage: remains.damage,
         machine,
         state,
         at: remains.last,
@@ -110,6 +114,13 @@ impl Found {
     /// # Errors
     /// When the disk refuses.
     pub fn go_on(&self, settings: &Settings, identity: &Identity) -> anyhow::Result<Begun> {
+        anyhow::ensure!(
+            self.state.nodes.contains_key(&NodeId(identity.node_id))
+                && self.state.trust.operator.is_some(),
+            "the intact part of the log ends at entry {}, before this node became a member; recover \
+             on another control node or restore a backup",
+            self.last_index
+        );
         let hash = hex(&codec::hash(&self.state));
         // Ids are made of indices, and the lost may have given some that were not heard of here.
         let at = Position {

@@ -73,6 +73,9 @@ where
         if let Err(refusal) = admit(&state, founded, path, peer, request.headers()) {
             return Either::Right(ready(Ok(refusal.into_http())).boxed());
         }
+        if let Err(refusal) = super::replica::admit(&self.context.consensus, path) {
+            return Either::Right(ready(Ok(refusal.into_http())).boxed());
+        }
         let open = matches!(admitted(path), Admitted::Everybody);
         let stranger = caller.filter(|caller| open && caller.peer.is_none());
         match stranger.map(|caller| caller.places.clone()) {

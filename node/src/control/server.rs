@@ -15,7 +15,7 @@ use tonic_health::{
     server::HealthReporter,
 };
 
-use super::{Context, api, guard::Guard, monitor, sessions};
+use super::{Context, api, guard::Guard, monitor, replica, sessions};
 use crate::blobs;
 
 /// Largest message taken. Uploads come in chunks, lists in pages, and consensus caps its own.
@@ -40,6 +40,10 @@ pub(super) async fn run(
     stopped: watch::Receiver<bool>,
 ) -> anyhow::Result<()> {
     let (health, health_service) = health();
+    tokio::spawn(replica::report_vote(
+        context.consensus.clone(),
+        health.clone(),
+    ));
     tokio::spawn(report_health(context.clone(), health));
     let routes = api::routes(&context)
         .add_service(sessions::workers(context.clone()))

@@ -79,6 +79,7 @@ fn options(node: &config::Node) -> Options {
             ..Timers::default()
         },
         snapshot_every: SNAPSHOT_EVERY,
+        state_format: fleet_model::format::FormatLevel::LATEST.0,
         ..store(settings, &node.identity)
     }
 }

@@ -10,7 +10,7 @@ use fleet_model::{Rejection, State, Time, command::Code};
 use tokio::sync::watch;
 
 use super::codec::{self, DecodeError};
-use crate::consensus::{Committed, RestoreError, SnapshotView, StateMachine};
+use crate::consensus::{ApplyError, Committed, RestoreError, SnapshotView, StateMachine};
 
 /// Applies what the cluster agreed on.
 #[derive(Debug)]
@@ -39,7 +39,7 @@ impl Machine {
         self.published.send_replace(self.state.clone());
     }
 
-    fn apply_one(&mut self, committed: &Committed<'_>) -> Bytes {
+    fn apply_one(&mut self, committed: &Committed<'_>) -> Result<Bytes, ApplyError> {
         let Committed {
             index,
             term: _,
@@ -48,9 +48,9 @@ impl Machine {
         } = *committed;
         let answer = match codec::decode_command(payload, index, time_ms) {
             Ok(entry) => self.state.apply(entry),
-            Err(error) => {
-                // All nodes of one version agree on this; a newer one must not send what older
-                // ones cannot read before all are new.
+            // A known command with an invalid value is rejected by every node alike. Stopping here
+            // would let one bad request stop the whole cluster.
+            Err(error @ DecodeError::Invalid { .. }) => {
                 tracing::error!(
                     index,
                     error = &error as &dyn std::error::Error,
@@ -60,8 +60,12 @@ impl Machine {
                 self.state.now = self.state.now.max(Time(time_ms));
                 Err(unreadable(&error))
             }
+            Err(error) => {
+                let reason = error.to_string();
+                return Err(ApplyError { index, reason });
+            }
         };
-        codec::encode_answer(&answer)
+        Ok(codec::encode_answer(&answer))
     }
 }
 
@@ -74,7 +78,7 @@ fn unreadable(error: &DecodeError) -> Rejection {
 }
 
 impl StateMachine for Machine {
-    fn apply(&mut self, entries: &[Committed<'_>]) -> Vec<Bytes> {
+    fn apply(&mut self, entries: &[Committed<'_>]) -> Result<Vec<Bytes>, ApplyError> {
         let answers = entries.iter().map(|entry| self.apply_one(entry)).collect();
         self.publish();
         answers

@@ -138,6 +138,8 @@ pub(super) async fn restore(mut parts: Streaming<RestoreRequest>) -> Answer<Rest
 
 pub(super) fn recover() -> Answer<RecoverResponse> {
     Ok(Response::new(RecoverResponse {
+        damage: String::new(),
+        lost_entries: 0,
         cluster_id: "c0ffee".to_owned(),
         node_id: 3,
         name: "three".to_owned(),

@@ -33,6 +33,8 @@ pub(super) enum Request {
     Append {
         last_index: u64,
         entries: u64,
+        /// Whether one of them changes the membership.
+        membership: bool,
         done: IOFlushed<TypeConfig>,
     },
     /// A vote.
@@ -185,7 +187,7 @@ impl Lane {
 
     fn flush(&mut self, batch: &[Request]) -> io::Result<()> {
         self.health.check()?;
-        let mut lowered = false;
+        let mut urgent = false;
         if batch
             .iter()
             .any(|request| !matches!(request, Request::Lower { .. }))
@@ -198,23 +200,27 @@ impl Lane {
                 Request::Append {
                     last_index,
                     entries,
+                    membership,
                     ..
                 } => {
                     self.mark.index = *last_index;
+                    urgent |= *membership;
                     self.health.entries.fetch_add(*entries, Ordering::Relaxed);
                     self.health.batches.fetch_add(1, Ordering::Relaxed);
                 }
                 Request::Vote { term, .. } => self.mark.term = self.mark.term.max(*term),
                 Request::Lower { last_index, .. } => {
                     self.mark.index = self.mark.index.min(*last_index);
-                    lowered |= self.mark.index < self.written.index;
+                    urgent |= self.mark.index < self.written.index;
                 }
             }
         }
         // A mark that promises too much must be gone before the log is cut; one that promises too
-        // little is merely less useful.
+        // little is merely less useful, except that a repair relies on the term and on the index of
+        // the last membership entry.
+        urgent |= self.mark.term != self.written.term;
         let due = self.mark != self.written && self.written_at.elapsed() >= MARK_INTERVAL;
-        if lowered || due {
+        if urgent || due {
             self.io.write_mark(self.mark)?;
             self.written = self.mark;
             self.written_at = Instant::now();

@@ -20,6 +20,8 @@ pub enum MetaKey {
     Committed,
     /// The last entry that was purged.
     Purged,
+    /// The last repair of the store.
+    Repair,
 }
 
 impl MetaKey {
@@ -30,6 +32,7 @@ impl MetaKey {
             MetaKey::Vote => "vote",
             MetaKey::Committed => "committed",
             MetaKey::Purged => "purged",
+            MetaKey::Repair => "repair",
         }
     }
 }
@@ -96,10 +99,10 @@ pub trait LogIo: Send + Sync + 'static {
     /// Those of the disk.
     fn meta(&self, key: MetaKey) -> io::Result<Option<Bytes>>;
 
-    /// The last mark written.
+    /// The last mark written; empty if no copy is intact.
     ///
     /// # Errors
-    /// Those of the disk, and a mark of which no copy is intact.
+    /// Those of the disk.
     fn read_mark(&self) -> io::Result<Mark>;
 
     /// Writes the mark durably, apart from the log.

@@ -3,7 +3,8 @@
 //! A write-ahead log is recovered up to the first damaged record, quietly. For raft that quiet loss
 //! is an acknowledgement taken back: a node that restarts with a shorter log may vote for a leader
 //! that lacks a committed entry. So, at most once per second, the flusher notes what is durable in
-//! a file of its own, and a store whose log is shorter than its mark is refused at start.
+//! a file of its own, and a store whose log is shorter than its mark is repaired at start.
+//! A new term and a membership entry are marked before they are acknowledged.
 //!
 //! The file holds two slots that are written in turn, each with a sequence number and a checksum,
 //! so that a torn write leaves the older slot intact.
@@ -80,12 +81,11 @@ fn newest(file: &File) -> io::Result<(u64, Mark)> {
         }
     }
     let slots = bytes.chunks(SLOT).filter_map(decode);
-    slots.max_by_key(|(sequence, _)| *sequence).ok_or_else(|| {
-        io::Error::new(
-            io::ErrorKind::InvalidData,
-            "no intact slot in the durable mark",
-        )
-    })
+    let newest = slots.max_by_key(|(sequence, _)| *sequence);
+    Ok(newest.unwrap_or_else(|| {
+        tracing::warn!("the durable mark is damaged and is ignored");
+        (0, Mark::default())
+    }))
 }
 
 fn encode(sequence: u64, mark: Mark) -> [u8; SLOT] {
@@ -155,13 +155,10 @@ mod tests {
     }
 
     #[test]
-    fn a_mark_without_an_intact_slot_is_an_error() {
+    fn a_mark_without_an_intact_slot_is_empty() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("mark");
         std::fs::write(&path, [7; 2 * SLOT]).unwrap();
-        assert_eq!(
-            MarkFile::open(&path).unwrap_err().kind(),
-            io::ErrorKind::InvalidData
-        );
+        assert_eq!(MarkFile::open(&path).unwrap().read(), Mark::default());
     }
 }

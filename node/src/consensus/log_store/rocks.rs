@@ -69,9 +69,24 @@ impl Rocks {
     /// # Errors
     /// If there is none, or it is damaged.
     pub fn open_to_read(dir: &Path) -> io::Result<Self> {
+        Self::read_only(dir, &database_options(false))
+    }
+
+    /// As [`Rocks::open_to_read`], but stops at the first damaged record of the write-ahead log.
+    pub(crate) fn open_intact_part(dir: &Path) -> io::Result<Self> {
+        let mut options = database_options(false);
+        options.set_wal_recovery_mode(DBRecoveryMode::PointInTime);
+        Self::read_only(dir, &options)
+    }
+
+    /// The durable mark in `dir`, which is readable even if the database is not.
+    pub(crate) fn mark_in(dir: &Path) -> io::Result<Mark> {
+        Ok(MarkFile::open(&dir.join(MARK))?.read())
+    }
+
+    fn read_only(dir: &Path, options: &Options) -> io::Result<Self> {
         let mark = MarkFile::open(&dir.join(MARK))?;
-        let options = database_options(false);
-        let db = DB::open_cf_for_read_only(&options, dir, [LOG, META], false).map_err(other)?;
+        let db = DB::open_cf_for_read_only(options, dir, [LOG, META], false).map_err(other)?;
         Ok(Self { db, mark })
     }
 
@@ -161,8 +176,8 @@ fn database_options(create: bool) -> Options {
     let mut options = Options::default();
     options.create_if_missing(create);
     options.create_missing_column_families(create);
-    // The default stops quietly at the first damaged record anywhere in the log; that would take
-    // back acknowledged entries. Only an unfinished last record may be dropped.
+    // The default stops quietly at the first damaged record anywhere in the log; that would hide
+    // the need for a repair. Only an unfinished last record may be dropped.
     options.set_wal_recovery_mode(DBRecoveryMode::TolerateCorruptedTailRecords);
     options.set_track_and_verify_wals_in_manifest(true);
     options.set_paranoid_checks(true);

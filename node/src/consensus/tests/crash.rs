@@ -350,3 +350,17 @@ async fn a_vote_that_cannot_be_read_is_fatal() {
         assert!(matches!(error, OpenError::Corrupt { .. }), "{error}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn terms_and_memberships_are_marked_before_they_are_acknowledged() {
+    use crate::consensus::types::{Membership, Payload, Vote};
+    let disk = MemoryDisk::new();
+    let mut store = open(&disk);
+    store.save_vote(&Vote::new(7, 1)).await.unwrap();
+    assert_eq!(disk.read_mark().unwrap().term, 7);
+    let mut change = entry(7, 1);
+    change.payload = Payload::Membership(Membership::default());
+    let flushed = append(&mut store, vec![change]).await.unwrap();
+    flushed.await.unwrap().unwrap();
+    assert_eq!(disk.read_mark().unwrap().index, 1);
+}

@@ -16,8 +16,8 @@ use tonic::transport::Server;
 
 use crate::consensus::options::Fatal;
 use crate::consensus::{
-    Committed, Consensus, Handle, MembershipError, OpenError, Options, ProposeError, RestoreError,
-    SnapshotView, StateMachine, Timers,
+    ApplyError, Committed, Consensus, Handle, MembershipError, OpenError, Options, ProposeError,
+    RestoreError, SnapshotView, StateMachine, Timers,
 };
 
 /// How long anything may take on a machine that is busy with other tests.
@@ -40,13 +40,18 @@ impl Journal {
         self.0.lock().unwrap().clone()
     }
 
+    /// Changes the state without a log entry.
+    pub(super) fn corrupt(&self) {
+        self.0.lock().unwrap()[0].text.push('!');
+    }
+
     pub(super) fn texts(&self) -> Vec<String> {
         self.lines().into_iter().map(|line| line.text).collect()
     }
 }
 
 impl StateMachine for Journal {
-    fn apply(&mut self, entries: &[Committed<'_>]) -> Vec<Bytes> {
+    fn apply(&mut self, entries: &[Committed<'_>]) -> Result<Vec<Bytes>, ApplyError> {
         let mut lines = self.0.lock().unwrap();
         let answer = |entry: &Committed<'_>| {
             assert!(
@@ -62,7 +67,7 @@ impl StateMachine for Journal {
             });
             Bytes::from(lines.len().to_string())
         };
-        entries.iter().map(answer).collect()
+        Ok(entries.iter().map(answer).collect())
     }
 
     fn view(&self) -> Box<dyn SnapshotView> {

@@ -7,7 +7,9 @@ use tonic::Code;
 
 use super::harness::{Home, Journal, PATIENCE, until};
 use crate::consensus::transport::{Credentials, Lane, Pool};
-use crate::consensus::{Consensus, MAX_PROPOSAL_BYTES, OpenError, ProposeError, Rocks};
+use crate::consensus::{
+    Consensus, MAX_PROPOSAL_BYTES, OpenError, ProposeError, Rocks, read_remains,
+};
 
 async fn refused(home: &Home) -> OpenError {
     home.try_open().await.err().expect("it was not refused")
@@ -101,7 +103,7 @@ async fn a_node_comes_back_with_everything_and_founds_only_once() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_snapshot_that_is_needed_and_damaged_is_refused() {
+async fn a_single_node_with_a_damaged_snapshot_is_recovered_once_it_is_put_back() {
     let mut home = Home::new(1);
     home.snapshot_every = 20;
     let node = home.create().await;
@@ -125,21 +127,25 @@ async fn a_snapshot_that_is_needed_and_damaged_is_refused() {
     assert_eq!(snapshots.len(), 1, "older snapshots stay: {snapshots:?}");
     let path = snapshots[0].as_ref().unwrap().path();
     let intact = std::fs::read(&path).unwrap();
-    let mut torn = intact.clone();
-    torn.truncate(intact.len() - 7);
-    let mut flipped = intact.clone();
-    flipped[intact.len() / 2] ^= 1;
-    for bad in [torn, flipped] {
-        std::fs::write(&path, bad).unwrap();
-        let error = refused(&home).await;
-        assert!(matches!(error, OpenError::NoSnapshot { .. }), "{error}");
-    }
+    std::fs::write(&path, &intact[..intact.len() - 7]).unwrap();
+    assert_nothing_intact(&home).await;
     std::fs::write(&path, intact).unwrap();
-    home.open().await.shutdown().await;
+    let mut recovered = Journal::default();
+    read_remains(&home.options(), &mut recovered).unwrap();
+    assert_eq!(recovered.lines(), before);
+}
+
+/// The node starts, but neither leads nor is recovered with an empty state.
+async fn assert_nothing_intact(home: &Home) {
+    let node = home.open().await;
+    assert!(!node.handle.may_lead());
+    node.shutdown().await;
+    let error = read_remains(&home.options(), &mut Journal::default()).unwrap_err();
+    assert!(matches!(error, OpenError::NothingIntact { .. }), "{error}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_missing_snapshot_is_refused_once_the_log_below_it_is_gone() {
+async fn a_missing_snapshot_does_not_become_an_empty_state() {
     let mut home = Home::new(1);
     home.snapshot_every = 20;
     let node = home.create().await;
@@ -151,8 +157,7 @@ async fn a_missing_snapshot_is_refused_once_the_log_below_it_is_gone() {
     until(|| async { (node.handle.snapshot_index()? >= 80).then_some(()) }).await;
     node.shutdown().await;
     std::fs::remove_dir_all(home.snapshot_dir()).unwrap();
-    let error = refused(&home).await;
-    assert!(matches!(error, OpenError::NoSnapshot { .. }), "{error}");
+    assert_nothing_intact(&home).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

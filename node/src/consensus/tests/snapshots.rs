@@ -12,7 +12,7 @@ use tokio::sync::watch;
 use crate::consensus::applier::Applier;
 use crate::consensus::snapshot::SnapshotDir;
 use crate::consensus::types::SnapshotMeta;
-use crate::consensus::{Committed, RestoreError, SnapshotView, StateMachine};
+use crate::consensus::{ApplyError, Committed, RestoreError, SnapshotView, StateMachine};
 
 /// A state that can be written unless the disk is full.
 struct Stored {
@@ -20,8 +20,8 @@ struct Stored {
 }
 
 impl StateMachine for Stored {
-    fn apply(&mut self, entries: &[Committed<'_>]) -> Vec<Bytes> {
-        vec![Bytes::new(); entries.len()]
+    fn apply(&mut self, entries: &[Committed<'_>]) -> Result<Vec<Bytes>, ApplyError> {
+        Ok(vec![Bytes::new(); entries.len()])
     }
 
     fn view(&self) -> Box<dyn SnapshotView> {

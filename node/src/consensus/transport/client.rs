@@ -12,10 +12,8 @@ use openraft::raft::{TransferLeaderRequest, TransferLeaderResponse, VoteRequest,
 use tonic::transport::Channel;
 use tonic::{Response, Status};
 
-use super::message::{
-    transfer_to_proto, transferred_from_proto, vote_request_to_proto, vote_response_from_proto,
-};
-use super::{Credentials, Lane, Pool};
+use super::message::{transfer_to_proto, transferred_from_proto, vote_response_from_proto};
+use super::{Credentials, Lane, Pool, Voters};
 use crate::consensus::types::TypeConfig;
 
 pub(super) type RpcError = RPCError<TypeConfig>;
@@ -23,6 +21,7 @@ pub(super) type RpcError = RPCError<TypeConfig>;
 /// Makes the clients the consensus library asks for.
 pub(crate) struct NetworkFactory {
     pub(crate) pool: Pool,
+    pub(crate) voters: Voters,
     pub(crate) credentials: Credentials,
     /// Silence after which an append stream with something in flight is given up. An fsync of the
     /// follower may take that long; the connection itself is watched by pings.
@@ -37,6 +36,7 @@ pub(crate) struct Network {
     pub(super) address: String,
     pub(super) lane: Lane,
     pub(super) pool: Pool,
+    voters: Voters,
     pub(super) credentials: Credentials,
     pub(super) append_idle: Duration,
     pub(super) snapshot_bytes_per_second: u64,
@@ -51,6 +51,7 @@ impl NetworkFactory {
             address: node.addr.clone(),
             lane,
             pool: self.pool.clone(),
+            voters: self.voters.clone(),
             credentials: self.credentials.clone(),
             append_idle: self.append_idle,
             snapshot_bytes_per_second: self.snapshot_bytes_per_second,
@@ -111,7 +112,7 @@ impl NetVote<TypeConfig> for Network {
         let mut client = self.client(Lane::Control)?;
         let request = self
             .credentials
-            .request(self.target, vote_request_to_proto(&request));
+            .request(self.target, self.voters.encode(&request));
         let response = self.call(option.soft_ttl(), client.vote(request)).await?;
         vote_response_from_proto(&response).map_err(|error| self.unreachable(error))
     }
@@ -124,7 +125,7 @@ impl NetVote<TypeConfig> for Network {
         let mut client = self.client(Lane::Control)?;
         let request = self
             .credentials
-            .request(self.target, vote_request_to_proto(&request));
+            .request(self.target, self.voters.encode(&request));
         let response = self
             .call(option.soft_ttl(), client.pre_vote(request))
             .await?;

@@ -81,6 +81,7 @@ pub(super) fn vote_request_to_proto(request: &VoteRequest<TypeConfig>) -> RaftVo
         vote: Some(vote_to_proto(&request.vote)),
         last_log_id: id_to_proto(request.last_log_id.as_ref()),
         leadership_transfer: request.leadership_transfer,
+        ..RaftVoteRequest::default()
     }
 }
 

@@ -7,9 +7,10 @@ use std::time::Duration;
 use fleet_proto::internal::raft_server::Raft as RaftRpc;
 use fleet_proto::internal::raft_snapshot_part::Part;
 use fleet_proto::internal::{
-    RaftAppendRequest, RaftAppendResponse, RaftProposeRequest, RaftProposeResponse,
-    RaftReadIndexRequest, RaftReadIndexResponse, RaftSnapshotPart, RaftSnapshotResponse,
-    RaftTransferRequest, RaftTransferResponse, RaftVoteRequest, RaftVoteResponse,
+    RaftAppendRequest, RaftAppendResponse, RaftFetchSnapshotRequest, RaftProposeRequest,
+    RaftProposeResponse, RaftReadIndexRequest, RaftReadIndexResponse, RaftSnapshotPart,
+    RaftSnapshotResponse, RaftStateHashRequest, RaftStateHashResponse, RaftTransferRequest,
+    RaftTransferResponse, RaftVoteRequest, RaftVoteResponse,
 };
 use futures::{Stream, StreamExt};
 use openraft::Snapshot;
@@ -26,9 +27,10 @@ use super::message::{
 use crate::consensus::codec::{DecodeError, vote_required, vote_to_proto};
 use crate::consensus::forward;
 use crate::consensus::handle::Handle;
-use crate::consensus::snapshot::{Incoming, SnapshotError};
+use crate::consensus::snapshot::{Incoming, SnapshotDir, SnapshotError};
 use crate::consensus::types::{TypeConfig, Vote};
 use crate::consensus::vigil::Vigil;
+use crate::consensus::{divergence, repair};
 
 /// Longest silence within a snapshot that is being received. A sender that paces itself is never
 /// silent for that long.
@@ -69,34 +71,33 @@ impl Service {
             None => Ok(()),
         }
     }
+}
 
-    /// Receives the file: everything but its use.
-    async fn receive(
-        &self,
-        mut parts: Streaming<RaftSnapshotPart>,
-    ) -> Result<(Vote, Snapshotted), Status> {
-        let Some(Part::Start(start)) = next_part(&mut parts).await? else {
-            return Err(Status::invalid_argument("a snapshot begins with its start"));
-        };
-        let vote = vote_required(start.vote.as_ref(), "RaftSnapshotStart").map_err(malformed)?;
-        let dir = &self.handle.core().snapshots;
-        let mut incoming = Incoming::start(dir, start.length).map_err(unusable)?;
-        loop {
-            match next_part(&mut parts).await? {
-                Some(Part::Data(bytes)) => {
-                    incoming = blocking(move || {
-                        incoming.write(&bytes)?;
-                        Ok(incoming)
-                    })
-                    .await?;
-                }
-                Some(Part::End(end)) => {
-                    let (meta, snapshot) = blocking(move || incoming.finish(&end.sha256)).await?;
-                    return Ok((vote, Snapshot { meta, snapshot }));
-                }
-                Some(Part::Start(_)) => return Err(Status::invalid_argument("a second start")),
-                None => return Err(Status::aborted("the snapshot ended early")),
+/// Receives a snapshot into a temporary file and verifies it.
+pub(crate) async fn receive_snapshot(
+    dir: &SnapshotDir,
+    mut parts: Streaming<RaftSnapshotPart>,
+) -> Result<(Vote, Snapshotted), Status> {
+    let Some(Part::Start(start)) = next_part(&mut parts).await? else {
+        return Err(Status::invalid_argument("a snapshot begins with its start"));
+    };
+    let vote = vote_required(start.vote.as_ref(), "RaftSnapshotStart").map_err(malformed)?;
+    let mut incoming = Incoming::start(dir, start.length).map_err(unusable)?;
+    loop {
+        match next_part(&mut parts).await? {
+            Some(Part::Data(bytes)) => {
+                incoming = blocking(move || {
+                    incoming.write(&bytes)?;
+                    Ok(incoming)
+                })
+                .await?;
             }
+            Some(Part::End(end)) => {
+                let (meta, snapshot) = blocking(move || incoming.finish(&end.sha256)).await?;
+                return Ok((vote, Snapshot { meta, snapshot }));
+            }
+            Some(Part::Start(_)) => return Err(Status::invalid_argument("a second start")),
+            None => return Err(Status::aborted("the snapshot ended early")),
         }
     }
 }
@@ -139,6 +140,9 @@ impl RaftRpc for Service {
         request: Request<RaftVoteRequest>,
     ) -> Result<Response<RaftVoteResponse>, Status> {
         let (caller, request) = self.accept_from(request)?;
+        if !repair::may_vote(&self.handle, &request).await {
+            return Err(Status::unavailable("this node's log is being repaired"));
+        }
         let request = vote_request_from_proto(&request).map_err(malformed)?;
         let asked = request.vote;
         let mut granted = self.granted.lock().await;
@@ -155,14 +159,17 @@ impl RaftRpc for Service {
         &self,
         request: Request<RaftVoteRequest>,
     ) -> Result<Response<RaftVoteResponse>, Status> {
-        let request = vote_request_from_proto(&self.accept(request)?).map_err(malformed)?;
-        let response = self
+        let message = self.accept(request)?;
+        let request = vote_request_from_proto(&message).map_err(malformed)?;
+        let mut response = self
             .handle
             .core()
             .raft
             .pre_vote(request)
             .await
             .map_err(stopped)?;
+        response.vote_granted =
+            response.vote_granted && repair::may_vote(&self.handle, &message).await;
         Ok(Response::new(vote_response_to_proto(&response)))
     }
 
@@ -171,6 +178,11 @@ impl RaftRpc for Service {
         request: Request<RaftTransferRequest>,
     ) -> Result<Response<RaftTransferResponse>, Status> {
         let request = transfer_from_proto(&self.accept(request)?).map_err(malformed)?;
+        if *request.to_node_id() == self.handle.node_id() && !self.handle.may_lead() {
+            return Err(Status::unavailable(
+                "this node is being repaired and cannot lead",
+            ));
+        }
         let raft = &self.handle.core().raft;
         let response = raft
             .handle_transfer_leader(request)
@@ -188,7 +200,7 @@ impl RaftRpc for Service {
             .receiving
             .try_acquire()
             .map_err(|_| Status::resource_exhausted("another snapshot is being received"))?;
-        let (vote, snapshot) = self.receive(parts).await?;
+        let (vote, snapshot) = receive_snapshot(&self.handle.core().snapshots, parts).await?;
         let raft = &self.handle.core().raft;
         let response = raft
             .install_full_snapshot(vote, snapshot)
@@ -197,6 +209,28 @@ impl RaftRpc for Service {
         Ok(Response::new(RaftSnapshotResponse {
             vote: Some(vote_to_proto(&response.vote)),
         }))
+    }
+
+    async fn state_hash(
+        &self,
+        request: Request<RaftStateHashRequest>,
+    ) -> Result<Response<RaftStateHashResponse>, Status> {
+        let sha256 = divergence::answer_hash(&self.handle, self.accept(request)?).await;
+        Ok(Response::new(RaftStateHashResponse { sha256 }))
+    }
+
+    type FetchSnapshotStream = Pin<Box<dyn Stream<Item = Result<RaftSnapshotPart, Status>> + Send>>;
+
+    async fn fetch_snapshot(
+        &self,
+        request: Request<RaftFetchSnapshotRequest>,
+    ) -> Result<Response<Self::FetchSnapshotStream>, Status> {
+        let index = self.accept(request)?.index;
+        let file = divergence::answer_fetch(&self.handle, index).await?;
+        // The receiver ignores the vote: the sender does not have to be the leader.
+        let rate = self.handle.core().snapshot_bytes_per_second;
+        let parts = super::snapshot::parts(&Vote::new(0, 0), file, rate);
+        Ok(Response::new(Box::pin(parts.map(Ok))))
     }
 
     async fn propose(

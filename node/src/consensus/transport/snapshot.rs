@@ -66,11 +66,11 @@ impl NetSnapshot<TypeConfig> for Network {
 
 /// The messages of one transfer, paced. A file that cannot be read ends the stream early, which the
 /// receiver notices: there is no end message then.
-fn parts(
+pub(super) fn parts(
     vote: &Vote,
     file: SnapshotFile,
     bytes_per_second: u64,
-) -> impl Stream<Item = RaftSnapshotPart> + Send + 'static {
+) -> impl Stream<Item = RaftSnapshotPart> + Send + use<> {
     let start = RaftSnapshotStart {
         vote: Some(vote_to_proto(vote)),
         length: file.length,

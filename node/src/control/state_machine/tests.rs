@@ -1,6 +1,11 @@
 #![allow(clippy::unwrap_used)]
 
-use fleet_model::{Command, Detail, ids::RequestId};
+use fleet_model::{
+    Command, Detail,
+    ids::{AppName, EnvironmentName, RequestId},
+};
+use fleet_proto::stored::CommandEnvelope;
+use prost::Message as _;
 
 use super::*;
 
@@ -25,7 +30,9 @@ fn create_app(name: &str, request: Option<&str>) -> Bytes {
 fn a_batch_is_published_once_and_as_a_whole() {
     let (mut machine, receiver) = Machine::new();
     let (shop, blog) = (create_app("shop", None), create_app("blog", None));
-    let answers = machine.apply(&[committed(4, &shop), committed(7, &blog)]);
+    let answers = machine
+        .apply(&[committed(4, &shop), committed(7, &blog)])
+        .unwrap();
     assert_eq!(answers.len(), 2);
     assert!(receiver.has_changed().unwrap());
     let state = receiver.borrow().clone();
@@ -39,25 +46,54 @@ fn a_batch_is_published_once_and_as_a_whole() {
 fn a_retry_is_answered_as_the_first_time_even_after_a_restore() {
     let (mut machine, _receiver) = Machine::new();
     let shop = create_app("shop", Some("r1"));
-    let first = machine.apply(&[committed(4, &shop)]);
+    let first = machine.apply(&[committed(4, &shop)]).unwrap();
     let mut body = Vec::new();
     machine.view().write(&mut body).unwrap();
 
     let (mut restored, receiver) = Machine::new();
     restored.restore(&mut body.as_slice()).unwrap();
     assert_eq!(*receiver.borrow(), machine.state);
-    assert_eq!(restored.apply(&[committed(9, &shop)]), first);
+    assert_eq!(restored.apply(&[committed(9, &shop)]).unwrap(), first);
 }
 
 #[test]
-fn what_cannot_be_read_is_refused_and_changes_nothing_but_the_index() {
+fn an_entry_that_cannot_be_decoded_is_not_skipped() {
+    let shop = create_app("shop", None);
+    let envelope = CommandEnvelope::decode(shop.clone()).unwrap();
+    let newer = CommandEnvelope {
+        version: 99,
+        ..envelope.clone()
+    };
+    // An unknown variant of a oneof is decoded as none.
+    let unknown = CommandEnvelope {
+        command: None,
+        ..envelope
+    };
+    for payload in [
+        vec![0xff, 0xff],
+        newer.encode_to_vec(),
+        unknown.encode_to_vec(),
+    ] {
+        let (mut machine, receiver) = Machine::new();
+        let batch = [committed(5, &payload), committed(6, &shop)];
+        assert_eq!(machine.apply(&batch).unwrap_err().index, 5);
+        assert_eq!(*receiver.borrow(), State::genesis());
+    }
+}
+
+#[test]
+fn an_invalid_value_is_rejected_and_changes_nothing_but_the_index() {
     let (mut machine, receiver) = Machine::new();
     let before = machine.state.clone();
-    let answers = machine.apply(&[committed(5, b"\xff\xff"), committed(6, b"")]);
-    for answer in &answers {
-        let rejection = codec::decode_answer(answer).unwrap().unwrap_err();
-        assert_eq!(rejection.code, Code::InvalidValue);
-    }
+    let command = Command::SetDefaultEnvironment {
+        app: AppName::parse("shop").unwrap(),
+        environment: EnvironmentName::parse("prod").unwrap(),
+    };
+    let mut payload = codec::encode_command(None, "ada", &command).to_vec();
+    *payload.last_mut().unwrap() = b'!';
+    let answers = machine.apply(&[committed(6, &payload)]).unwrap();
+    let rejection = codec::decode_answer(&answers[0]).unwrap().unwrap_err();
+    assert_eq!(rejection.code, Code::InvalidValue);
     let mut expected = before;
     expected.index = 6;
     expected.now = Time(6_000);
@@ -69,7 +105,9 @@ fn a_view_does_not_see_what_is_applied_after_it() {
     let (mut machine, _receiver) = Machine::new();
     let view = machine.view();
     let before = machine.state.clone();
-    machine.apply(&[committed(4, &create_app("shop", None))]);
+    machine
+        .apply(&[committed(4, &create_app("shop", None))])
+        .unwrap();
     let mut body = Vec::new();
     view.write(&mut body).unwrap();
     assert_eq!(codec::read_state(&mut body.as_slice()).unwrap(), before);
@@ -78,7 +116,9 @@ fn a_view_does_not_see_what_is_applied_after_it() {
 #[test]
 fn a_damaged_snapshot_leaves_the_state_untouched() {
     let (mut machine, receiver) = Machine::new();
-    machine.apply(&[committed(4, &create_app("shop", None))]);
+    machine
+        .apply(&[committed(4, &create_app("shop", None))])
+        .unwrap();
     let mut body = Vec::new();
     machine.view().write(&mut body).unwrap();
     let before = receiver.borrow().clone();

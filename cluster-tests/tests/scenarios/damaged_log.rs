@@ -1,0 +1,171 @@
+//! The Raft log is damaged or altered on disk while its node is off.
+
+use std::fs;
+use std::time::Instant;
+
+use anyhow::{Result, ensure};
+use fleet_cluster_tests::cli::Cli;
+use fleet_cluster_tests::cluster::Cluster;
+use fleet_cluster_tests::node::Node;
+use fleet_cluster_tests::{faults, wait};
+
+/// Sizes in RocksDB's write-ahead log. A header is a checksum (4 bytes), a length (2) and a type (1).
+const BLOCK: usize = 32 * 1024;
+const HEADER: usize = 7;
+
+const WORD: &[u8] = b"original";
+/// Contains the word twice, because a block boundary may split one.
+const VICTIM: &str = "VICTIM=original-original";
+
+#[derive(Clone, Copy, PartialEq)]
+enum Checksum {
+    Broken,
+    Valid,
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn damaged_and_diverged_replicas_are_repaired_by_the_others() -> Result<()> {
+    for (fault, checksum, logged) in [
+        (
+            "damaged log on one node",
+            Checksum::Broken,
+            "the raft log was damaged",
+        ),
+        (
+            "diverged state",
+            Checksum::Valid,
+            "restarting with a snapshot",
+        ),
+    ] {
+        let mut cluster = prepared().await?;
+        let index = cluster.leader().await?;
+        faults::power_off(&cluster.nodes[index]).await?;
+        alter(&cluster.nodes[index], checksum)?;
+        let began = Instant::now();
+        cluster.nodes[index].start().await?;
+        let log = cluster.nodes[index].dir.join("logs/control/current");
+        wait::until_true(logged, async || {
+            fs::read_to_string(&log).is_ok_and(|text| text.contains(logged))
+        })
+        .await?;
+        cluster.agreed_state(3).await?;
+        let variables = variables(&cluster.cli_to(&[index])).await?;
+        println!("recovery: {fault}: {:.1} s", began.elapsed().as_secs_f64());
+        ensure!(variables.contains(VICTIM), "{variables}");
+        cluster.end()?;
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn recover_reports_entries_that_every_node_lost() -> Result<()> {
+    let mut cluster = prepared().await?;
+    let applied = cluster.api(0)?.status().await?.applied_index;
+    wait::until_true("the durable marks", async || {
+        cluster
+            .nodes
+            .iter()
+            .all(|node| marked(node) >= Some(applied))
+    })
+    .await?;
+    for node in &cluster.nodes {
+        faults::power_off(node).await?;
+    }
+    let began = Instant::now();
+    for node in &mut cluster.nodes {
+        alter(node, Checksum::Broken)?;
+        node.start().await?;
+    }
+    for index in 0..3 {
+        wait::until("the damage to be reported", wait::GENEROUS, async || {
+            let status = cluster.api(index)?.status().await?;
+            let reported = status.problems.concat().contains("log was damaged");
+            ensure!(reported && status.leader_id == 0, "{status:?}");
+            Ok(())
+        })
+        .await?;
+    }
+    let cli = cluster.local(&cluster.nodes[0]);
+    let recover = [
+        "cluster",
+        "recover",
+        "--from",
+        "this-node",
+        "--no-confirm",
+        "-o",
+        "json",
+    ];
+    let report: serde_json::Value = serde_json::from_str(&cli.ok(&recover).await?.stdout)?;
+    ensure!(
+        report["damage"]["lost_entries"].as_u64() >= Some(1),
+        "{report}"
+    );
+    let variables = variables(&cluster.cli_to(&[0])).await?;
+    let seconds = began.elapsed().as_secs_f64();
+    println!("recovery: damaged log on all nodes, with cluster recover: {seconds:.1} s");
+    ensure!(
+        variables.contains("KEPT=1") && !variables.contains("VICTIM"),
+        "{variables}"
+    );
+    cluster.end()
+}
+
+async fn prepared() -> Result<Cluster> {
+    let cluster = Cluster::start(3).await?;
+    cluster.cli.ok(&["apps", "create", "shop"]).await?;
+    for pair in ["KEPT=1", VICTIM] {
+        cluster.cli.ok(&["env", "set", pair, "-a", "shop"]).await?;
+    }
+    cluster.agreed_state(3).await?;
+    Ok(cluster)
+}
+
+async fn variables(cli: &Cli) -> Result<String> {
+    wait::until("the variables", wait::GENEROUS, async || {
+        Ok(cli.ok(&["env", "-a", "shop"]).await?.stdout)
+    })
+    .await
+}
+
+/// The highest index in the two slots of the durable mark.
+fn marked(node: &Node) -> Option<u64> {
+    let bytes = fs::read(node.dir.join("raft/durable-mark")).ok()?;
+    let indexes = bytes
+        .chunks_exact(64)
+        .filter_map(|slot| slot[8..16].try_into().ok());
+    indexes.map(u64::from_le_bytes).max()
+}
+
+/// Changes the value of [`VICTIM`] in the node's write-ahead log.
+fn alter(node: &Node, checksum: Checksum) -> Result<()> {
+    let mut altered = false;
+    for entry in fs::read_dir(node.dir.join("raft"))? {
+        let path = entry?.path();
+        if path.extension().is_some_and(|extension| extension == "log") {
+            let mut bytes = fs::read(&path)?;
+            altered |= bytes
+                .chunks_mut(BLOCK)
+                .any(|block| alter_block(block, checksum).is_some());
+            fs::write(path, bytes)?;
+        }
+    }
+    ensure!(altered, "{VICTIM} is not in the log of {}", node.name);
+    Ok(())
+}
+
+fn alter_block(mut block: &mut [u8], checksum: Checksum) -> Option<()> {
+    loop {
+        let length = u16::from_le_bytes(block.get(4..6)?.try_into().ok()?);
+        let (record, rest) = block.split_at_mut_checked(HEADER + usize::from(length))?;
+        if let Some(at) = record.windows(WORD.len()).position(|text| text == WORD) {
+            record[at] = b'X';
+            if checksum == Checksum::Valid {
+                let sum = crc32c::crc32c(&record[HEADER - 1..]);
+                let masked = sum.rotate_right(15).wrapping_add(0xa282_ead8);
+                record[..4].copy_from_slice(&masked.to_le_bytes());
+            }
+            return Some(());
+        }
+        block = rest;
+    }
+}

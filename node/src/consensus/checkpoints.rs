@@ -1,0 +1,83 @@
+//! Recent states, kept so that replicas can be compared at the same index.
+//!
+//! Replicas of a quiet cluster meet at the latest index. Under load they apply different batches, so
+//! each of them also ends a batch at every multiple of [`INTERVAL`] and keeps that state.
+
+use std::collections::VecDeque;
+use std::io;
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+
+use bytes::Bytes;
+use sha2::{Digest, Sha256};
+
+use super::machine::SnapshotView;
+
+/// Also the largest batch, which bounds how long readers wait for a new state.
+const INTERVAL: u64 = 512;
+const KEPT: usize = 4;
+
+/// Whether every replica keeps its state at `index`.
+pub(super) fn is_common(index: u64) -> bool {
+    index.is_multiple_of(INTERVAL)
+}
+
+/// The state after one entry.
+pub(super) struct Checkpoint {
+    pub(super) index: u64,
+    view: Box<dyn SnapshotView>,
+    hash: OnceLock<Option<Bytes>>,
+}
+
+impl Checkpoint {
+    /// SHA-256 of the state, computed on first use.
+    pub(super) async fn hash(self: Arc<Self>) -> Option<Bytes> {
+        let hashed = tokio::task::spawn_blocking(move || {
+            let compute = || {
+                let mut hasher = Hasher(Sha256::new());
+                self.view.write(&mut hasher).ok()?;
+                Some(Bytes::copy_from_slice(&hasher.0.finalize()))
+            };
+            self.hash.get_or_init(compute).clone()
+        });
+        hashed.await.ok()?
+    }
+}
+
+/// The latest state and the common ones before it, newest first. Clones share them.
+#[derive(Clone, Default)]
+pub(super) struct Checkpoints(Arc<Mutex<VecDeque<Arc<Checkpoint>>>>);
+
+impl Checkpoints {
+    pub(super) fn record(&self, index: u64, view: Box<dyn SnapshotView>) {
+        let mut kept = self.lock();
+        kept.retain(|checkpoint| is_common(checkpoint.index));
+        let hash = OnceLock::new();
+        kept.push_front(Arc::new(Checkpoint { index, view, hash }));
+        kept.truncate(KEPT);
+    }
+
+    /// The newest checkpoint whose index is accepted.
+    pub(super) fn find(&self, accept: impl Fn(u64) -> bool) -> Option<Arc<Checkpoint>> {
+        self.lock()
+            .iter()
+            .find(|checkpoint| accept(checkpoint.index))
+            .cloned()
+    }
+
+    fn lock(&self) -> MutexGuard<'_, VecDeque<Arc<Checkpoint>>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+struct Hasher(Sha256);
+
+impl io::Write for Hasher {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0.update(bytes);
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}

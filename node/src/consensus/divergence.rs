@@ -1,0 +1,236 @@
+//! Compares this replica's state with those of the voters, and replaces it if a majority differs.
+//!
+//! Every replica checks itself, so a leader is not trusted more than a follower. A diverged replica
+//! keeps its log and its vote, and still counts for the quorum.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use fleet_proto::internal::{RaftFetchSnapshotRequest, RaftStateHashRequest};
+use futures::future::join_all;
+use tokio::time::{sleep, timeout};
+use tonic::Status;
+
+use super::checkpoints::{self, Checkpoint};
+use super::snapshot::SnapshotFile;
+use super::transport::{Lane, receive_snapshot};
+use super::{Fault, Handle};
+
+/// The pause between comparisons starts short, because a state is most likely to diverge when it is
+/// loaded from disk, and doubles.
+const FIRST_PAUSE: Duration = Duration::from_secs(1);
+const LONGEST_PAUSE: Duration = Duration::from_secs(30);
+/// For another node to hash its state.
+const HASH_TIMEOUT: Duration = Duration::from_secs(10);
+/// For another node to write a snapshot, and for this one to apply the log up to it.
+const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(60);
+
+#[derive(Debug, PartialEq, Eq)]
+enum Verdict {
+    /// A majority of the voters has this replica's hash.
+    Confirmed,
+    /// These voters are a majority and share another hash.
+    Outvoted(Vec<u64>),
+    /// There is no majority, and this voter has another hash.
+    Disputed(u64),
+    /// Too few voters returned a hash.
+    Unknown,
+}
+
+/// Returns when the state has diverged and its replacement is on disk.
+pub(super) async fn run(handle: &Handle) {
+    let mut pause = FIRST_PAUSE;
+    let mut confirmed = 0;
+    loop {
+        sleep(pause).await;
+        pause = LONGEST_PAUSE.min(pause * 2);
+        let choices: [fn(u64) -> bool; 2] = [|_| true, checkpoints::is_common];
+        for accept in choices {
+            let checkpoints = &handle.core().checkpoints;
+            let Some(checkpoint) = checkpoints.find(|index| index > confirmed && accept(index))
+            else {
+                break;
+            };
+            let index = checkpoint.index;
+            match compare(handle, checkpoint).await {
+                Verdict::Unknown => continue,
+                Verdict::Confirmed => {
+                    confirmed = index;
+                    handle.set_fault(None);
+                }
+                Verdict::Disputed(node) => handle.set_fault(Some(Fault::Disputed { index, node })),
+                Verdict::Outvoted(majority) => return replace(handle, index, &majority).await,
+            }
+            break;
+        }
+    }
+}
+
+async fn compare(handle: &Handle, checkpoint: Arc<Checkpoint>) -> Verdict {
+    let voters = handle.members().voters;
+    let (own_id, index) = (handle.node_id(), checkpoint.index);
+    if voters.keys().eq([&own_id]) {
+        return Verdict::Confirmed;
+    }
+    let others = voters.iter().filter(|(id, _)| **id != own_id);
+    let asked = others
+        .map(|(id, address)| async move { Some((*id, ask(handle, *id, address, index).await?)) });
+    let mut hashes: BTreeMap<_, _> = join_all(asked).await.into_iter().flatten().collect();
+    if hashes.is_empty() {
+        return Verdict::Unknown;
+    }
+    let Some(own) = checkpoint.hash().await else {
+        return Verdict::Unknown;
+    };
+    if voters.contains_key(&own_id) {
+        hashes.insert(own_id, own.clone());
+    }
+    judge(&own, &hashes, voters.len())
+}
+
+fn judge<H: Eq>(own: &H, hashes: &BTreeMap<u64, H>, voters: usize) -> Verdict {
+    for hash in hashes.values() {
+        let equal: Vec<u64> = hashes
+            .keys()
+            .copied()
+            .filter(|id| hashes[id] == *hash)
+            .collect();
+        if equal.len() > voters / 2 {
+            return if hash == own {
+                Verdict::Confirmed
+            } else {
+                Verdict::Outvoted(equal)
+            };
+        }
+    }
+    let other = hashes.iter().find(|(_, hash)| *hash != own);
+    other.map_or(Verdict::Unknown, |(id, _)| Verdict::Disputed(*id))
+}
+
+async fn ask(handle: &Handle, node: u64, address: &str, index: u64) -> Option<Bytes> {
+    let core = handle.core();
+    let mut client = core.pool.client(node, address, Lane::Control).ok()?;
+    let request = RaftStateHashRequest {
+        index,
+        state_format: core.state_format,
+    };
+    let call = client.state_hash(core.credentials.request(node, request));
+    timeout(HASH_TIMEOUT, call)
+        .await
+        .ok()?
+        .ok()?
+        .into_inner()
+        .sha256
+}
+
+/// Gives up leadership and fetches a snapshot from the nodes of `majority` in turn.
+async fn replace(handle: &Handle, index: u64, majority: &[u64]) {
+    handle.set_fault(Some(Fault::Diverged { index }));
+    let mut pause = FIRST_PAUSE;
+    for &node in majority.iter().cycle() {
+        let leads = handle.leadership().borrow().is_self;
+        if leads && let Err(error) = handle.transfer_leader(node).await {
+            tracing::warn!(node, %error, "cannot transfer leadership");
+        }
+        match fetch(handle, node).await {
+            Ok(()) => return handle.set_fault(Some(Fault::Replaced { index, node })),
+            Err(error) => tracing::warn!(node, %error, "cannot fetch a snapshot"),
+        }
+        sleep(pause).await;
+        pause = LONGEST_PAUSE.min(pause * 2);
+    }
+}
+
+async fn fetch(handle: &Handle, node: u64) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
+    let core = handle.core();
+    let address = handle
+        .members()
+        .voters
+        .remove(&node)
+        .ok_or("it is no longer a voter")?;
+    let mut client = core.pool.client(node, &address, Lane::Snapshot)?;
+    let index = *core.applied.borrow();
+    let call = client.fetch_snapshot(
+        core.credentials
+            .request(node, RaftFetchSnapshotRequest { index }),
+    );
+    let parts = timeout(SNAPSHOT_TIMEOUT, call).await??.into_inner();
+    let (_, received) = receive_snapshot(&core.snapshots, parts).await?;
+    let end = received.meta.last_log_id.map_or(0, |id| id.index);
+    // The local log must not conflict with the snapshot when the next start loads both.
+    if let Err(error) = handle.wait_applied(end, SNAPSHOT_TIMEOUT).await {
+        std::fs::remove_file(&received.snapshot.path)?;
+        return Err(error.into());
+    }
+    let snapshots = core.snapshots.clone();
+    tokio::task::spawn_blocking(move || snapshots.adopt(&received.meta, &received.snapshot))
+        .await??;
+    if handle.snapshot_index() != Some(end) {
+        return Err("this node has written a newer snapshot meanwhile".into());
+    }
+    Ok(())
+}
+
+/// This replica's hash, if it is comparable with that of the caller.
+pub(super) async fn answer_hash(handle: &Handle, request: RaftStateHashRequest) -> Option<Bytes> {
+    let core = handle.core();
+    if request.state_format != core.state_format {
+        return None;
+    }
+    handle
+        .wait_applied(request.index, core.timers.election_min)
+        .await
+        .ok()?;
+    core.checkpoints
+        .find(|index| index == request.index)?
+        .hash()
+        .await
+}
+
+/// A snapshot that includes the entry at `index`; writes one if necessary.
+pub(super) async fn answer_fetch(handle: &Handle, index: u64) -> Result<SnapshotFile, Status> {
+    let core = handle.core();
+    if handle.has_diverged() {
+        return Err(Status::failed_precondition(
+            "this node's state has diverged",
+        ));
+    }
+    let applied = handle.wait_applied(index, SNAPSHOT_TIMEOUT).await;
+    applied.map_err(|error| Status::unavailable(error.to_string()))?;
+    // The library ignores the trigger while it writes an older snapshot. The caller's deadline ends
+    // the loop.
+    while handle.snapshot_index() < Some(index) {
+        handle.trigger_snapshot().await;
+        sleep(core.timers.election_min).await;
+    }
+    let current = core.snapshots.current().map(|(_, file)| file);
+    current.ok_or_else(|| Status::unavailable("this node has no snapshot"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_majority_of_all_voters_decides() {
+        for (hashes, voters, expected) in [
+            ("aab", 3, Verdict::Confirmed),
+            ("aa", 3, Verdict::Confirmed),
+            ("abb", 3, Verdict::Outvoted(vec![2, 3])),
+            ("b", 1, Verdict::Outvoted(vec![1])),
+            ("abb", 5, Verdict::Disputed(2)),
+            ("aabb", 4, Verdict::Disputed(3)),
+            ("abc", 3, Verdict::Disputed(2)),
+            ("aa", 5, Verdict::Unknown),
+        ] {
+            let by_node = (1..).zip(hashes.chars()).collect();
+            assert_eq!(
+                judge(&'a', &by_node, voters),
+                expected,
+                "{hashes} of {voters}"
+            );
+        }
+    }
+}

@@ -1,0 +1,160 @@
+//! Detects a damaged store at start and rebuilds it from its intact prefix.
+//!
+//! The damaged files are hard-linked into a subdirectory, and a new database is written in their
+//! place. The store's own directory is not renamed, because it may be a mount point. While the
+//! subdirectory is called [`REBUILDING`], the new database is incomplete and a start repeats the work.
+
+mod prefix;
+
+use std::fs::{self, File};
+use std::io;
+use std::path::{Path, PathBuf};
+
+use fleet_proto::stored::RaftRepair;
+
+use super::log_store::{self, LogIo, Mark, MetaKey, Op, Rocks};
+use super::open::{failed, open_snapshots};
+use super::types::Vote;
+use super::{OpenError, Options, codec, identity};
+pub(super) use prefix::Prefix;
+
+const LINKING: &str = "linking";
+const REBUILDING: &str = "rebuilding";
+/// The files as they were before the last repair.
+const DAMAGED: &str = "damaged";
+
+/// Opens the store, after rebuilding it if necessary.
+pub(super) fn open(options: &Options) -> Result<Rocks, OpenError> {
+    let io_failed = |error| failed(options, error);
+    let source = source(options)?;
+    if source == options.dir {
+        let error = match open_intact(options) {
+            Err(
+                error @ (OpenError::Corrupt { .. }
+                | OpenError::LostTail { .. }
+                | OpenError::NoSnapshot { .. }),
+            ) => error,
+            other => return other,
+        };
+        // Nothing is changed unless the rest is readable and belongs to this node.
+        Prefix::read(options, &source)?;
+        if Rocks::mark_in(&source).map_err(io_failed)?.term == 0 {
+            return Err(OpenError::Unrepairable(Box::new(error)));
+        }
+        tracing::error!(%error, "rebuilding the raft log from its intact part");
+        link_files(&options.dir).map_err(io_failed)?;
+    }
+    let source = options.dir.join(REBUILDING);
+    let prefix = Prefix::read(options, &source)?;
+    rebuild(options, &prefix).map_err(io_failed)?;
+    // Without a purge point, this sets damaged snapshots aside.
+    open_snapshots(options, None)?;
+    replace_directory(&options.dir, REBUILDING, DAMAGED).map_err(io_failed)?;
+    open_intact(options)
+}
+
+/// The longest intact prefix of this node's log. Changes nothing.
+pub(super) fn longest_prefix(options: &Options) -> Result<Prefix, OpenError> {
+    let current = Prefix::read(options, &source(options)?)?;
+    // The files from before the repair reach further if a missing snapshot has been put back.
+    if current.damage.is_some()
+        && let Ok(mut earlier) = Prefix::read(options, &options.dir.join(DAMAGED))
+        && earlier.last > current.last
+    {
+        earlier.term = earlier.term.max(current.term);
+        earlier.damage = current.damage;
+        earlier.lost = current.lost;
+        return Ok(earlier);
+    }
+    Ok(current)
+}
+
+/// The directory with the node's data.
+fn source(options: &Options) -> Result<PathBuf, OpenError> {
+    [options.dir.join(REBUILDING), options.dir.clone()]
+        .into_iter()
+        .find(|dir| Rocks::exists(dir))
+        .ok_or_else(|| identity::wiped(options))
+}
+
+fn open_intact(options: &Options) -> Result<Rocks, OpenError> {
+    let io_failed = |error| failed(options, error);
+    let rocks = Rocks::open(&options.dir, false).map_err(io_failed)?;
+    let found = log_store::survey(&rocks).map_err(io_failed)?;
+    identity::check_tail(&found, &options.dir)?;
+    identity::check(identity::read(&rocks).map_err(io_failed)?, options)?;
+    // RocksDB skips zeroed blocks of its write-ahead log silently, and verifies the checksums of a
+    // table only when it is read.
+    let purged = log_store::log_id(&rocks, MetaKey::Purged).map_err(io_failed)?;
+    prefix::scan(&rocks, purged, u64::MAX, |_| Ok(())).map_err(io_failed)?;
+    open_snapshots(options, found.purged_index)?;
+    Ok(rocks)
+}
+
+fn rebuild(options: &Options, prefix: &Prefix) -> io::Result<()> {
+    for file in files(&options.dir)? {
+        fs::remove_file(file.path())?;
+    }
+    let rocks = Rocks::open(&options.dir, true)?;
+    let repair = RaftRepair {
+        term: prefix.term,
+        reason: prefix
+            .damage
+            .clone()
+            .unwrap_or_else(|| "data before the snapshot is unreadable".to_owned()),
+        lost: prefix.lost,
+    };
+    // Above every vote that the node may have lost. No node has the id 0, so any candidate of the
+    // new term ranks higher.
+    let term = prefix.term + 1;
+    let vote = codec::vote_to_proto(&Vote::new(term, 0));
+    let mut ops = vec![
+        Op::PutMeta(MetaKey::Vote, codec::to_value(&vote)),
+        Op::PutMeta(MetaKey::Repair, codec::to_value(&repair)),
+    ];
+    for (key, id) in [
+        (MetaKey::Purged, prefix.snapshot_end()),
+        (MetaKey::Committed, prefix.committed),
+    ] {
+        ops.extend(id.map(|id| Op::PutMeta(key, codec::to_value(&codec::log_id_to_proto(&id)))));
+    }
+    rocks.write(ops)?;
+    identity::write(&rocks, &options.cluster_id, options.node_id)?;
+    prefix.for_each(|entry| {
+        let value = codec::to_value(&codec::entry_to_proto(&entry));
+        rocks.write(vec![Op::PutEntry(entry.log_id.index, value)])
+    })?;
+    rocks.sync()?;
+    let index = prefix.last_index();
+    rocks.write_mark(Mark { index, term })
+}
+
+fn link_files(dir: &Path) -> io::Result<()> {
+    let links = dir.join(LINKING);
+    remove_directory(&links)?;
+    fs::create_dir(&links)?;
+    for file in files(dir)? {
+        fs::hard_link(file.path(), links.join(file.file_name()))?;
+    }
+    File::open(&links)?.sync_all()?;
+    replace_directory(dir, LINKING, REBUILDING)
+}
+
+fn files(dir: &Path) -> io::Result<Vec<fs::DirEntry>> {
+    let mut entries = fs::read_dir(dir)?.collect::<io::Result<Vec<_>>>()?;
+    entries.retain(|entry| entry.path().is_file());
+    Ok(entries)
+}
+
+fn replace_directory(parent: &Path, from: &str, to: &str) -> io::Result<()> {
+    remove_directory(&parent.join(to))?;
+    fs::rename(parent.join(from), parent.join(to))?;
+    File::open(parent)?.sync_all()
+}
+
+fn remove_directory(dir: &Path) -> io::Result<()> {
+    match fs::remove_dir_all(dir) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        result => result,
+    }
+}

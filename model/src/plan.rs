@@ -120,7 +120,7 @@ pub fn plan(state: &State, load: &Load, now: Time) -> Plan {
     certificates::plan(state, &mut draft);
     acme::plan(state, &ingresses, &mut draft);
     // Rebalancing would keep trying to fill the nodes that placement avoids.
-    if load.full_disks.is_empty() {
+    if !disks::any_worker_full(state, &load.full_disks) {
         balance::plan(state, &mut draft);
     }
     scaling::plan(state, load, &ingresses, &mut draft);

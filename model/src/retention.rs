@@ -35,8 +35,11 @@ impl Retention {
         for build in state.builds.values() {
             apps.entry(&build.app).or_default().push(build);
         }
+        // A running step does not send the layers that any app had when it started.
+        let step_running = state.builds.values().any(|build| build.due().is_some());
         apps.into_values()
             .flat_map(|builds| self.expired_of_app(builds, &used))
+            .filter(|build| !step_running || build.layers.is_empty())
             .collect()
     }
 
@@ -46,8 +49,6 @@ impl Retention {
         used: &BTreeSet<&BuildId>,
     ) -> Vec<&'a Build> {
         builds.sort_by_cached_key(|build| Reverse(build.id.index()));
-        // A running step does not send the layers that the cluster had when it started.
-        let step_running = builds.iter().any(|build| build.due().is_some());
         let (mut kept, mut expired) = (0, Vec::new());
         for (newer, build) in builds.into_iter().enumerate() {
             if used.contains(&build.id) || build.status == BuildStatus::Running {
@@ -57,7 +58,7 @@ impl Retention {
             let wanted = newer < KEPT_BUILDS || !self.released.contains(&build.id);
             if wanted && kept < KEPT_BUILDS {
                 kept += 1;
-            } else if !step_running || build.layers.is_empty() {
+            } else {
                 expired.push(build);
             }
         }

@@ -104,6 +104,7 @@ fn layers_are_kept_while_a_step_runs() {
     add_layer(named(&mut fleet, "b1"));
     assert_eq!(expired(&mut Retention::default(), &fleet), ["b2", "b1"]);
     fleet.commit(source("step", 50));
+    named(&mut fleet, "step").app = crate::common::app("other");
     assert_eq!(expired(&mut Retention::default(), &fleet), ["b2"]);
 }
 

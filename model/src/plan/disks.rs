@@ -1,4 +1,4 @@
-//! Names full disks as a cause of waiting.
+//! How full disks affect a plan.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,8 +6,18 @@ use super::Draft;
 use crate::{
     State,
     ids::NodeId,
+    node::Role,
     report::{NodeName, Reason, Waiting},
+    time::Millis,
 };
+
+/// No event wakes the planner when space is freed.
+const RECHECK: Millis = Millis::seconds(5);
+
+pub(super) fn any_worker_full(state: &State, full_disks: &BTreeSet<NodeId>) -> bool {
+    let mut nodes = full_disks.iter().filter_map(|id| state.nodes.get(id));
+    nodes.any(|node| node.has(Role::Worker))
+}
 
 /// Adds one reason for each environment, and one for builds, whose progress needs disk space.
 pub(super) fn report(state: &State, full_disks: &BTreeSet<NodeId>, draft: &mut Draft) {
@@ -22,6 +32,7 @@ pub(super) fn report(state: &State, full_disks: &BTreeSet<NodeId>, draft: &mut D
     if nodes.is_empty() {
         return;
     }
+    draft.wake(draft.now.plus(RECHECK));
     let affected: BTreeMap<_, _> = draft
         .waiting
         .iter()

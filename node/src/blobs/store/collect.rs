@@ -8,7 +8,7 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use super::{Digest, Error, Object, Store, entries};
+use super::{Digest, Error, Object, Store, entries, touch};
 
 /// How long damaged bytes are kept for inspection: a long weekend and the days around it.
 pub const QUARANTINE_KEPT: Duration = Duration::from_secs(7 * 24 * 3600);
@@ -81,6 +81,8 @@ impl Store {
 /// Whether `path` is still there and was last touched more than `age` before `now`.
 pub(super) fn aged(path: &Path, age: Duration, now: SystemTime) -> Result<bool, Error> {
     match fs::metadata(path).and_then(|found| found.modified()) {
+        // Written under a clock that was ahead: its age starts now.
+        Ok(touched) if touched > now + age => touch(path).map(|()| false),
         Ok(touched) => Ok(now.duration_since(touched).is_ok_and(|since| since > age)),
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(false),
         Err(error) => Err(Error::io("look at", path)(error)),

@@ -227,3 +227,14 @@ fn nothing_is_collected_during_a_pause() {
     drop(pause);
     assert!(store.remove_aged(&digest, HOUR, later).unwrap());
 }
+
+#[test]
+fn an_object_from_the_future_is_kept_for_one_more_grace() {
+    let (_dir, store) = store();
+    let digest = store.put(&b"unused"[..]).unwrap().digest;
+    let now = SystemTime::now();
+    let file = File::open(store.path(&digest)).unwrap();
+    file.set_modified(now + 720 * HOUR).unwrap();
+    assert!(!store.remove_aged(&digest, HOUR, now).unwrap());
+    assert!(store.remove_aged(&digest, HOUR, now + 2 * HOUR).unwrap());
+}

@@ -70,7 +70,7 @@ struct Candidate<'a> {
 
 type Filter = (fn(&Candidate<'_>) -> bool, &'static str);
 
-const FILTERS: [Filter; 11] = [
+const FILTERS: [Filter; 12] = [
     (|c| c.node.has(Role::Worker), "are not workers"),
     (|c| c.node.lease != Lease::New, "were never heard"),
     (|c| c.node.lease == Lease::Ready, "are silent"),
@@ -97,6 +97,14 @@ const FILTERS: [Filter; 11] = [
                 .all(|image| image.matches_architecture(c.node))
         },
         "do not have the architecture of its image",
+    ),
+    (
+        // Workers of 0.1.0 ignore the directory. Only they do not report this capability at all.
+        |c| {
+            let directory = c.service.and_then(|s| s.runtime.directory.as_deref());
+            directory.is_none_or(str::is_empty) || c.node.capability(CONTAINERS).is_some()
+        },
+        "need a newer fleetd to start it in a subdirectory",
     ),
     (|c| c.room.0, "have not the cpu it requests"),
     (|c| c.room.1, "have not the memory it requests"),

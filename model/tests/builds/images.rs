@@ -260,6 +260,28 @@ fn an_old_build_that_names_an_image_is_refused_as_its_format_level_requires() {
 }
 
 #[test]
+fn a_process_in_a_subdirectory_is_not_placed_on_an_old_worker() {
+    let mut shop = Shop::new();
+    shop.equip(3, &[]);
+    let mut service = web();
+    service.runtime.directory = Some("web".to_owned());
+    let Command::CreateBuild(new) = build_of("aaaa111", 1) else {
+        unreachable!()
+    };
+    let manifest = manifest(&[("web", service)]);
+    shop.commit(Command::CreateBuild(NewBuild { manifest, ..new }));
+    shop.copy(1);
+    shop.commit(Command::Load {
+        environment: environment("shop/prod"),
+        reference: "aaaa111".to_owned(),
+    });
+    shop.settle();
+    let state = &shop.checked.state;
+    assert!(!state.frontends.is_empty());
+    assert_eq!(state.frontends_on(NodeId(3)).count(), state.frontends.len());
+}
+
+#[test]
 fn arguments_take_variables_and_unset_ones_are_omitted() {
     let mut shop = Shop::with([BOTH; 3]);
     shop.commit(Command::SetVariables {

@@ -12,6 +12,8 @@ use tonic::metadata::{Ascii, MetadataMap, MetadataValue};
 use tonic::{Request, Status};
 
 const VERSION_KEY: &str = "fleet-raft-version";
+/// The highest version that the caller supports. Version 0.1.0 does not send it.
+const MAX_VERSION_KEY: &str = "fleet-raft-max-version";
 const CLUSTER: &str = "fleet-cluster-id";
 /// Checked against the certificate of the caller in `control/guard.rs`.
 pub const FROM: &str = "fleet-from-node";
@@ -73,6 +75,7 @@ impl Credentials {
     fn attach(&self, to: u64, metadata: &mut MetadataMap) {
         metadata.insert(CLUSTER, self.cluster.clone());
         metadata.insert(VERSION_KEY, self.version.load(Ordering::Relaxed).into());
+        metadata.insert(MAX_VERSION_KEY, (*PROTOCOL_VERSIONS.end()).into());
         metadata.insert(FROM, self.node_id.into());
         metadata.insert(TO, to.into());
         metadata.insert(INSTANCE, self.instance.into());
@@ -96,6 +99,12 @@ impl Credentials {
                 "the caller uses Raft protocol version {version}, but this node supports {lowest} to \
                  {highest}: upgrade the older fleetd"
             );
+            return Err(Status::failed_precondition(text));
+        }
+        // A node that was downgraded too late must not be elected.
+        let required = self.version.load(Ordering::Relaxed);
+        if number(metadata, MAX_VERSION_KEY).unwrap_or(version) < required {
+            let text = format!("the cluster uses Raft protocol version {required}: upgrade fleetd");
             return Err(Status::failed_precondition(text));
         }
         let to = number(metadata, TO)?;
@@ -148,6 +157,18 @@ mod tests {
             here.check(&bare).unwrap_err().code(),
             Code::FailedPrecondition
         );
+    }
+
+    #[test]
+    fn a_caller_must_support_the_version_in_use() {
+        let here = node("c", 2);
+        let current = node("c", 1).request(2, ()).metadata().clone();
+        let mut released = current.clone();
+        released.remove(MAX_VERSION_KEY);
+        assert!(here.check(&released).is_ok());
+        here.set_version(2);
+        assert!(here.check(&released).is_err());
+        assert!(here.check(&current).is_ok());
     }
 
     #[test]

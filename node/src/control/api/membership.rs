@@ -59,17 +59,22 @@ impl Membership for Api {
         let key = proven(&asked.public_key, &asked.proof, &asked.request_id)?;
         let (joining, actor) = joining(&asked, &key)?;
         self.check_token(&id, &joining.token).await?;
-        if joining.registration.roles.contains(&Role::Control) {
-            let supported = FormatLevel::reported(asked.format_level);
-            format::check_join(&self.context.snapshot(), supported)
-                .map_err(|rejection| rejected(&rejection))?;
-        }
+        let control = joining.registration.roles.contains(&Role::Control);
+        let check_level = |state: &State| match control {
+            true => format::check_join(state, FormatLevel::reported(asked.format_level)),
+            false => Ok(()),
+        };
+        check_level(&self.context.snapshot()).map_err(|rejection| rejected(&rejection))?;
         let command = Command::Trust(Box::new(joining.into()));
         let context = &self.context;
         let outcome = context.ask(&id, &actor, &command).await.map_err(refused)?;
         let Detail::Node(node) = outcome.detail else {
             return Err(Status::internal("a node was answered with something else"));
         };
+        // The level may have been raised between the first check and the registration.
+        check_level(&context.afterwards().await).map_err(|rejection| {
+            rejected(&rejection.hint(format!("first: fleet node remove {}", asked.name)))
+        })?;
         self.admitted(node, &key).await
     }
 

@@ -123,9 +123,11 @@ impl Keeper<'_> {
             believes: trusted.map(|print| print.to_string()).collect(),
             address: String::new(),
         };
-        // Only addresses of control nodes can be verified. Others are reported once per start, so
-        // that two copies of a node do not overwrite each other without end.
-        if self.address_pending || node.settings.roles.has(Role::Control) {
+        // A refused copy of this node must not keep overwriting the address of the original.
+        // Only workers are told that they are a copy, so an ingress-only node reports once.
+        let roles = &node.settings.roles;
+        let repeats = roles.has(Role::Control) || roles.has(Role::Worker);
+        if (self.address_pending || repeats) && self.refused.borrow().is_none() {
             request.address = node.settings.advertise.to_string();
         }
         let mut client = MembershipClient::new(node.trust.connect(control, Whom::Control).await?);

@@ -24,6 +24,15 @@ impl Handle {
         addresses
     }
 
+    /// The current address of this node or of a member.
+    pub fn address(&self, id: u64) -> Option<String> {
+        let core = self.core();
+        match id == core.node_id {
+            true => Some(core.advertise.clone()),
+            false => core.pool.address(id),
+        }
+    }
+
     /// Contacts a member at `address` until its address in the membership changes.
     pub fn redirect(&self, id: u64, address: &str) {
         self.core().pool.set_address(id, address);

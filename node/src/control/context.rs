@@ -27,6 +27,7 @@ pub(crate) struct Context {
     pub(crate) state: watch::Receiver<State>,
     /// What the leader hears; empty elsewhere.
     pub(crate) board: Board,
+    pub(super) duplicates: super::discovery::Duplicates,
     pub(crate) monitor: Monitor,
     /// Problems of this process. Each makes `/readyz` fail.
     pub(crate) alarms: Alarms,
@@ -73,6 +74,7 @@ impl Context {
             consensus,
             state,
             board: Board::default(),
+            duplicates: super::discovery::Duplicates::default(),
             monitor: Monitor::default(),
             alarms: Alarms::default(),
             waiting,
@@ -177,9 +179,15 @@ impl Context {
 }
 
 /// Addresses of all control nodes, for those who must find the leader.
-pub(crate) fn control_addresses(state: &State) -> Vec<String> {
+///
+/// After a move, the record of a node lags. Receivers replace their list with this one, so the old
+/// address could disconnect them permanently.
+pub(crate) fn control_addresses(context: &Context, state: &State) -> Vec<String> {
     state
         .nodes_with(fleet_model::node::Role::Control)
-        .map(|node| node.address.clone())
+        .map(|node| {
+            let current = context.consensus.address(node.id.0);
+            current.unwrap_or_else(|| node.address.clone())
+        })
         .collect()
 }

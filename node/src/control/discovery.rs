@@ -9,6 +9,7 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use fleet_proto::internal::{MemberAddresses, membership_client::MembershipClient};
 use fleet_trust::Whom;
 use futures::future::join_all;
+use tokio::sync::Mutex;
 use tonic::transport::{Channel, Endpoint};
 
 use super::Context;
@@ -21,6 +22,20 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Includes the time in which the other node verifies the addresses.
 const CALL_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// Node ids and addresses of copies that ran at the same time as their original. The log and the
+/// vote of a copy are outdated, so it must not take over when the original becomes unreachable.
+pub(super) type Duplicates = Mutex<BTreeSet<(u64, String)>>;
+
+/// What an address shows of a member.
+#[derive(PartialEq, Eq)]
+enum Presence {
+    /// The member does not authenticate there, or advertises another address.
+    Absent,
+    /// It authenticates, but does not report its address.
+    Unconfirmed,
+    Confirmed,
+}
 
 pub(super) async fn run(context: Arc<Context>) {
     let own = context.node.settings.advertise.to_string();
@@ -53,10 +68,21 @@ pub(super) async fn learn(context: &Context, hints: &MemberAddresses) {
         let Some(new) = hints.addresses.get(&node).filter(|new| *new != old) else {
             return;
         };
-        // If both addresses respond, the new one belongs to a copy of the node.
-        if is_at(context, node, new).await && !is_at(context, node, old).await {
-            tracing::info!(node, old, new, "a member has changed its address");
-            context.consensus.redirect(node, new);
+        let candidate = (node, new.clone());
+        let is_duplicate = context.duplicates.lock().await.contains(&candidate);
+        if is_duplicate || probe(context, node, new).await == Presence::Absent {
+            return;
+        }
+        match probe(context, node, old).await {
+            Presence::Absent => {
+                tracing::info!(node, old, new, "a member has changed its address");
+                context.consensus.redirect(node, new);
+            }
+            Presence::Unconfirmed => {}
+            Presence::Confirmed => {
+                tracing::warn!(node, address = new, "ignoring a copy of a running member");
+                context.duplicates.lock().await.insert(candidate);
+            }
         }
     });
     join_all(checks).await;
@@ -72,16 +98,19 @@ async fn exchange(context: &Context, address: &str) {
     }
 }
 
-/// Whether `node` authenticates at `address` and does not advertise another one.
-async fn is_at(context: &Context, node: u64, address: &str) -> bool {
+async fn probe(context: &Context, node: u64, address: &str) -> Presence {
     let Some(mut client) = connect(context, address, Whom::Node(node)).await else {
-        return false;
+        return Presence::Absent;
     };
     let response = client.exchange_addresses(MemberAddresses::default()).await;
     let advertised = response
         .ok()
         .and_then(|response| response.into_inner().addresses.remove(&node));
-    advertised.is_none_or(|advertised| advertised == address)
+    match advertised {
+        None => Presence::Unconfirmed,
+        Some(advertised) if advertised == address => Presence::Confirmed,
+        Some(_) => Presence::Absent,
+    }
 }
 
 async fn connect(

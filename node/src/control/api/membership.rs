@@ -119,7 +119,7 @@ impl Membership for Api {
         let recorded = asked.address.is_empty() || self.record_address(node, &asked.address).await;
         Ok(Response::new(TrustResponse {
             address_pending: !recorded,
-            control_addresses: control_addresses(&self.context.snapshot()),
+            control_addresses: control_addresses(&self.context, &state),
             authorities: authorities(&state),
             renew: state
                 .trust
@@ -302,7 +302,7 @@ impl Api {
             cluster_id: state.cluster.id.clone(),
             node_id: node.0,
             domain: state.cluster.domain.clone(),
-            control_addresses: control_addresses(&state),
+            control_addresses: control_addresses(context, &state),
             cluster_name: state.cluster.name.clone(),
             generation: state.cluster.generation,
             certificate: Some(certificate),

@@ -125,7 +125,7 @@ async fn order(
 ) {
     let mut states = context.state.clone();
     let state = states.borrow_and_update().clone();
-    let mut addresses = control_addresses(&state);
+    let mut addresses = control_addresses(context, &state);
     let opener = Opener::new(context);
     let table = routes::full(&state, &opener);
     let mut sent = table.generation;
@@ -149,7 +149,7 @@ async fn order(
         } else {
             routes::delta(&state, sent, &opener)
         };
-        let now = control_addresses(&state);
+        let now = control_addresses(context, &state);
         if routes.is_none() && now == addresses {
             continue;
         }

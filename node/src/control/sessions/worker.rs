@@ -266,7 +266,7 @@ async fn order(
     let state = states.borrow_and_update().clone();
     let (mut said, full) = Said::full(&state, node);
     let mut told = Told::default();
-    let mut addresses = control_addresses(&state);
+    let mut addresses = control_addresses(context, &state);
     let first = WorkerOrder {
         fence: Some(context.fence(&state)),
         control_addresses: addresses.clone(),
@@ -293,7 +293,7 @@ async fn order(
         let confirms = confirms.filter(|_| registered.lease == Lease::Ready);
         let order = said.delta(&state, node);
         let builds = told.news(context, &state, node);
-        let now = control_addresses(&state);
+        let now = control_addresses(context, &state);
         if order.is_none() && builds.is_none() && confirms.is_none() && now == addresses {
             continue;
         }

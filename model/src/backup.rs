@@ -78,15 +78,16 @@ impl Backups {
 }
 
 /// Which of a directory's backups are too many: all but the `keep` newest. Names sort by age, as
-/// [`file_name`] makes them; files that are called otherwise are not looked at.
+/// [`file_name`] makes them; files that are called otherwise are not looked at. Names that sort after
+/// `newest`, the file just written, date from before the clock was set back and count as the oldest.
 #[must_use]
-pub fn surplus(names: &[String], keep: u32) -> Vec<&str> {
+pub fn surplus<'a>(names: &'a [String], newest: &str, keep: u32) -> Vec<&'a str> {
     let mut ours: Vec<&str> = names
         .iter()
         .map(String::as_str)
         .filter(|name| name.starts_with(PREFIX) && name.ends_with(SUFFIX))
         .collect();
-    ours.sort_unstable();
+    ours.sort_unstable_by_key(|name| (*name <= newest, *name));
     let kept = ours.len().min(keep as usize);
     ours.truncate(ours.len() - kept);
     ours
@@ -137,7 +138,9 @@ mod tests {
             .into();
         names.push("fleet-notes.txt".to_owned());
         names.push("before-the-move.backup".to_owned());
-        assert_eq!(surplus(&names, 2), [&*names[0], &*names[1]]);
-        assert!(surplus(&names, 4).is_empty());
+        assert_eq!(surplus(&names, &names[3], 2), [&*names[0], &*names[1]]);
+        assert!(surplus(&names, &names[3], 4).is_empty());
+        // The clock was set back.
+        assert_eq!(surplus(&names, &names[1], 2), [&*names[2], &*names[3]]);
     }
 }

@@ -11,6 +11,7 @@ mod apply;
 mod backup;
 mod build;
 mod certificate;
+mod clock;
 mod cluster;
 mod domain;
 mod environment;
@@ -301,6 +302,10 @@ pub enum Command {
     Move {
         frontend: FrontendId,
         assumed: u64,
+    },
+    /// Steps cluster time. Running timers keep their remaining time.
+    SetClock {
+        to: Time,
     },
     /// How many frontends may move a minute only to spread better.
     SetMoves {

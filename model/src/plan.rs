@@ -21,6 +21,7 @@ mod acme;
 pub mod balance;
 pub mod builds;
 mod certificates;
+pub mod clock;
 pub mod copies;
 mod disks;
 pub mod drain;

@@ -43,7 +43,7 @@ pub struct State {
     pub backups: Backups,
     /// Log index of the last applied command.
     pub index: u64,
-    /// The latest time any command was stamped with; never runs backwards.
+    /// The latest time any command was stamped with. Only `SetClock` sets it back.
     pub now: Time,
     /// Generation of the route table; grows whenever a route, a backend or a pointer changes.
     pub generation: u64,

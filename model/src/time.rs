@@ -4,8 +4,8 @@ use std::fmt;
 
 /// A moment in milliseconds since 1970-01-01T00:00:00Z, stamped by the leader.
 ///
-/// The domain never asks for the time: it is told. [`crate::State::apply`] clamps it so that it
-/// never runs backwards, whichever leader's clock stamped it.
+/// The model reads no clock. [`crate::State::apply`] clamps the stamps, so time goes back only with
+/// [`crate::Command::SetClock`]. A stored time that decisions depend on needs a line in `command/clock.rs`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Time(pub u64);
 
@@ -14,6 +14,18 @@ impl Time {
     #[must_use]
     pub const fn plus(self, millis: Millis) -> Self {
         Self(self.0.saturating_add(millis.0))
+    }
+
+    /// The moment `millis` milliseconds earlier, but not before 1970.
+    #[must_use]
+    pub const fn minus(self, millis: Millis) -> Self {
+        Self(self.0.saturating_sub(millis.0))
+    }
+
+    /// The span between two moments, in either order.
+    #[must_use]
+    pub const fn distance(self, other: Self) -> Millis {
+        Millis(self.0.abs_diff(other.0))
     }
 
     /// How long it is from `earlier` to here; zero when `earlier` is not earlier.

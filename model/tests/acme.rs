@@ -409,3 +409,34 @@ fn its_environment_shows_the_clusters_own_until_it_is_there() {
     world.fulfil("shop", 90);
     assert_eq!(shown(&world), ("shop".to_owned(), true));
 }
+
+#[test]
+fn a_clock_that_was_ahead_delays_neither_renewal_nor_warnings() {
+    let mut world = World::new();
+    let real = world.now;
+    world.now = real.plus(Millis(89 * DAY));
+    world.wish("shop", &["shop.test"]);
+    world.settle();
+    world.place("shop");
+    world.confirm();
+    let order = world.order("shop").unwrap();
+    let issue = AcmeChange::Issue {
+        name: "shop".into(),
+        order: order.id,
+        issued: issued(real, 90, &order.names),
+    };
+    world.change(issue).unwrap();
+    let warn = CertificateChange::Warn {
+        name: "shop".into(),
+        days: 1,
+        assumed: world.checked.state.certificates["shop"].generation,
+    };
+    for command in [
+        Command::Certificate(Box::new(warn)),
+        Command::SetClock { to: real },
+    ] {
+        world.checked.commit(world.now, command).unwrap();
+    }
+    assert!((60..64).contains(&(world.due("shop").since(real).0 / DAY)));
+    assert_eq!(world.checked.state.certificates["shop"].warned, None);
+}

@@ -21,6 +21,7 @@ mod acme;
 mod anew;
 mod builds;
 mod certificates;
+mod clocks;
 mod common;
 mod control_nodes;
 mod disks;

@@ -6,6 +6,7 @@
 //! Then both stop, and the cluster has to come to rest: what is wanted is what is seen, nothing
 //! waits, nothing changes any more.
 
+mod clocks;
 mod ingress;
 mod leader;
 mod life;
@@ -15,6 +16,8 @@ mod weather;
 mod worker;
 
 use std::ops::Range;
+
+use fleet_model::{Command, format::FormatLevel, plan::clock::TOLERANCE};
 
 use self::life::{Climate, World};
 
@@ -59,4 +62,28 @@ fn without_faults_no_request_is_lost() {
 #[test]
 fn with_faults_the_promises_hold_and_the_cluster_comes_to_rest() {
     live(100..124, Climate::Rough);
+}
+
+#[test]
+fn the_promises_hold_with_clocks_that_are_ahead_behind_stepped_and_suspended() {
+    let mut total = life::Tally::default();
+    for seed in asked_for().unwrap_or(200..209) {
+        let climate = [Climate::Mild, Climate::Rough][usize::from(seed % 2 == 1)];
+        let level = [FormatLevel::V1, FormatLevel::V2][usize::from(seed % 3 > 0)];
+        eprintln!("seed {seed} of {climate:?} at format level {level}");
+        let mut world = World::new(seed, climate);
+        if level > FormatLevel::V1 {
+            let confirmed = world.checked.state.nodes.keys().copied().collect();
+            let raise = Command::RaiseFormatLevel { level, confirmed };
+            world.checked.commit(world.clocks.cluster, raise).unwrap();
+        }
+        world.break_clocks();
+        world.restless(life::RESTLESS);
+        world.come_to_rest();
+        let (cluster, wall) = (world.clocks.cluster, world.clocks.wall);
+        assert!(wall.since(cluster) <= TOLERANCE);
+        assert!(cluster.since(wall) <= TOLERANCE || level == FormatLevel::V1);
+        total += world.tally;
+    }
+    assert!(total.clock_steps > 0 && total.stops > 0, "{total:?}");
 }

@@ -1,7 +1,9 @@
 //! The one place where time is read; everything that decides is handed it.
 
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use fleet_model::{Time, time::Millis};
 use tokio::time::Instant;
 
 /// A moment on both clocks: the monotonic one for deciding, the wall clock for telling people.
@@ -34,7 +36,7 @@ impl Boot {
     }
 
     #[must_use]
-    pub fn plus(self, span: fleet_model::time::Millis) -> Self {
+    pub fn plus(self, span: Millis) -> Self {
         Self(self.0.saturating_add(span.0))
     }
 }
@@ -47,24 +49,37 @@ pub fn unix_ms() -> u64 {
     u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// The wall clock as it was when this was made, moved on by the monotonic one: it never jumps, so
-/// leases may be reckoned by it. Clones agree.
-#[derive(Clone, Debug)]
+/// The wall clock, unless it is evidently not set, as on a machine that boots without a hardware clock.
+pub fn wall() -> Option<Time> {
+    const START_OF_2025: Time = Time(1_735_689_600_000);
+    Some(Time(unix_ms())).filter(|now| *now >= START_OF_2025)
+}
+
+/// This node's cluster time: the time it was last set to, advanced by the monotonic clock. Until it
+/// is first set, it reads the wall clock. Clones agree.
+#[derive(Clone, Debug, Default)]
 pub struct Steady {
-    began: Now,
+    last_set: Arc<Mutex<Option<(Time, Instant)>>>,
 }
 
 impl Steady {
     #[must_use]
-    #[allow(clippy::new_without_default)] // reading the clock is no default value
     pub fn new() -> Self {
-        Self { began: now() }
+        Self::default()
     }
 
-    /// Now, in the time of the model.
     #[must_use]
-    pub fn now(&self) -> fleet_model::Time {
-        let passed = u64::try_from(self.began.instant.elapsed().as_millis()).unwrap_or(u64::MAX);
-        fleet_model::Time(self.began.unix_ms.saturating_add(passed))
+    pub fn now(&self) -> Time {
+        let last_set = *self.last_set.lock().unwrap_or_else(PoisonError::into_inner);
+        let Some((time, at)) = last_set else {
+            return Time(unix_ms());
+        };
+        let elapsed = u64::try_from(at.elapsed().as_millis()).unwrap_or(u64::MAX);
+        time.plus(Millis(elapsed))
+    }
+
+    pub fn set(&self, time: Time) {
+        let mut last_set = self.last_set.lock().unwrap_or_else(PoisonError::into_inner);
+        *last_set = Some((time, Instant::now()));
     }
 }

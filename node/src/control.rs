@@ -14,6 +14,7 @@ mod board;
 mod builds;
 mod certificates;
 mod chore;
+mod cluster_time;
 pub mod codec;
 mod context;
 mod convert;

@@ -58,3 +58,4 @@ mod upgrade;
 mod whole_cluster_killed;
 mod without_quorum;
 mod worker_partitioned;
+mod wrong_clocks;

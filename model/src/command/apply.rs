@@ -2,8 +2,8 @@
 
 use super::{
     Command, Detail, Entry, Outcome, Rejection, access, anew, app, backup, build, certificate,
-    cluster, environment, frontend, load, node, promotion, registry, release, rollout, scale,
-    scaling, settings, source, trust, variables,
+    clock, cluster, environment, frontend, load, node, promotion, registry, release, rollout,
+    scale, scaling, settings, source, trust, variables,
 };
 use crate::State;
 
@@ -180,6 +180,7 @@ impl State {
             } => rollout::advance(self, &environment, rollout, assumed, step),
             Command::Place(placements) => frontend::place(self, placements),
             Command::Move { frontend, assumed } => frontend::relocate(self, frontend, assumed),
+            Command::SetClock { to } => Ok(clock::set(self, to)),
             Command::SetMoves { per_minute } => cluster::set_moves(self, per_minute, actor),
             Command::Step(steps) => frontend::step(self, steps),
             Command::Observe { node, reports } => frontend::observe(self, node, reports),

@@ -7,6 +7,7 @@ use crate::{
     State, Time,
     backup::{Attempt, LONGEST, MOST_KEPT, SHORTEST, Schedule, Taken},
     event::Kind,
+    format::FormatLevel,
     ids::NodeId,
 };
 
@@ -79,6 +80,11 @@ pub(super) fn record(
     at: Time,
     result: BackupResult,
 ) -> Result<Detail, Rejection> {
+    // Cluster time may have been set back while the backup was written.
+    let at = match state.format_level() {
+        FormatLevel::V1 => at,
+        _ => at.min(state.now),
+    };
     let overtaken = state
         .backups
         .last

@@ -78,7 +78,7 @@ impl Lacking {
             .collect();
         let before = std::mem::take(&mut self.0);
         for (digest, _) in lacking(state, node) {
-            let since = before.get(digest).copied().unwrap_or(now);
+            let since = before.get(digest).map_or(now, |since| now.min(*since));
             if now.since(since) >= TURN || skipped.contains(digest) {
                 due.insert(digest.clone());
             }

@@ -75,12 +75,18 @@ impl Checked {
         let said = format!("after {:?}: {answer:?}", entry.command);
         assert_eq!(check::violations(after), Vec::<String>::new(), "{said}");
         assert_eq!(after.index, entry.index);
-        assert_eq!(after.now, before.now.max(entry.time), "time ran backwards");
+        match entry.command {
+            Command::SetClock { to } => assert_eq!(after.now, to),
+            _ => assert_eq!(after.now, before.now.max(entry.time), "time ran backwards"),
+        }
         if answer.is_err() {
             same_but_for_the_record(&before, after, &said);
         }
         routes_are_news(&before, after, &said);
-        statuses_follow_their_table(&before, after, &said);
+        // A step moves the end of `Guarding`, which is not a transition.
+        if !matches!(entry.command, Command::SetClock { .. }) {
+            statuses_follow_their_table(&before, after, &said);
+        }
         self.frontends_only_move_forward(&before, &said);
         self.a_retry_gets_the_first_answer(&entry, &before, &answer);
         answer

@@ -7,7 +7,7 @@ use fleet_model::{
     command::{Action, Advance},
     frontend,
     ids::{FrontendId, NodeId},
-    node::LOST_AFTER,
+    node::{LOST_AFTER, Lease},
     plan::{IngressFacts, Load, plan},
     rollout::{Phase, SILENT_INGRESS_HOLD},
     route,
@@ -24,6 +24,8 @@ pub struct Leader {
     pub load: Load,
     /// `None`: there is none until this moment.
     pub leads_from: Time,
+    /// True time of the last heartbeat of each worker.
+    heartbeats: BTreeMap<NodeId, Time>,
     planned_at: u64,
     news: bool,
     wake: Option<Time>,
@@ -32,14 +34,15 @@ pub struct Leader {
 }
 
 impl Leader {
-    /// One that knows nothing and begins to listen at `since`.
-    pub fn new(since: Time) -> Self {
+    /// One that knows nothing and begins to listen at true time `leads_from`, cluster time `since`.
+    pub fn new(leads_from: Time, since: Time) -> Self {
         Self {
             load: Load {
                 since,
                 ..Load::default()
             },
-            leads_from: since,
+            leads_from,
+            heartbeats: BTreeMap::new(),
             planned_at: 0,
             news: true,
             wake: None,
@@ -78,10 +81,11 @@ impl Leader {
 impl World {
     /// Plans when there is a reason to: a new index, news, or the time the last plan asked for.
     pub fn lead(&mut self) {
-        let now = self.now;
-        if !self.leader.leads(now) {
+        if !self.leader.leads(self.now) || self.suspended() {
             return;
         }
+        self.leader.news |= self.adjust_clock();
+        let now = self.clocks.cluster;
         let due = self.leader.wake.is_some_and(|wake| wake <= now);
         if due || self.leader.news || self.leader.planned_at != self.checked.state.index {
             self.leader.news = false;
@@ -92,7 +96,7 @@ impl World {
     }
 
     fn settle(&mut self) {
-        let now = self.now;
+        let now = self.clocks.cluster;
         for _ in 0..12 {
             let planned = plan(&self.checked.state, &self.leader.load, now);
             if planned.commands.is_empty() {
@@ -106,6 +110,7 @@ impl World {
             }
             for command in planned.commands {
                 self.stops_cost_nobody(&command);
+                self.leases_last(&command);
                 self.tally.count(&command);
                 self.checked.planned(now, command.clone());
                 self.takeovers_are_known(&command);
@@ -119,7 +124,9 @@ impl World {
     fn sleeps_between_wakes(&self, first: Option<Time>) {
         let mut next = first;
         let mut idle = 0;
-        while let Some(wake) = next.filter(|wake| wake.since(self.now) < Millis::seconds(60)) {
+        while let Some(wake) =
+            next.filter(|wake| wake.since(self.clocks.cluster) < Millis::seconds(60))
+        {
             let planned = plan(&self.checked.state, &self.leader.load, wake);
             if !planned.commands.is_empty() {
                 return;
@@ -131,6 +138,17 @@ impl World {
                 self.now
             );
             next = planned.next_wake;
+        }
+    }
+
+    /// Singletons rely on this: a worker is lost only after a whole lease of true time.
+    fn leases_last(&self, command: &Command) {
+        if let Command::MarkNode { node, to, .. } = command
+            && *to == Lease::Lost
+        {
+            let last = self.leader.heartbeats.get(node).copied();
+            let silence = self.now.since(last.unwrap_or(self.leader.leads_from));
+            assert!(silence >= LOST_AFTER, "n{node} is lost after {silence}");
         }
     }
 
@@ -151,7 +169,7 @@ impl World {
             };
             let environment = state.environments.get(&frontend.loaded.environment);
             let drain = environment.map_or(Millis(0), |e| e.settings.drain);
-            let drained = frontend.desired_since.plus(drain) <= self.now;
+            let drained = self.withdrawn_at(frontend).plus(drain) <= self.now;
             for ingress in self.ingresses.values() {
                 if self.silence(ingress.node) >= SILENT_INGRESS_HOLD
                     || !self.powered(ingress.node)
@@ -198,7 +216,7 @@ impl World {
             let heard = facts.map_or(load.since, |facts| facts.heard.max(load.since));
             assert!(
                 ingress.table.generation >= *generation
-                    || self.now.since(heard) >= LOST_AFTER
+                    || self.clocks.cluster.since(heard) >= LOST_AFTER
                     || !self.powered(ingress.node),
                 "n{} serves table {} when {generation} is said to be everywhere",
                 ingress.node,
@@ -271,7 +289,7 @@ impl World {
     pub fn deliver(&mut self) {
         while let Some((party, session, mail)) = self.post.next(self.now) {
             let current = |session: Option<Session>| session.map(|session| session.id);
-            let now = self.now;
+            let now = self.clocks.cluster;
             match party {
                 Party::Worker(node) => {
                     if current(self.workers[&node].session) != Some(session) {
@@ -285,11 +303,14 @@ impl World {
                                 drop(self.checked.commit(now, observe));
                             }
                         }
-                        Mail::Heartbeat => self.leader.heard_worker(node, now),
+                        Mail::Heartbeat => {
+                            self.leader.heartbeats.insert(node, self.now);
+                            self.leader.heard_worker(node, now);
+                        }
                         Mail::Orders(orders) => {
                             self.hold_stops(node, &orders);
                             if let Some(worker) = self.workers.get_mut(&node) {
-                                worker.obey(&orders, now, &mut self.random);
+                                worker.obey(&orders, self.now, &mut self.random);
                             }
                         }
                         Mail::Status(_) | Mail::Table(_) => {}

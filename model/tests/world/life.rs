@@ -12,6 +12,7 @@ use fleet_model::{
 };
 
 use super::{
+    clocks::Clocks,
     ingress::Ingress,
     leader::Leader,
     mail::{Mail, Party, Post},
@@ -38,6 +39,7 @@ pub enum Climate {
 #[derive(Debug)]
 pub struct World {
     pub now: Time,
+    pub clocks: Clocks,
     pub random: Random,
     pub climate: Climate,
     pub checked: Checked,
@@ -62,6 +64,7 @@ pub struct Tally {
     pub warm_switches: u64,
     pub promotions: u64,
     pub reversals: u64,
+    pub clock_steps: u64,
 }
 
 impl Tally {
@@ -99,18 +102,21 @@ impl std::ops::AddAssign for Tally {
         self.warm_switches += other.warm_switches;
         self.promotions += other.promotions;
         self.reversals += other.reversals;
+        self.clock_steps += other.clock_steps;
     }
 }
 
 impl World {
     pub fn new(seed: u64, climate: Climate) -> Self {
         let now = Time(1_000_000);
+        let clocks = Clocks::new(now);
         let mut world = Self {
             now,
             random: Random::new(seed),
             climate,
             checked: Checked::new(),
-            leader: Leader::new(now),
+            leader: Leader::new(now, clocks.cluster),
+            clocks,
             workers: BTreeMap::new(),
             ingresses: BTreeMap::new(),
             machines: BTreeMap::new(),
@@ -158,6 +164,7 @@ impl World {
     pub fn come_to_rest(&mut self) {
         self.climate = Climate::Mild;
         self.clear_up();
+        self.correct_clocks();
         self.last_wishes();
         let until = self.now.plus(REST_WITHIN);
         loop {
@@ -181,7 +188,7 @@ impl World {
     }
 
     fn tick(&mut self) {
-        self.now = self.now.plus(TICK);
+        self.advance_clocks(TICK);
         self.weather();
         self.deliver();
         self.lead();
@@ -249,7 +256,7 @@ impl World {
 
     /// Whether the weather is, or was, rough enough to excuse a lost request.
     pub fn rough(&self) -> bool {
-        self.climate == Climate::Rough || self.leader.load.since > Time(1_000_000)
+        self.climate == Climate::Rough || self.leader.leads_from > Time(1_000_000)
     }
 
     /// Whether a frontend runs and would answer.

@@ -32,7 +32,7 @@ impl World {
         ];
         commands.extend((1..).zip(BUILDS).map(|(number, name)| build(name, number)));
         for command in commands {
-            self.checked.commit(self.now, command).unwrap();
+            self.checked.commit(self.clocks.cluster, command).unwrap();
         }
         let nodes: Vec<NodeId> = self.checked.state.nodes.keys().copied().collect();
         for number in 1..=BUILDS.len() as u64 {
@@ -40,7 +40,7 @@ impl World {
                 digest: digest(number),
                 node: nodes[1],
             };
-            self.checked.commit(self.now, copy).unwrap();
+            self.checked.commit(self.clocks.cluster, copy).unwrap();
         }
     }
 
@@ -148,7 +148,9 @@ impl World {
         let before = self.checked.state.clone();
         self.requests_made += 1;
         let request = format!("user-{}", self.requests_made);
-        let answer = self.checked.ask(self.now, Some(&request), command.clone());
+        let answer = self
+            .checked
+            .ask(self.clocks.cluster, Some(&request), command.clone());
         // The promise of rollback: what is warm is switched to by this very entry.
         if let (Some(warm), Ok(outcome)) = (warm, &answer) {
             let state = &self.checked.state;
@@ -185,7 +187,9 @@ impl World {
     pub fn last_wishes(&mut self) {
         let nodes: Vec<NodeId> = self.checked.state.nodes.keys().copied().collect();
         for node in nodes {
-            self.checked.commit(self.now, drain(node, false)).unwrap();
+            self.checked
+                .commit(self.clocks.cluster, drain(node, false))
+                .unwrap();
         }
     }
 

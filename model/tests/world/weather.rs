@@ -63,8 +63,14 @@ impl World {
 
     /// Another leader, after a while without any.
     fn elect(&mut self) {
-        let from = self.now.plus(Millis(self.random.between(200, 4_000)));
-        self.leader = Leader::new(from);
+        let delay = Millis(self.random.between(200, 4_000));
+        self.leader = Leader::new(self.now.plus(delay), self.clocks.cluster.plus(delay));
+        self.clocks.suspended_until = self.now;
+        self.change_wall_clock();
+        self.hang_up_all();
+    }
+
+    pub fn hang_up_all(&mut self) {
         let nodes: Vec<NodeId> = self.machines.keys().copied().collect();
         for node in nodes {
             self.hang_up(node);
@@ -95,13 +101,14 @@ impl World {
     /// How long the leader cannot have heard anything of a node.
     pub fn silence(&self, node: NodeId) -> Millis {
         let machine = &self.machines[&node];
-        self.now.since(machine.heard.max(self.leader.load.since))
+        self.now.since(machine.heard.max(self.leader.leads_from))
     }
 
     fn reachable(&self, node: NodeId) -> bool {
         self.powered(node)
             && self.machines[&node].cut_until <= self.now
             && self.leader.leads(self.now)
+            && !self.suspended()
     }
 
     fn connect_all(&mut self) {

@@ -105,7 +105,7 @@ fn write(
     }
     let bytes = written?;
     sync_directory(directory)?;
-    rotate(directory, keep)?;
+    rotate(directory, &name, keep)?;
     Ok(BackupResult::Taken {
         index: header.index,
         path: path.display().to_string(),
@@ -128,12 +128,12 @@ fn fill(
     Ok(file.metadata()?.len())
 }
 
-fn rotate(directory: &Path, keep: u32) -> io::Result<()> {
+fn rotate(directory: &Path, newest: &str, keep: u32) -> io::Result<()> {
     let mut names = Vec::new();
     for entry in fs::read_dir(directory)? {
         names.push(entry?.file_name().to_string_lossy().into_owned());
     }
-    for name in backup::surplus(&names, keep) {
+    for name in backup::surplus(&names, newest, keep) {
         fs::remove_file(directory.join(name))?;
     }
     sync_directory(directory)

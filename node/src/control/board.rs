@@ -77,6 +77,11 @@ impl Board {
         heard.output = Outputs::default();
     }
 
+    /// Cluster time was changed: see [`Load::restart`]. Sessions stay open.
+    pub(crate) fn restart(&self, now: Time) {
+        self.lock().load.restart(now);
+    }
+
     pub(crate) fn load(&self) -> Load {
         self.lock().load.clone()
     }
@@ -154,7 +159,8 @@ impl Board {
     ) -> Result<(), Twin> {
         let mut heard = self.lock();
         let last = heard.load.workers.get(&node).copied();
-        let alive = last.is_some_and(|last| now.since(last) < SUSPECT_AFTER);
+        // After `restart`, an open session has no heartbeat yet.
+        let alive = now.since(last.unwrap_or(heard.load.since)) < SUSPECT_AFTER;
         let other = heard.workers.get(&node);
         if alive && other.is_some_and(|other| other != incarnation) {
             let new = heard.twins.insert((node, incarnation.clone()));
@@ -352,6 +358,7 @@ mod tests {
         assert_eq!(open(&own, 1_000), Ok(()));
         assert_eq!(open(&own, 1_100), Ok(()), "it connected again");
         assert_eq!(open(&copy, 1_200), Err(Twin { new: true }));
+        board.restart(Time(1_250));
         assert_eq!(open(&copy, 1_300), Err(Twin { new: false }));
         assert_eq!(open(&life("a", 3), 1_400), Err(Twin { new: true }));
         board.worker_closed(node, &own);

@@ -147,10 +147,15 @@ fn due(state: &State, now: Time) -> Option<Time> {
     if state.cluster.id.is_empty() {
         return None;
     }
-    match state.own_certificate_due(now) {
+    match state.own_certificate_due(date(now)) {
         true => Some(now),
         false => Some(state.tls.tickets.due()),
     }
+}
+
+/// Clients check a certificate against their wall clock, and cluster time can be ahead of it.
+fn date(now: Time) -> Time {
+    crate::clock::wall().unwrap_or(now)
 }
 
 /// Answers how long to rest.
@@ -186,9 +191,13 @@ fn another(
     now: Time,
 ) -> Result<Option<CertificateChange>, MakeError> {
     let seal = read_cluster_key(&context.node.paths())?;
-    if state.own_certificate_due(now) {
+    let date = date(now);
+    if state.own_certificate_due(date) {
         let domain = state.cluster.domain.clone();
-        let own = OwnIssuer::found(&domain, std::time::SystemTime::now())?;
+        let own = OwnIssuer::found(
+            &domain,
+            std::time::UNIX_EPOCH + Duration::from_millis(date.0),
+        )?;
         let before = state.certificates.get(SELF_SIGNED);
         return Ok(Some(CertificateChange::Own {
             domain,

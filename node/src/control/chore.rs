@@ -11,7 +11,7 @@ use super::Context;
 pub(super) const REST: Duration = Duration::from_secs(5);
 
 /// Longest sleep: clocks are set, and machines sleep.
-const LOOK: Duration = Duration::from_secs(60);
+const LOOK: Duration = Duration::from_secs(20);
 
 /// Does it whenever it is due, while this node leads. `due` says when that is next; `act` does it, on a state that
 /// a quorum confirms, and answers how long to rest.

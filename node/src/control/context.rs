@@ -163,7 +163,7 @@ impl Context {
         })
     }
 
-    /// Now, for decisions of the leader.
+    /// Cluster time, for decisions of the leader.
     pub(crate) fn now(&self) -> fleet_model::Time {
         self.clock.now()
     }

@@ -10,7 +10,7 @@ use fleet_model::{Command, State, command::Code, plan, report::Waiting};
 use futures::future::join_all;
 use tokio::{sync::watch, time::Instant};
 
-use super::{Context, context::Refused};
+use super::{Context, cluster_time, context::Refused};
 
 /// Rest after a plan none of whose commands had an effect, so that a disagreement between planner
 /// and domain costs a line in the log and not a core.
@@ -26,18 +26,25 @@ pub(super) async fn run(context: Arc<Context>, mut stopped: watch::Receiver<bool
     let mut leadership = context.consensus.leadership();
     loop {
         let term = tokio::select! {
+            biased;
             _ = stopped.changed() => return,
             leads = leadership.wait_for(|leadership| leadership.is_self) => match leads {
                 Ok(leadership) => leadership.term,
                 Err(_) => return,
             },
+            () = cluster_time::follow(&context) => return,
         };
         tracing::info!(term, "this node leads");
+        // From here on, a step of the wall clock takes effect only through `adjust`.
+        context.clock.set(context.now());
         context.board.reset(context.now());
         tokio::select! {
+            // A former leader must not forward its clock step to the next one.
+            biased;
             _ = stopped.changed() => return,
             _ = leadership.wait_for(|l| !l.is_self || l.term != term) => {}
             () = lead(&context) => {}
+            () = cluster_time::enable_steps(&context) => {}
         }
         context.waiting.send_replace(Arc::default());
         tracing::info!(term, "this node no longer leads");
@@ -53,6 +60,7 @@ async fn lead(context: &Context) {
     let mut state = context.state.clone();
     let mut forgot = Instant::now();
     loop {
+        cluster_time::adjust(context).await;
         let snapshot = state.borrow_and_update().clone();
         if forgot.elapsed() >= FORGET_EVERY {
             forgot = Instant::now();
@@ -78,6 +86,7 @@ async fn lead(context: &Context) {
                 Err(_) => return,
             },
             () = context.board.news() => Vec::new(),
+            () = cluster_time::adjustment_due(context) => Vec::new(),
             () = tokio::time::sleep(wake) => Vec::new(),
             commands = followed(context, &snapshot) => commands,
         };

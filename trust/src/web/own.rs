@@ -40,7 +40,8 @@ impl OwnIssuer {
         let key = NodeKey::generate()?;
         let (begins, expires) = (now - BACKDATED, now + LIFETIME);
         let mut params = issuer(domain);
-        valid(&mut params, begins, expires)?;
+        // It must be valid even if this clock is ahead. `begins` only schedules its replacement.
+        valid(&mut params, SystemTime::UNIX_EPOCH, expires)?;
         let certificate = params.self_signed(key.pair())?;
         Ok(WebCertificate {
             chain: vec![certificate.der().to_vec()],

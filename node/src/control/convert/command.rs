@@ -11,7 +11,7 @@ mod scaling;
 mod trust;
 
 use fleet_model::{
-    Command,
+    Command, Time,
     command::{
         AccessChange, Advance, BuildReport, NewBuild, Recovered, Registration, Restored, Scale,
         TrustChange, Verdict, Wishes,
@@ -248,6 +248,7 @@ impl Stored for Command {
             }),
             Self::Move { frontend, assumed } => node::moved_to_stored(*frontend, *assumed),
             Self::RaiseFormatLevel { level, confirmed } => node::level_to_stored(*level, confirmed),
+            Self::SetClock { to } => Wire::SetClock(stored::SetClock { to_ms: to.0 }),
             Self::SetMoves { per_minute } => node::moves_to_stored(*per_minute),
             Self::Observe { node, reports } => Wire::Observe(stored::Observe {
                 node: node.0,
@@ -473,6 +474,7 @@ impl Stored for Command {
             },
             Wire::Move(wire) => node::moved_from_stored(&wire),
             Wire::RaiseFormatLevel(wire) => node::level_from_stored(wire),
+            Wire::SetClock(stored::SetClock { to_ms }) => Self::SetClock { to: Time(to_ms) },
             Wire::SetMoves(stored::SetMoves { per_minute }) => Self::SetMoves { per_minute },
             Wire::Observe(stored::Observe { node, reports }) => Self::Observe {
                 node: NodeId(node),

@@ -1,7 +1,7 @@
 //! Changes of nodes, and moves between them.
 
 use fleet_model::{
-    Command, command::NodeChange, format::FormatLevel, ids::NodeId, node::Vote, time::Millis,
+    Command, Time, command::NodeChange, format::FormatLevel, ids::NodeId, node::Vote, time::Millis,
 };
 use proptest::{collection::vec, option, prelude::*, sample::select};
 
@@ -37,5 +37,6 @@ pub(super) fn moves() -> impl Strategy<Value = Command> {
             level: FormatLevel::LATEST,
             confirmed: (0..last).map(NodeId).collect(),
         }),
+        (0..9_000_000_u64).prop_map(|to| Command::SetClock { to: Time(to) }),
     ]
 }

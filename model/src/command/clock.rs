@@ -1,0 +1,169 @@
+//! Steps of cluster time, and what they do to each stored time (docs/clocks.md).
+//!
+//! Times that are only displayed, such as those of events, stay as they were recorded.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use imbl::OrdMap;
+
+use super::{Detail, itself};
+use crate::{State, Time, environment::Loaded, event::Kind, rollout::Phase, time::Millis};
+
+pub(super) fn set(state: &mut State, to: Time) -> Detail {
+    let from = std::mem::replace(&mut state.now, to);
+    let shift = Shift { from, to };
+    shift_timers(state, shift);
+    let direction = if to < from {
+        shift_schedules(state, shift);
+        keep_order(state);
+        "back"
+    } else {
+        shift_build_deadlines(state, shift);
+        "forward"
+    };
+    let size = rounded(from.distance(to));
+    let message = format!("cluster time set {direction} by {size} to match the leader's clock");
+    state.record(Kind::Cluster, &itself(), None, "clock", message);
+    Detail::Done
+}
+
+#[derive(Clone, Copy)]
+struct Shift {
+    from: Time,
+    to: Time,
+}
+
+impl Shift {
+    /// Keeps the distance of each time from the present. Zero means "not set" and stays.
+    fn apply<'a>(self, times: impl IntoIterator<Item = &'a mut Time>) {
+        let (forward, back) = (self.to.since(self.from), self.from.since(self.to));
+        for time in times.into_iter().filter(|time| time.0 != 0) {
+            *time = time.plus(forward).minus(back);
+        }
+    }
+}
+
+/// Timers measure elapsed time, so they move with a step in either direction.
+fn shift_timers(state: &mut State, shift: Shift) {
+    shift.apply([&mut state.balance.not_before]);
+    update(&mut state.nodes, |node| {
+        shift.apply([&mut node.lease_since]);
+        shift.apply(&mut node.drain_until);
+        shift.apply(&mut node.mute);
+        shift.apply(&mut node.returned);
+    });
+    update(&mut state.frontends, |frontend| {
+        shift.apply([&mut frontend.placed, &mut frontend.desired_since]);
+        shift.apply([&mut frontend.observed.since]);
+    });
+    update(&mut state.loaded, |loaded| shift_loaded(loaded, shift));
+    update(&mut state.rollouts, |rollout| {
+        shift.apply([&mut rollout.started, &mut rollout.since]);
+        shift.apply([&mut rollout.deadline]);
+        if let Phase::Guarding { until, .. } = &mut rollout.phase {
+            shift.apply([until]);
+        }
+    });
+    update(&mut state.builds, |build| {
+        shift.apply(build.step.as_mut().map(|step| &mut step.since));
+    });
+    update(&mut state.accounts, |account| {
+        shift.apply([&mut account.window]);
+    });
+    update(&mut state.certificates, |certificate| {
+        if let Some(managed) = certificate.managed.as_mut().map(Arc::make_mut) {
+            shift.apply([&mut managed.not_before]);
+            shift.apply(managed.order.as_mut().map(|order| &mut order.began));
+        }
+    });
+}
+
+fn shift_loaded(loaded: &mut Loaded, shift: Shift) {
+    shift.apply([&mut loaded.loaded, &mut loaded.since]);
+    update(&mut loaded.restarts, |since| shift.apply([since]));
+    update(&mut loaded.slots, |slot| {
+        shift.apply(slot.last_failure.as_mut().map(|failure| &mut failure.at));
+    });
+    update(&mut loaded.scaling, |past| {
+        shift.apply(&mut past.grew);
+        shift.apply(&mut past.shrank);
+        shift.apply(&mut past.set);
+        shift.apply(past.decisions.iter_mut().map(|decision| &mut decision.at));
+    });
+}
+
+/// The deadline of a running build counts from its creation.
+fn shift_build_deadlines(state: &mut State, shift: Shift) {
+    update(&mut state.builds, |build| {
+        if build.due().is_some() {
+            shift.apply([&mut build.created, &mut build.updated]);
+        }
+    });
+}
+
+/// Expiries and schedules move only back. A step forward may be time that really passed, while the
+/// machine was suspended, and must not extend the life of a token or a key.
+fn shift_schedules(state: &mut State, shift: Shift) {
+    update(&mut state.trust.tokens, |token| {
+        shift.apply([&mut token.made, &mut token.expires]);
+    });
+    shift.apply(state.tls.tickets.keys.iter_mut().map(|key| &mut key.made));
+    shift.apply(state.backups.last.as_mut().map(|last| &mut last.at));
+    update(&mut state.certificates, |certificate| {
+        // The time of renewal is never before this.
+        certificate.uploaded = certificate.uploaded.min(shift.to);
+        // A premature expiry warning must not suppress the real one.
+        if let Some(warned) = certificate.warned.take() {
+            certificate.warned = certificate.warning(shift.to).map(|due| due.max(warned));
+        }
+    });
+}
+
+/// Rollback and retention order builds and releases by time. Those that are now in the future move
+/// to just before the present, in the same order.
+fn keep_order(state: &mut State) {
+    let mut times = BTreeSet::new();
+    times.extend(state.builds.values().map(|build| build.created));
+    for release in state.releases.values() {
+        times.insert(release.created);
+        times.extend(release.served);
+    }
+    let mut moved = BTreeMap::new();
+    let mut next = state.now;
+    for time in times.into_iter().rev() {
+        next = time.min(next.minus(Millis(1)));
+        moved.insert(time, next);
+    }
+    let moved = |time| moved.get(&time).copied().unwrap_or(time);
+    update(&mut state.builds, |build| {
+        let duration = build.updated.since(build.created);
+        build.created = moved(build.created);
+        build.updated = build.created.plus(duration).min(state.now);
+    });
+    update(&mut state.releases, |release| {
+        release.created = moved(release.created);
+        release.served = release.served.map(moved);
+    });
+}
+
+/// `OrdMap` has no `values_mut`.
+fn update<K: Ord + Clone, V: Clone>(map: &mut OrdMap<K, V>, change: impl Fn(&mut V)) {
+    for key in map.clone().keys() {
+        if let Some(value) = map.get_mut(key) {
+            change(value);
+        }
+    }
+}
+
+fn rounded(span: Millis) -> String {
+    let (unit, name) = match span.0 / 1_000 {
+        0..120 => (1_000, "s"),
+        120..7_200 => (60_000, "min"),
+        7_200..172_800 => (3_600_000, "h"),
+        _ => (86_400_000, "days"),
+    };
+    format!("{} {name}", span.0.saturating_add(unit / 2) / unit)
+}

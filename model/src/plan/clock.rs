@@ -1,0 +1,75 @@
+//! How cluster time follows the leader's wall clock (docs/clocks.md).
+//!
+//! Cluster time is what entries are stamped with and plans are made at. It advances with the
+//! monotonic clock, and is stepped only as decided here.
+
+use super::Load;
+use crate::{
+    State, Time, environment::LoadedStatus::Loading, format::FormatLevel, frontend::Desired,
+    scaling::Signals, time::Millis,
+};
+
+/// Smaller differences between cluster time and the wall clock are not corrected. It is well above
+/// the error of NTP and the duration of a commit, and well below the leases.
+pub const TOLERANCE: Millis = Millis::seconds(2);
+
+/// What the leader must do before it plans. [`Load::restart`] follows either.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Adjustment {
+    /// Set its own cluster time forward, without a log entry.
+    Advance(Time),
+    /// Commit [`crate::Command::SetClock`] and continue from that time.
+    Step(Time),
+}
+
+/// The adjustment that is due at cluster time `now`. `wall` is `None` if the wall clock is not set.
+#[must_use]
+pub fn adjustment(state: &State, now: Time, wall: Option<Time>) -> Option<Adjustment> {
+    if now < state.now {
+        // Otherwise every timer would be late by the difference.
+        return Some(Adjustment::Advance(state.now));
+    }
+    let wall = wall.filter(|wall| wall.distance(now) > TOLERANCE)?;
+    if state.format_level() >= FormatLevel::V2 {
+        return Some(Adjustment::Step(wall));
+    }
+    // Level 1 cannot move timers or go back.
+    (wall > now && !has_deadline(state)).then_some(Adjustment::Advance(wall))
+}
+
+/// Whether cluster time is so far ahead that setting it back justifies raising the format level,
+/// which rules out a downgrade. Version 0.1.0 would stall for as long as the log is ahead.
+#[must_use]
+pub fn needs_level_2(state: &State, now: Time, wall: Time) -> bool {
+    state.format_level() < FormatLevel::V2 && now.since(wall) > Millis::seconds(60)
+}
+
+/// Whether something would fail or be cut short if its timer expired early.
+fn has_deadline(state: &State) -> bool {
+    let mut leaving = state.leaving();
+    leaving.any(|frontend| frontend.desired != Desired::Stop)
+        || state.rollouts.values().any(|rollout| !rollout.phase.over())
+        || state.loaded.values().any(|loaded| loaded.status == Loading)
+        || state.builds.values().any(|b| b.due().is_some())
+}
+
+/// The cluster time of a follower that has just applied an entry with the time `stamp`. A wall clock
+/// that agrees is preferred, so that replication delays do not add up from leader to leader.
+#[must_use]
+pub fn follow(stamp: Time, wall: Option<Time>) -> Time {
+    let agrees = |wall: &Time| wall.distance(stamp) <= TOLERANCE;
+    wall.filter(agrees).unwrap_or(stamp)
+}
+
+impl Load {
+    /// Restarts leases and measurement windows, as after an election: times from before an
+    /// adjustment cannot be compared with later ones.
+    pub fn restart(&mut self, now: Time) {
+        self.since = now;
+        self.workers.clear();
+        self.signals = Signals::new(now);
+        for facts in self.ingresses.values_mut().flat_map(|all| all.values_mut()) {
+            facts.heard = now;
+        }
+    }
+}

@@ -27,6 +27,9 @@ const HASH_TIMEOUT: Duration = Duration::from_secs(10);
 /// For another node to write a snapshot, and for this one to apply the log up to it.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(60);
 
+/// Only logged.
+type Failure = Box<dyn std::error::Error + Send + Sync>;
+
 #[derive(Debug, PartialEq, Eq)]
 enum Verdict {
     /// A majority of the voters has this replica's hash.
@@ -134,6 +137,9 @@ async fn replace(handle: &Handle, index: u64, majority: &[u64]) {
         if leads && let Err(error) = handle.transfer_leader(node).await {
             tracing::warn!(node, %error, "cannot transfer leadership");
         }
+        if let Err(error) = keep_own_state(handle, index).await {
+            tracing::warn!(%error, "cannot keep a copy of the diverged state");
+        }
         match fetch(handle, node).await {
             Ok(()) => return handle.set_fault(Some(Fault::Replaced { index, node })),
             Err(error) => tracing::warn!(node, %error, "cannot fetch a snapshot"),
@@ -143,7 +149,16 @@ async fn replace(handle: &Handle, index: u64, majority: &[u64]) {
     }
 }
 
-async fn fetch(handle: &Handle, node: u64) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
+/// The majority can be wrong too, if one of its nodes has installed the snapshot of another.
+async fn keep_own_state(handle: &Handle, index: u64) -> Result<(), Failure> {
+    let own = timeout(SNAPSHOT_TIMEOUT, snapshot_including(handle, index)).await??;
+    let path = own.path.with_file_name("diverged");
+    tokio::fs::copy(&own.path, &path).await?;
+    tracing::warn!(path = %path.display(), "kept a snapshot of the diverged state");
+    Ok(())
+}
+
+async fn fetch(handle: &Handle, node: u64) -> Result<(), Failure> {
     let core = handle.core();
     let address = handle
         .members()
@@ -189,14 +204,19 @@ pub(super) async fn answer_hash(handle: &Handle, request: RaftStateHashRequest) 
         .await
 }
 
-/// A snapshot that includes the entry at `index`; writes one if necessary.
+/// A snapshot for a diverged replica.
 pub(super) async fn answer_fetch(handle: &Handle, index: u64) -> Result<SnapshotFile, Status> {
-    let core = handle.core();
     if handle.has_diverged() {
         return Err(Status::failed_precondition(
             "this node's state has diverged",
         ));
     }
+    snapshot_including(handle, index).await
+}
+
+/// A snapshot that includes the entry at `index`; writes one if necessary.
+async fn snapshot_including(handle: &Handle, index: u64) -> Result<SnapshotFile, Status> {
+    let core = handle.core();
     let applied = handle.wait_applied(index, SNAPSHOT_TIMEOUT).await;
     applied.map_err(|error| Status::unavailable(error.to_string()))?;
     // The library ignores the trigger while it writes an older snapshot. The caller's deadline ends

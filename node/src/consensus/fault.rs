@@ -10,7 +10,8 @@ pub enum Fault {
     /// The store was rebuilt and may lack acknowledged entries.
     #[error(
         "the raft log was damaged ({reason}); waiting for the missing entries from a leader. If none is \
-         elected although all control nodes run, use `fleet cluster recover --from this-node`"
+         elected although all control nodes run this version, use `fleet cluster recover --from \
+         this-node` on the node with the longest log"
     )]
     LogDamaged {
         /// The damage that was found.

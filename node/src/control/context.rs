@@ -153,6 +153,10 @@ impl Context {
         actor: &str,
         command: &Command,
     ) -> Result<Done, Refused> {
+        if self.consensus.has_diverged() {
+            let reason = "this node's state has diverged".to_owned();
+            return Err(ProposeError::Unavailable { reason }.into());
+        }
         let payload = codec::encode_command(request, actor, command);
         let applied = self.consensus.propose(payload, PROPOSAL_TIMEOUT).await?;
         let Outcome { index, detail } = codec::decode_answer(&applied.answer)??;

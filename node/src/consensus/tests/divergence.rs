@@ -15,15 +15,14 @@ async fn a_diverged_leader_steps_down_and_takes_the_state_of_the_majority() {
     leader.propose("one").await;
     leader.journal.corrupt();
     let index = leader.propose("two").await;
-    // A restart alone would load the wrong state again.
-    leader.handle.trigger_snapshot().await;
-    until(|| async { leader.handle.snapshot_index() }).await;
     let fault = leader.handle.fault();
     until(|| async { matches!(*fault.borrow(), Some(Fault::Replaced { .. })).then_some(()) }).await;
     assert!(!leader.handle.leadership().borrow().is_self);
     for node in trio.living() {
         assert_eq!(node.handle.has_diverged(), node.id == id);
     }
+    let snapshots = trio.homes[id as usize - 1].snapshot_dir();
+    assert!(snapshots.join("diverged").exists());
     trio.kill(id).await;
     trio.restart(id).await;
     trio.agree(index).await;

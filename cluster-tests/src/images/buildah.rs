@@ -2,6 +2,7 @@
 
 use std::path::Path;
 use std::process::Command;
+use std::time::{Duration, Instant};
 
 use anyhow::Result;
 use tempfile::TempDir;
@@ -39,18 +40,20 @@ impl Buildah {
     }
 
     /// Builds a directory with `base` in place of its first `FROM`, and writes the image to a destination
-    /// such as `docker://REFERENCE` or `oci:DIRECTORY`.
-    pub fn publish(&self, context: &Path, base: &str, destination: &str) -> Result<()> {
+    /// such as `docker://REFERENCE` or `oci:DIRECTORY`. Returns the time of the build alone.
+    pub fn publish(&self, context: &Path, base: &str, destination: &str) -> Result<Duration> {
+        let began = Instant::now();
         let login = ["--tls-verify=false", &Registry::login_option("--creds")];
         let mut build = self.command(&["build", "--layers", "--format=docker", "--network=host"]);
         run(build
             .args(login)
             .args(["--tag=app", "--from", base])
             .arg(context))?;
+        let built = began.elapsed();
         run(self
             .command(&["push"])
             .args(login)
             .args(["localhost/app", destination]))
-        .map(drop)
+        .map(|_| built)
     }
 }

@@ -2,7 +2,7 @@
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::process::Stdio;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
 
@@ -48,7 +48,7 @@ pub(super) async fn measure(
     rustix::fs::sync();
 
     let before = layer_blobs(&cluster.nodes)?;
-    let (mut own, mut other) = (Vec::new(), Vec::new());
+    let (mut own, mut other, mut builds) = (Vec::new(), Vec::new(), Vec::new());
     for round in 0..ROUNDS {
         let page = format!("version {round}");
         app.write("public/index.html", &page)?;
@@ -56,7 +56,9 @@ pub(super) async fn measure(
         let served = async { app.expect_page(&page).await.and_then(|()| finish()) };
         own.push(tokio::try_join!(served, app.deploy())?.0);
         app.running(1).await?;
-        other.push(baseline.deploy(app, &page).await?);
+        let (sample, build) = baseline.deploy(app, &page).await?;
+        other.push(sample);
+        builds.push(build.as_secs_f64());
     }
     let mut new = layer_blobs(&cluster.nodes)?;
     new.retain(|name, _| !before.contains_key(name));
@@ -75,6 +77,7 @@ pub(super) async fn measure(
         ),
         row("fleet deploy", &own),
         row("buildah build, push, pull, run", &other),
+        format!("{:<32} {:.2} s", "buildah build alone", median(builds)),
         format!("ratio {:.2}", seconds(&own) / seconds(&other)),
         format!(
             "{ROUNDS} deploys stored {} layers, {} bytes in total",
@@ -93,10 +96,11 @@ struct Baseline {
 }
 
 impl Baseline {
-    async fn deploy(&self, app: &Project, page: &str) -> Result<Sample> {
+    /// Also returns the time of the build alone.
+    async fn deploy(&self, app: &Project, page: &str) -> Result<(Sample, Duration)> {
         let finish = start_sample()?;
         let destination = format!("docker://{}", self.reference);
-        self.builder.publish(&app.dir, &self.base, &destination)?;
+        let build = self.builder.publish(&app.dir, &self.base, &destination)?;
         let pull = ["from", "--name=web", "--pull-always", "--tls-verify=false"];
         run(self.runner.command(&pull).arg(&self.reference))?;
         // The container ends when its standard input is closed, which `wait` does.
@@ -113,7 +117,7 @@ impl Baseline {
         .await;
         container.wait()?;
         run(&mut self.runner.command(&["rm", "web"]))?;
-        sample
+        Ok((sample?, build))
     }
 }
 

@@ -297,8 +297,9 @@ async fn promote(cluster: &Cluster, shop: &mut Shop, idle: &str, table: &mut Tab
 /// Frontends of the release that the promotion replaces.
 const PROMOTED: u32 = 6;
 
-/// Requests a second that each frontend is meant for: five carry the steady load, ten the surge.
-const EACH: u32 = 40;
+/// Requests a second that each frontend is meant for: four carry the steady load, eight the surge.
+/// With more frontends, the need for the last one would be within the autoscaler's tolerance.
+const EACH: u32 = 50;
 
 /// The load doubles, and the count follows by itself.
 async fn surge(cluster: &Cluster, load: &Running, table: &mut Table) -> Result<()> {

@@ -8,8 +8,12 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, anyhow, ensure};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
+use tonic::codegen::http::uri::PathAndQuery;
+use tonic::transport::Channel;
+use tonic_prost::ProstCodec;
 
 use crate::ports::Block;
+use crate::process::{self, Process};
 use crate::wait;
 
 /// How long one question may take.
@@ -111,6 +115,15 @@ impl Etcd {
         Ok(())
     }
 
+    /// The running members.
+    pub fn processes(&self) -> Result<Vec<Process>> {
+        let children = self
+            .members
+            .iter()
+            .filter_map(|member| member.child.as_ref());
+        children.map(process::of_child).collect()
+    }
+
     /// Where every member answers clients.
     pub fn addresses(&self) -> Vec<SocketAddr> {
         self.members
@@ -155,6 +168,26 @@ pub async fn put(address: SocketAddr) -> Result<()> {
     // "key" and "value", in base64.
     let body = r#"{"key":"a2V5","value":"dmFsdWU="}"#;
     post(address, "/v3/kv/put", body).await.map(drop)
+}
+
+/// The first fields of `etcdserverpb.PutRequest`.
+#[derive(Clone, prost::Message)]
+struct PutRequest {
+    #[prost(bytes = "vec", tag = "1")]
+    key: Vec<u8>,
+    #[prost(bytes = "vec", tag = "2")]
+    value: Vec<u8>,
+}
+
+/// As [`put`], over gRPC: the JSON gateway would add to etcd's processor time.
+pub async fn put_grpc(channel: Channel, key: Vec<u8>, value: Vec<u8>) -> Result<()> {
+    let mut client = tonic::client::Grpc::new(channel);
+    client.ready().await?;
+    let request = tonic::Request::new(PutRequest { key, value });
+    let path = PathAndQuery::from_static("/etcdserverpb.KV/Put");
+    let codec = ProstCodec::<PutRequest, ()>::default();
+    client.unary(request, path, codec).await?;
+    Ok(())
 }
 
 /// One question to etcd's JSON gateway, over a connection of its own.

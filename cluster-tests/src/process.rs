@@ -172,6 +172,11 @@ pub fn take_descriptors() -> Result<()> {
     setrlimit(Resource::Nofile, all).context("taking descriptors")
 }
 
+/// A child of this process.
+pub fn of_child(child: &std::process::Child) -> Result<Process> {
+    look(i32::try_from(child.id())?).context("the child has ended")
+}
+
 /// The process that asks.
 pub fn own() -> Result<Process> {
     let pid = i32::try_from(std::process::id())?;

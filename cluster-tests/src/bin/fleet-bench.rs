@@ -4,6 +4,7 @@
 //! autoscale [--seed N]` what autoscalers cost and miss under simulated load (the same bytes everywhere),
 //! and `./dev bench ingress [WORD]` what requests of all kinds cost, beside haproxy and nginx; with a
 //! word only the rows whose name contains it. `./dev bench images [WORD]` measures container images.
+//! `./dev bench commits [ROW]` compares the cost of a commit with etcd.
 //!
 //! Wall time means little on a shared machine, so the figure is processor time of the proxy per
 //! request, all proxies in front of the same frontends, in legs that alternate (A B B A). What has no
@@ -26,7 +27,8 @@ use fleet_cluster_tests::cluster::Cluster;
 use fleet_cluster_tests::process::{self, Process, Role};
 use fleet_cluster_tests::programs::installed;
 use fleet_cluster_tests::{
-    binaries, failover, images, images_bench, ingress_bench, netns, planning, wait, workload,
+    binaries, commits_bench, failover, images, images_bench, ingress_bench, netns, planning, wait,
+    workload,
 };
 use fleet_proto::v1;
 use fleet_sim::campaign::{self, Campaign};
@@ -49,6 +51,7 @@ async fn main() -> Result<()> {
     match std::env::args().nth(1).as_deref() {
         Some("planning") => return plans(),
         Some("failover") => return failovers().await,
+        Some("commits") => return commits().await,
         Some("autoscale") => return autoscale(),
         Some("ingress") => return ingress().await,
         Some("images") => return container_images().await,
@@ -154,8 +157,7 @@ async fn failovers() -> Result<()> {
     if etcd.is_none() {
         println!("  (etcd is not installed)");
     }
-    let load = std::fs::read_to_string("/proc/loadavg").unwrap_or_default();
-    println!("  load of the machine at the end: {}", load.trim());
+    print_load();
     Ok(())
 }
 
@@ -198,9 +200,22 @@ async fn ingress() -> Result<()> {
             seen.requests
         );
     }
+    print_load();
+    Ok(())
+}
+
+async fn commits() -> Result<()> {
+    let only = std::env::args().nth(2).unwrap_or_default();
+    let etcd = installed("etcd").context("etcd is not installed; run ./dev bench commits")?;
+    println!("commits: processor time of three servers per commit; fleet with TLS, etcd without");
+    commits_bench::measure(&etcd, &only, |line| println!("  {line}")).await?;
+    print_load();
+    Ok(())
+}
+
+fn print_load() {
     let load = std::fs::read_to_string("/proc/loadavg").unwrap_or_default();
     println!("  load of the machine at the end: {}", load.trim());
-    Ok(())
 }
 
 async fn container_images() -> Result<()> {
@@ -211,8 +226,7 @@ async fn container_images() -> Result<()> {
         return Ok(());
     }
     images_bench::measure(&only, |line| println!("{line}")).await?;
-    let load = std::fs::read_to_string("/proc/loadavg").unwrap_or_default();
-    println!("load of the machine at the end: {}", load.trim());
+    print_load();
     Ok(())
 }
 

@@ -1,0 +1,143 @@
+//! `./dev bench commits`: processor time per commit, beside etcd. docs/consensus.md has the method.
+
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use anyhow::{Result, ensure};
+use fleet_proto::v1;
+use futures::future::try_join_all;
+use tonic::transport::Endpoint;
+
+use crate::api::Api;
+use crate::app::{self, Shop};
+use crate::cluster::Cluster;
+use crate::etcd::{self, Etcd};
+use crate::ingress_bench::median;
+use crate::process::{Process, Role};
+use crate::wait;
+
+const IN_FLIGHT: [usize; 4] = [1, 16, 64, 256];
+const ROUNDS: usize = 3;
+const RUN: Duration = Duration::from_secs(2);
+const IDLE: Duration = Duration::from_secs(10);
+
+/// Fills the events and remembered requests, so that each measured commit also removes one.
+const WARM_UP_COMMITS: u32 = 10_000;
+
+const ETCD_DEFAULTS: etcd::Timers = etcd::Timers {
+    heartbeat_ms: 100,
+    election_ms: 1_000,
+};
+
+/// Prints the rows whose name, such as "leader 16", ends with `only`.
+pub async fn measure(etcd: &Path, only: &str, mut print: impl FnMut(&str)) -> Result<()> {
+    let rows = [("leader", 0), ("follower", 1)]
+        .into_iter()
+        .flat_map(|(through, offset)| {
+            IN_FLIGHT.map(|calls| (format!("{through} {calls}"), offset, calls))
+        });
+    let rows: Vec<_> = rows.filter(|(name, ..)| name.ends_with(only)).collect();
+    ensure!(
+        !rows.is_empty(),
+        "no row matches {only:?}; try 16 or 'leader 16'"
+    );
+
+    let cluster = Cluster::start(3).await?;
+    app::go_live(&cluster.cli, &mut Shop::create(cluster.path())?, "one").await?;
+    let etcd = Etcd::start(etcd, &cluster.path().join("etcd"), ETCD_DEFAULTS).await?;
+    let controls = cluster.nodes.iter().map(|node| node.process(Role::Control));
+    let (controls, members) = (controls.collect::<Result<Vec<_>>>()?, etcd.processes()?);
+    let (own, other) = tokio::try_join!(idle(&controls), idle(&members))?;
+    print(&format!(
+        "idle, % of a core: fleet {own:.1}, etcd {other:.1}"
+    ));
+
+    let api = cluster.api(cluster.leader().await?)?;
+    let mut commits = 0;
+    while commits < WARM_UP_COMMITS {
+        commits += run(&controls, 256, || set_limits(&api)).await?.commits;
+    }
+    print("through, calls   fleet us   etcd us   ratio   fleet /s   etcd /s");
+    for (name, offset, calls) in rows {
+        let (mut own, mut other) = (Vec::new(), Vec::new());
+        for _ in 0..ROUNDS {
+            let api = cluster.api((cluster.leader().await? + offset) % 3)?;
+            own.push(run(&controls, calls, || set_limits(&api)).await?);
+            let address = etcd.addresses()[(etcd.ready().await? + offset) % 3];
+            let channel = Endpoint::from_shared(format!("http://{address}"))?.connect_lazy();
+            let put = || etcd::put_grpc(channel.clone(), random_id().into(), vec![0; 32]);
+            other.push(run(&members, calls, put).await?);
+        }
+        let ((own_cpu, own_rate), (cpu, rate)) = (medians(&own), medians(&other));
+        print(&format!(
+            "{name:<14} {own_cpu:>10.0} {cpu:>9.0} {:>7.2} {own_rate:>10.0} {rate:>9.0}",
+            own_cpu / cpu
+        ));
+    }
+    drop(etcd);
+    cluster.end()
+}
+
+struct Run {
+    commits: u32,
+    cpu: Duration,
+    elapsed: Duration,
+}
+
+/// Keeps `calls` writes in flight for [`RUN`].
+async fn run<F: Future<Output = Result<()>>>(
+    servers: &[Process],
+    calls: usize,
+    write: impl Fn() -> F,
+) -> Result<Run> {
+    let (before, began) = (cpu(servers)?, Instant::now());
+    let callers = (0..calls).map(|_| async {
+        let mut commits = 0;
+        while began.elapsed() < RUN {
+            write().await?;
+            commits += 1;
+        }
+        anyhow::Ok(commits)
+    });
+    Ok(Run {
+        commits: try_join_all(callers).await?.iter().sum(),
+        cpu: cpu(servers)? - before,
+        elapsed: began.elapsed(),
+    })
+}
+
+/// Microseconds of processor time per commit, and commits per second.
+fn medians(runs: &[Run]) -> (f64, f64) {
+    let of = |value: fn(&Run) -> f64| median(runs.iter().map(value).collect()).unwrap_or(f64::NAN);
+    (
+        of(|run| 1e6 * run.cpu.as_secs_f64() / f64::from(run.commits)),
+        of(|run| f64::from(run.commits) / run.elapsed.as_secs_f64()),
+    )
+}
+
+/// Percent of one core.
+async fn idle(servers: &[Process]) -> Result<f64> {
+    let before = cpu(servers)?;
+    wait::holds_for("idleness", IDLE, async || cpu(servers).map(drop)).await?;
+    Ok(100.0 * (cpu(servers)? - before).div_duration_f64(IDLE))
+}
+
+fn cpu(servers: &[Process]) -> Result<Duration> {
+    servers.iter().map(Process::cpu_time).sum()
+}
+
+async fn set_limits(api: &Api) -> Result<()> {
+    let request = v1::SetAutoscalingLimitsRequest {
+        request_id: random_id(),
+        app: app::APP.to_owned(),
+        environment: "prod".to_owned(),
+        min: 2,
+        max: rand::random_range(10..100),
+    };
+    api.environments().set_autoscaling_limits(request).await?;
+    Ok(())
+}
+
+fn random_id() -> String {
+    format!("{:032x}", rand::random::<u128>())
+}

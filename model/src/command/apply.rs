@@ -28,6 +28,9 @@ impl State {
         });
         if answer.is_err() {
             *self = before;
+        } else {
+            // While the copy exists, every insert copies the tree nodes on its path.
+            drop(before);
         }
         if let Some(request) = request {
             self.remember(request, &answer);

@@ -5,39 +5,33 @@
 //! a short limit and then refused as unavailable; one that may have been appended is never tried
 //! again here and never called refused.
 
+mod batch;
+mod queue;
+
 use std::time::Duration;
 
 use bytes::Bytes;
 use fleet_proto::internal::{
-    RaftApplied, RaftNoQuorum, RaftNotLeader, RaftProposeRequest, RaftProposeResponse,
-    RaftReadIndexRequest, RaftReadIndexResponse, RaftTooLarge, RaftUnknown, raft_propose_response,
+    RaftNoQuorum, RaftNotLeader, RaftReadIndexRequest, RaftReadIndexResponse,
     raft_read_index_response,
 };
-use openraft::Instant as _;
-use openraft::async_runtime::watch::WatchReceiver;
-use openraft::errors::{ClientWriteError, LinearizableReadError, RaftError};
+use openraft::errors::{LinearizableReadError, RaftError};
 use openraft::raft::ReadPolicy;
 use tokio::time::{Instant, timeout_at};
-use tonic::{Code, Status};
+use tonic::Status;
+
+use batch::Attempt;
+pub(super) use batch::answer_proposals;
+pub(super) use queue::Queue;
 
 use super::error::{ProposeError, ReadError};
 use super::handle::{Applied, Handle};
 use super::membership::Peer;
 use super::options::MAX_PROPOSAL_BYTES;
 use super::transport::Lane;
-use super::types::Proposal;
 
 /// Pause before asking again, unless the leadership changes first.
 const RETRY: Duration = Duration::from_millis(25);
-
-/// What became of one attempt to propose.
-enum Attempt {
-    Applied(Applied),
-    /// Certainly not in any log: try again.
-    NotAppended(String),
-    /// Perhaps in a log: never try again.
-    Unknown(String),
-}
 
 impl Handle {
     /// Proposes bytes, from any node; answers when they are committed and applied at the leader.
@@ -61,18 +55,9 @@ impl Handle {
         let deadline = now + timeout;
         let give_up = deadline.min(now + self.core().timers.unavailable_after);
         loop {
-            let attempt = match self.leader() {
-                None => Attempt::NotAppended("no leader is known".to_owned()),
-                Some(peer) if peer.id == self.node_id() => {
-                    self.propose_here(payload.clone(), deadline).await
-                }
-                // A follower keeps naming a leader that hangs, and a proposal sent to one has an
-                // unknown outcome for ever. A question has none: who cannot answer it in time is
-                // given no proposal.
-                Some(peer) => match self.read_index_there(&peer, give_up).await {
-                    Ok(_) => self.propose_there(&peer, payload.clone(), deadline).await,
-                    Err(reason) => Attempt::NotAppended(reason),
-                },
+            let attempt = match self.responsive_leader(give_up).await {
+                Ok(()) => self.submit(payload.clone(), deadline).await,
+                Err(reason) => Attempt::NotAppended(reason),
             };
             match attempt {
                 Attempt::Applied(applied) => return Ok(applied),
@@ -150,91 +135,15 @@ impl Handle {
         true
     }
 
-    async fn propose_here(&self, payload: Bytes, deadline: Instant) -> Attempt {
+    /// A follower keeps naming a leader that hangs, and a proposal sent there has an unknown
+    /// outcome. So a leader that missed two heartbeats must first answer a read.
+    async fn responsive_leader(&self, give_up: Instant) -> Result<(), String> {
         let core = self.core();
-        let proposal = Proposal {
-            time_ms: (core.clock)(),
-            payload,
-        };
-        let written = tokio::select! {
-            written = core.raft.client_write(proposal) => written,
-            () = tokio::time::sleep_until(deadline) => {
-                return Attempt::Unknown("not committed in time".to_owned());
-            }
-            () = self.quorum_lost() => {
-                return Attempt::Unknown("the quorum was lost while the proposal waited".to_owned());
-            }
-        };
-        match written {
-            Ok(written) => Attempt::Applied(Applied {
-                index: written.log_id.index,
-                answer: written.data,
-            }),
-            Err(RaftError::APIError(ClientWriteError::ForwardToLeader(forward))) => {
-                Attempt::NotAppended(format!("this node cannot lead now ({:?})", forward.reason))
-            }
-            Err(error) => Attempt::Unknown(error.to_string()),
+        let leader = self.leader().ok_or("no leader is known")?;
+        if leader.id == core.node_id || core.vigil.silence(leader.id) < 2 * core.timers.heartbeat {
+            return Ok(());
         }
-    }
-
-    /// Resolves when this leader has not heard a quorum for as long as users are asked to wait.
-    async fn quorum_lost(&self) {
-        let limit = self.core().timers.unavailable_after;
-        let mut silent = Duration::ZERO;
-        while silent < limit {
-            tokio::time::sleep(limit - silent).await;
-            let acked = self
-                .core()
-                .raft
-                .metrics()
-                .borrow_watched()
-                .last_quorum_acked;
-            // A leader that never heard a quorum has heard nothing for longer than we waited.
-            silent = acked.map_or(limit, |acked| acked.into_inner().elapsed());
-        }
-    }
-
-    async fn propose_there(&self, leader: &Peer, payload: Bytes, deadline: Instant) -> Attempt {
-        use raft_propose_response::Outcome;
-        let core = self.core();
-        let mut client = match core.pool.client(leader.id, &leader.address, Lane::Forward) {
-            Ok(client) => client,
-            Err(error) => return Attempt::NotAppended(error),
-        };
-        let left = deadline.saturating_duration_since(Instant::now());
-        let message = RaftProposeRequest {
-            payload,
-            timeout_ms: left.as_millis() as u64,
-        };
-        let request = core.credentials.request(leader.id, message);
-        let response = tokio::select! {
-            response = client.propose(request) => response,
-            () = tokio::time::sleep_until(deadline) => {
-                return Attempt::Unknown(format!("node {} did not answer in time", leader.id));
-            }
-            () = self.deposed(leader.id) => {
-                return Attempt::Unknown(format!("node {} lost the lead before it answered", leader.id));
-            }
-        };
-        let response = match response {
-            Ok(response) => response.into_inner(),
-            Err(status) if never_arrived(&status) => return Attempt::NotAppended(text(&status)),
-            Err(status) => return Attempt::Unknown(text(&status)),
-        };
-        match response.outcome {
-            Some(Outcome::Applied(applied)) => Attempt::Applied(Applied {
-                index: applied.index,
-                answer: applied.answer,
-            }),
-            Some(Outcome::NotLeader(_)) => {
-                Attempt::NotAppended(format!("node {} cannot lead now", leader.id))
-            }
-            Some(Outcome::Unknown(unknown)) => Attempt::Unknown(unknown.reason),
-            Some(Outcome::TooLarge(_)) => {
-                Attempt::NotAppended(format!("node {} refuses the size", leader.id))
-            }
-            None => Attempt::Unknown("an empty answer".to_owned()),
-        }
+        self.read_index_there(&leader, give_up).await.map(drop)
     }
 
     /// Resolves when `leader` has not been the leader for as long as users are asked to wait: an
@@ -288,32 +197,6 @@ impl Handle {
     }
 }
 
-/// Answers a proposal that another node forwarded. It is not forwarded again.
-pub(super) async fn answer_propose(
-    handle: &Handle,
-    request: RaftProposeRequest,
-) -> RaftProposeResponse {
-    use raft_propose_response::Outcome;
-    let outcome = if request.payload.len() > MAX_PROPOSAL_BYTES {
-        Outcome::TooLarge(RaftTooLarge {
-            limit: MAX_PROPOSAL_BYTES as u64,
-        })
-    } else {
-        let deadline = Instant::now() + Duration::from_millis(request.timeout_ms);
-        match handle.propose_here(request.payload, deadline).await {
-            Attempt::Applied(applied) => Outcome::Applied(RaftApplied {
-                index: applied.index,
-                answer: applied.answer,
-            }),
-            Attempt::NotAppended(_) => Outcome::NotLeader(RaftNotLeader {}),
-            Attempt::Unknown(reason) => Outcome::Unknown(RaftUnknown { reason }),
-        }
-    };
-    RaftProposeResponse {
-        outcome: Some(outcome),
-    }
-}
-
 /// Answers what index a read at another node has to wait for.
 pub(super) async fn answer_read_index(handle: &Handle) -> RaftReadIndexResponse {
     use raft_read_index_response::Outcome;
@@ -329,27 +212,6 @@ pub(super) async fn answer_read_index(handle: &Handle) -> RaftReadIndexResponse 
     RaftReadIndexResponse {
         outcome: Some(outcome),
     }
-}
-
-/// Whether a call certainly never reached the other node's consensus: no connection, or refused at
-/// the door.
-fn never_arrived(status: &Status) -> bool {
-    let refused = [
-        Code::Unauthenticated,
-        Code::FailedPrecondition,
-        Code::Unimplemented,
-    ];
-    if refused.contains(&status.code()) {
-        return true;
-    }
-    let mut cause: Option<&(dyn std::error::Error + 'static)> = std::error::Error::source(status);
-    while let Some(error) = cause {
-        if error.is::<tonic::ConnectError>() {
-            return true;
-        }
-        cause = error.source();
-    }
-    false
 }
 
 fn text(status: &Status) -> String {

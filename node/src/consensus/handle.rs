@@ -42,6 +42,7 @@ pub(super) struct Core {
     pub(super) expelled: Expelled,
     pub(super) credentials: Credentials,
     pub(super) pool: Pool,
+    pub(super) proposals: super::forward::Queue,
     pub(super) snapshots: SnapshotDir,
     pub(super) snapshot_bytes_per_second: u64,
     pub(super) checkpoints: Checkpoints,

@@ -207,6 +207,7 @@ async fn assemble(
         expelled: options.expelled,
         credentials,
         pool,
+        proposals: super::forward::Queue::default(),
         snapshots,
         snapshot_bytes_per_second: options.snapshot_bytes_per_second,
         checkpoints,

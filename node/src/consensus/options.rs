@@ -84,7 +84,7 @@ impl Options {
             keep_entries: 2_000,
             snapshot_bytes_per_second: 128 * 1024 * 1024,
             state_format: 0,
-            threads: 2,
+            threads: 1,
             connect: None,
             clock: Arc::new(wall_clock),
             expelled: Arc::new(|_| None),

@@ -17,8 +17,8 @@ use std::time::Duration;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::raft::TransferLeaderRequest;
 use tokio::net::TcpStream;
-use tokio::sync::Mutex;
-use tokio::time::{sleep, timeout};
+use tokio::sync::{Mutex, watch};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::handle::Handle;
 use super::membership::Leadership;
@@ -38,25 +38,57 @@ pub(super) struct Watch {
     ended: AtomicU64,
     /// Held while somebody looks: the streams of one leader end together.
     looking: Mutex<()>,
+    /// The sender and the time of the last append, unless a stream has broken since.
+    heard: watch::Sender<Option<(u64, Instant)>>,
+}
+
+impl Watch {
+    /// The time since `leader` sent entries or a heartbeat.
+    pub(super) fn silence(&self, leader: u64) -> Duration {
+        let heard = self.heard.borrow().filter(|(from, _)| *from == leader);
+        heard.map_or(Duration::MAX, |(_, at)| at.elapsed())
+    }
 }
 
 /// Kept with the append stream of a leader, and looks after it when the stream ends.
 pub(super) struct Vigil {
     handle: Handle,
     leader: u64,
+    requests: u64,
+    closed: bool,
 }
 
 impl Vigil {
     pub(super) fn new(handle: Handle, leader: u64) -> Self {
-        Self { handle, leader }
+        Self {
+            handle,
+            leader,
+            requests: 0,
+            closed: false,
+        }
+    }
+
+    /// A request has arrived on the stream.
+    pub(super) fn received(&mut self) {
+        self.requests += 1;
+        let heard = &self.handle.core().vigil.heard;
+        heard.send_replace(Some((self.leader, Instant::now())));
+    }
+
+    /// The leader has ended the stream without an error.
+    pub(super) fn closed(&mut self) {
+        self.closed = true;
     }
 }
 
 impl Drop for Vigil {
     fn drop(&mut self) {
-        if self.handle.is_closing() {
+        // Each heartbeat is a stream of one request.
+        let heartbeat = self.closed && self.requests == 1;
+        if heartbeat || self.handle.is_closing() {
             return;
         }
+        self.handle.core().vigil.heard.send_replace(None);
         // Without a runtime this process ends, too.
         if let Ok(runtime) = tokio::runtime::Handle::try_current() {
             runtime.spawn(look_after(self.handle.clone(), self.leader));

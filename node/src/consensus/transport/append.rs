@@ -1,7 +1,9 @@
-//! Replication: one bidirectional stream, many requests in flight.
+//! Replication: one bidirectional stream, with one request in flight.
+//!
+//! Entries that arrive while a request is in flight travel together in the next one. openraft also
+//! matches answers to requests by log id: with several in flight, the answer to an earlier request
+//! could count as the answer to a later one without entries.
 
-use std::collections::VecDeque;
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use fleet_proto::internal::RaftAppendResponse;
@@ -10,7 +12,8 @@ use openraft::OptionalSend;
 use openraft::base::{BoxFuture, BoxStream};
 use openraft::network::{NetStreamAppend, RPCOption};
 use openraft::raft::{AppendEntriesRequest, StreamAppendResult};
-use tokio::time::Instant;
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::{sleep, timeout};
 use tonic::Streaming;
 
 use super::client::{Network, RpcError, describe};
@@ -20,6 +23,11 @@ use crate::consensus::types::TypeConfig;
 /// Pause after the first refused stream; doubled up to 32 times that.
 const FIRST_REST: Duration = Duration::from_millis(30);
 
+/// How long a request that only announces a commit waits for entries that can carry it. Reads do
+/// not wait for it: their heartbeats carry the commit too.
+const COMMIT_DELAY: Duration = Duration::from_millis(2);
+
+type Request = AppendEntriesRequest<TypeConfig>;
 type Answer = Result<StreamAppendResult<TypeConfig>, RpcError>;
 
 impl NetStreamAppend<TypeConfig> for Network {
@@ -33,14 +41,10 @@ impl NetStreamAppend<TypeConfig> for Network {
     {
         Box::pin(async move {
             let mut client = self.client(self.lane)?;
-            let in_flight = InFlight::default();
-            let sent = in_flight.clone();
-            let messages = input.map(move |request| {
-                sent.push();
-                append_to_proto(request)
-            });
+            let (requests, sent) = one_at_a_time(input);
+            let messages = requests.map(append_to_proto);
             let request = self.credentials.request(self.target, messages);
-            let opening = tokio::time::timeout(option.soft_ttl(), client.append(request)).await;
+            let opening = timeout(option.soft_ttl(), client.append(request)).await;
             let refusal = match opening {
                 Ok(Ok(response)) => Ok(response.into_inner()),
                 Ok(Err(status)) => Err(self.unreachable(describe(&status))),
@@ -57,7 +61,8 @@ impl NetStreamAppend<TypeConfig> for Network {
             let answers = Answers {
                 network: self,
                 responses,
-                in_flight,
+                sent,
+                answered: None,
                 ended: false,
             };
             let stream: BoxStream<'s, Answer> =
@@ -75,15 +80,45 @@ impl Network {
     async fn rest(&mut self) {
         let pause = FIRST_REST.saturating_mul(1 << self.refused.min(5));
         self.refused = self.refused.saturating_add(1);
-        tokio::time::sleep(pause).await;
+        sleep(pause).await;
     }
 }
 
-/// The answers to what was sent, with an eye on the oldest one missing.
+/// Lets the next request go when it is used, and ends the requests when it is dropped.
+type Permit = oneshot::Sender<()>;
+
+/// The requests to send, and one permit for each request that was sent.
+fn one_at_a_time(
+    input: impl Stream<Item = Request> + Unpin,
+) -> (impl Stream<Item = Request>, mpsc::Receiver<Permit>) {
+    let (permits, sent) = mpsc::channel(1);
+    let start = (input.fuse(), permits, None::<oneshot::Receiver<()>>);
+    let requests = futures::stream::unfold(start, |(mut input, permits, previous)| async move {
+        if let Some(answered) = previous {
+            answered.await.ok()?;
+        }
+        let mut request = input.next().await?;
+        // The next request starts at the same log id, so it replaces one without entries.
+        if request.entries.is_empty()
+            && let Ok(Some(next)) = timeout(COMMIT_DELAY, input.next()).await
+        {
+            request = next;
+        }
+        let (permit, answered) = oneshot::channel();
+        permits.send(permit).await.ok()?;
+        let previous = (!input.is_done()).then_some(answered);
+        Some((request, (input, permits, previous)))
+    });
+    (requests, sent)
+}
+
+/// The answers to the requests of one stream.
 struct Answers<'s> {
     network: &'s Network,
     responses: Streaming<RaftAppendResponse>,
-    in_flight: InFlight,
+    sent: mpsc::Receiver<Permit>,
+    /// Used when openraft asks for the next answer: by then it has handled the last one.
+    answered: Option<Permit>,
     ended: bool,
 }
 
@@ -92,56 +127,32 @@ impl Answers<'_> {
         if self.ended {
             return None;
         }
-        let idle = self.network.append_idle;
-        let answer = tokio::select! {
-            response = self.responses.message() => match response {
-                Ok(None) => None,
-                Ok(Some(response)) => {
-                    self.in_flight.pop();
-                    Some(appended_from_proto(response).map_err(|error| self.network.unreachable(error)))
-                }
-                Err(status) => Some(Err(self.network.unreachable(describe(&status)))),
-            },
-            () = self.in_flight.overdue(idle) => {
-                Some(Err(self.network.unreachable(format!("no answer to an append within {idle:?}"))))
-            }
-        };
+        if let Some(permit) = self.answered.take() {
+            // The requests may have ended.
+            let _ = permit.send(());
+        }
+        let answer = self.receive().await.transpose();
         // After an error nothing that follows has a meaning.
         self.ended = !matches!(answer, Some(Ok(_)));
-        answer
-    }
-}
-
-/// When each request without an answer was sent.
-#[derive(Clone, Default)]
-struct InFlight(Arc<Mutex<VecDeque<Instant>>>);
-
-impl InFlight {
-    fn push(&self) {
-        self.lock().push_back(Instant::now());
+        answer.map(|answer| answer.map_err(|error| self.network.unreachable(error)))
     }
 
-    fn pop(&self) {
-        self.lock().pop_front();
-    }
-
-    /// Resolves when the oldest request has waited for `idle`. A stream on which nothing was asked
-    /// may stay silent for ever.
-    async fn overdue(&self, idle: Duration) {
-        loop {
-            let oldest = self.lock().front().copied();
-            let now = Instant::now();
-            match oldest {
-                Some(sent) if now >= sent + idle => return,
-                Some(sent) => tokio::time::sleep_until(sent + idle).await,
-                None => tokio::time::sleep(idle).await,
-            }
+    async fn receive(&mut self) -> Result<Option<StreamAppendResult<TypeConfig>>, String> {
+        let idle = self.network.append_idle;
+        // A stream on which nothing was asked may stay silent without limit.
+        let overdue = async {
+            self.answered = self.sent.recv().await;
+            sleep(idle).await;
+        };
+        let response = tokio::select! {
+            biased;
+            response = self.responses.message() => response.map_err(|status| describe(&status))?,
+            () = overdue => return Err(format!("no answer to an append within {idle:?}")),
+        };
+        if self.answered.is_none() {
+            self.answered = self.sent.try_recv().ok();
         }
-    }
-
-    fn lock(&self) -> std::sync::MutexGuard<'_, VecDeque<Instant>> {
-        self.0
-            .lock()
-            .unwrap_or_else(|poisoned| poisoned.into_inner())
+        let answer = response.map(appended_from_proto).transpose();
+        answer.map_err(|error| error.to_string())
     }
 }

@@ -7,10 +7,11 @@ use std::time::Duration;
 use fleet_proto::internal::raft_server::Raft as RaftRpc;
 use fleet_proto::internal::raft_snapshot_part::Part;
 use fleet_proto::internal::{
-    RaftAppendRequest, RaftAppendResponse, RaftFetchSnapshotRequest, RaftProposeRequest,
-    RaftProposeResponse, RaftReadIndexRequest, RaftReadIndexResponse, RaftSnapshotPart,
-    RaftSnapshotResponse, RaftStateHashRequest, RaftStateHashResponse, RaftTransferRequest,
-    RaftTransferResponse, RaftVoteRequest, RaftVoteResponse,
+    RaftAppendRequest, RaftAppendResponse, RaftFetchSnapshotRequest, RaftProposeBatchRequest,
+    RaftProposeBatchResponse, RaftProposeRequest, RaftProposeResponse, RaftReadIndexRequest,
+    RaftReadIndexResponse, RaftSnapshotPart, RaftSnapshotResponse, RaftStateHashRequest,
+    RaftStateHashResponse, RaftTransferRequest, RaftTransferResponse, RaftVoteRequest,
+    RaftVoteResponse,
 };
 use futures::{Stream, StreamExt};
 use openraft::Snapshot;
@@ -118,7 +119,7 @@ impl RaftRpc for Service {
         let sender = Sender {
             service: self.clone(),
             caller,
-            _vigil: Vigil::new(self.handle.clone(), caller.node),
+            vigil: Vigil::new(self.handle.clone(), caller.node),
         };
         let requests = decoded(requests, sender, failure.clone());
         let answers = self
@@ -238,9 +239,19 @@ impl RaftRpc for Service {
         request: Request<RaftProposeRequest>,
     ) -> Result<Response<RaftProposeResponse>, Status> {
         let request = self.accept(request)?;
-        Ok(Response::new(
-            forward::answer_propose(&self.handle, request).await,
-        ))
+        let answer =
+            forward::answer_proposals(&self.handle, vec![request.payload], request.timeout_ms);
+        Ok(Response::new(answer.await.pop().unwrap_or_default()))
+    }
+
+    async fn propose_batch(
+        &self,
+        request: Request<RaftProposeBatchRequest>,
+    ) -> Result<Response<RaftProposeBatchResponse>, Status> {
+        let request = self.accept(request)?;
+        let responses =
+            forward::answer_proposals(&self.handle, request.payloads, request.timeout_ms).await;
+        Ok(Response::new(RaftProposeBatchResponse { responses }))
     }
 
     async fn read_index(
@@ -258,7 +269,7 @@ impl RaftRpc for Service {
 struct Sender {
     service: Service,
     caller: Caller,
-    _vigil: Vigil,
+    vigil: Vigil,
 }
 
 /// The requests up to the first that fails, cannot be decoded or comes from a node that was removed
@@ -269,10 +280,14 @@ fn decoded(
     failure: Arc<Mutex<Option<Status>>>,
 ) -> impl Stream<Item = AppendEntriesRequest<TypeConfig>> + Send {
     let parts = (requests, sender, failure);
-    futures::stream::unfold(parts, |(mut requests, sender, failure)| async move {
+    futures::stream::unfold(parts, |(mut requests, mut sender, failure)| async move {
         let status = match requests.message().await {
-            Ok(None) => return None,
+            Ok(None) => {
+                sender.vigil.closed();
+                return None;
+            }
             Ok(Some(request)) => {
+                sender.vigil.received();
                 let request = append_from_proto(request).map_err(malformed);
                 match sender.service.admit(sender.caller).and(request) {
                     Ok(request) => return Some((request, (requests, sender, failure))),

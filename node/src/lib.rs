@@ -6,6 +6,7 @@ pub mod blobs;
 pub mod clock;
 pub mod consensus;
 pub mod control;
+pub mod entry;
 pub mod framed;
 pub mod holder;
 mod image;

@@ -6,7 +6,7 @@ use anyhow::Context as _;
 use clap::{CommandFactory as _, FromArgMatches as _};
 use fleet_node::config::{Node, Process, Run, Settings};
 use fleet_node::worker::runtime::workshop::BUILD_IMAGE;
-use fleet_node::{agent, control, holder, telemetry, version};
+use fleet_node::{agent, entry, holder, telemetry, version};
 
 /// `./dev` sets the variable to the version and the commit.
 const VERSION: &str = match option_env!("FLEET_BUILD_VERSION") {
@@ -46,21 +46,10 @@ fn dispatch(run: Run) -> anyhow::Result<()> {
         Some(Process::Hold) => Ok(holder::run(holder::HoldArgs {
             data_dir: settings.data_dir,
         })?),
-        Some(Process::Control) => with_runtime(control::run(&Node::load(settings)?)),
-        Some(Process::Ingress) => with_runtime(fleet_ingress::run(&Node::load(settings)?)),
-        Some(Process::Stop) => with_runtime(agent::stop(&settings)),
+        Some(Process::Control) => entry::control(settings),
+        Some(Process::Ingress) => entry::with_runtime(fleet_ingress::run(&Node::load(settings)?)),
+        Some(Process::Stop) => entry::stop(&settings),
         Some(Process::Moved) => agent::moved(&settings),
-        None => with_runtime(agent::run(settings)),
+        None => entry::agent(settings),
     }
-}
-
-fn with_runtime(process: impl Future<Output = anyhow::Result<()>>) -> anyhow::Result<()> {
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .enable_all()
-        .build();
-    let runtime = runtime.context("failed starting the runtime")?;
-    let outcome = runtime.block_on(process);
-    // What is still running was told to end and is not waited for.
-    runtime.shutdown_background();
-    outcome
 }

@@ -63,7 +63,7 @@ pub struct State {
     pub registries: OrdMap<String, Registry>,
     pub events: OrdMap<u64, Event>,
     /// Answers to requests, so that a retry takes effect once.
-    pub requests: OrdMap<RequestId, Answered>,
+    pub requests: OrdMap<RequestId, Arc<Answered>>,
     /// The same by age, so that the oldest can be forgotten.
     pub request_order: OrdMap<u64, RequestId>,
     /// The generation in which an environment's routes last changed; a removed environment stays

@@ -69,7 +69,8 @@ pub async fn run(node: &config::Node) -> anyhow::Result<()> {
     umask(Mode::from_raw_mode(0o077));
     close_to_others(&paths, node.identity.generation)
         .context("failed closing the log and the artefacts to other users")?;
-    let (machine, state) = state_machine::Machine::new();
+    let (mut machine, state) = state_machine::Machine::new();
+    machine.limit_wakeups();
     let (consensus, first) = start::open(node, machine, state.clone(), &clock).await?;
     let blobs = blobs::Store::open(&paths.blobs(), blobs::LARGEST).with_context(|| {
         format!(

@@ -20,6 +20,8 @@ impl State {
             return answered.answer.clone();
         }
         let request = entry.request.clone();
+        // Commands only add events. Keeping the old ones out of the clone saves copying them.
+        let earlier_events = std::mem::take(&mut self.events);
         // A rejected command must leave nothing behind, and cloning costs O(1).
         let before = self.clone();
         let answer = self.dispatch(entry).map(|detail| Outcome {
@@ -32,6 +34,7 @@ impl State {
             // While the copy exists, every insert copies the tree nodes on its path.
             drop(before);
         }
+        self.prepend_events(earlier_events);
         if let Some(request) = request {
             self.remember(request, &answer);
         }

@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use imbl::OrdMap;
+
 use crate::{
     State,
     command::{Outcome, Rejection},
@@ -16,7 +18,7 @@ impl State {
             index: self.index,
             answer: answer.clone(),
         };
-        self.requests.insert(request.clone(), answered);
+        self.requests.insert(request.clone(), answered.into());
         self.request_order.insert(self.index, request);
         while self.request_order.len() > REMEMBERED_REQUESTS {
             let Some((oldest, request)) = self.request_order.get_min().cloned() else {
@@ -48,8 +50,14 @@ impl State {
         };
         self.events.insert(self.next_event, event);
         self.next_event += 1;
+    }
+
+    /// Puts `earlier` before the events of one command, and removes the oldest above the limit.
+    pub(super) fn prepend_events(&mut self, earlier: OrdMap<u64, Event>) {
+        let recorded = std::mem::replace(&mut self.events, earlier);
+        self.events.extend(recorded);
         while self.events.len() > KEPT {
-            let Some((oldest, _)) = self.events.get_min().cloned() else {
+            let Some(&(oldest, _)) = self.events.get_min() else {
                 break;
             };
             self.events.remove(&oldest);

@@ -25,11 +25,13 @@ pub(super) fn watch_status(raft: &Raft, closing: Arc<AtomicBool>) -> Status {
     let (failed_tx, failed) = watch::channel(None);
     tokio::spawn(async move {
         let reason = loop {
-            let now = metrics.borrow_watched().clone();
-            if let Err(fatal) = &now.running_state {
-                break fatal.to_string();
-            }
-            let next = leadership_of(&now);
+            let next = {
+                let now = metrics.borrow_watched();
+                if let Err(fatal) = &now.running_state {
+                    break fatal.to_string();
+                }
+                leadership_of(&now)
+            };
             leadership_tx.send_if_modified(|current| {
                 let changed = *current != next;
                 *current = next;

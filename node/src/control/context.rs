@@ -19,6 +19,9 @@ use crate::{
 /// How long a proposal may take before its outcome is called unknown.
 const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// How long a follower waits to apply a command that it has proposed.
+const APPLY_TIMEOUT: Duration = Duration::from_secs(1);
+
 /// Handles to everything, cheap to share.
 pub(crate) struct Context {
     pub(crate) node: config::Node,
@@ -129,7 +132,11 @@ impl Context {
 
     /// Commits a command of the cluster itself.
     pub(crate) async fn act(&self, command: &Command) -> Result<Done, Refused> {
-        self.propose(None, "fleet", command).await
+        let done = self.propose(None, "fleet", command).await?;
+        // Callers go on from the local state, and a follower learns of the commit later. The command
+        // has taken effect even if this fails.
+        let _ = self.consensus.wait_applied(done.index, APPLY_TIMEOUT).await;
+        Ok(done)
     }
 
     async fn propose(

@@ -3,6 +3,8 @@
 //! A batch of committed entries is applied to a working copy and published once, so readers see
 //! the state of a log index, never one between two.
 
+mod publisher;
+
 use std::io::{self, Read, Write};
 
 use bytes::Bytes;
@@ -17,7 +19,7 @@ use crate::consensus::{ApplyError, Committed, RestoreError, SnapshotView, StateM
 pub struct Machine {
     /// The one copy that changes; everybody else holds clones, which cost O(1).
     state: State,
-    published: watch::Sender<State>,
+    published: publisher::Publisher,
 }
 
 impl Machine {
@@ -31,12 +33,17 @@ impl Machine {
     /// A machine that goes on from `state`.
     #[must_use]
     pub fn of(state: State) -> (Self, watch::Receiver<State>) {
-        let (published, receiver) = watch::channel(state.clone());
+        let (published, receiver) = publisher::Publisher::new(state.clone());
         (Self { state, published }, receiver)
     }
 
+    /// From now on, a burst of commits wakes waiting tasks only once. Needs a runtime.
+    pub fn limit_wakeups(&mut self) {
+        self.published.limit_wakeups();
+    }
+
     fn publish(&self) {
-        self.published.send_replace(self.state.clone());
+        self.published.publish(self.state.clone());
     }
 
     fn apply_one(&mut self, committed: &Committed<'_>) -> Result<Bytes, ApplyError> {

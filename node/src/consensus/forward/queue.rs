@@ -16,7 +16,7 @@ use crate::consensus::handle::Handle;
 use crate::consensus::options::MAX_PROPOSAL_BYTES;
 
 /// How long a batch waits for the previous one. Bounds the added latency on slow disks and links.
-const MAX_WAIT: Duration = Duration::from_millis(5);
+const MAX_WAIT: Duration = Duration::from_millis(20);
 
 const MAX_BATCH: usize = 256;
 

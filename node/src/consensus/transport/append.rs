@@ -25,7 +25,7 @@ const FIRST_REST: Duration = Duration::from_millis(30);
 
 /// How long a request that only announces a commit waits for entries that can carry it. Reads do
 /// not wait for it: their heartbeats carry the commit too.
-const COMMIT_DELAY: Duration = Duration::from_millis(2);
+const COMMIT_DELAY: Duration = Duration::from_millis(5);
 
 type Request = AppendEntriesRequest<TypeConfig>;
 type Answer = Result<StreamAppendResult<TypeConfig>, RpcError>;

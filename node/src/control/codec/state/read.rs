@@ -171,7 +171,7 @@ fn take(state: &mut State, record: Record) -> Result<Taken, DecodeError> {
         Record::Answered(wire) => {
             let (request, answered) = <(RequestId, Answered)>::from_stored(wire)?;
             let twin = state.request_order.insert(answered.index, request.clone());
-            twin.is_none() && append(&mut state.requests, request, answered)
+            twin.is_none() && append(&mut state.requests, request, answered.into())
         }
         Record::RouteChange(RouteChange {
             environment,

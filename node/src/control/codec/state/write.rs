@@ -56,7 +56,7 @@ pub fn write_state(state: &State, out: &mut dyn Write) -> io::Result<()> {
     })?;
     records.put_all(&state.events, |_, event| Record::Event(event.to_stored()))?;
     records.put_all(&state.requests, |request, answered| {
-        let remembered: (RequestId, Answered) = (request.clone(), answered.clone());
+        let remembered: (RequestId, Answered) = (request.clone(), Answered::clone(answered));
         Record::Answered(remembered.to_stored())
     })?;
     records.put_all(&state.route_changes, |environment, generation| {

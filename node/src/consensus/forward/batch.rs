@@ -150,6 +150,10 @@ impl Handle {
 
     /// The time since this leader heard a quorum.
     fn quorum_silence(&self) -> Duration {
+        // A single voter is its own quorum, however slow its disk is.
+        if self.members().voters.into_keys().eq([self.node_id()]) {
+            return Duration::ZERO;
+        }
         let acked = self
             .core()
             .raft

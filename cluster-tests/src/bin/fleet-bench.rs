@@ -84,11 +84,7 @@ fn plans() -> Result<()> {
         );
         before = Some(count);
     }
-    match found.fleetd.parent().and_then(Path::parent) {
-        // Optimised, unlike the other: what it takes is a promise.
-        Some(target) => counts(&target.join("release/examples/scaling_cost")),
-        None => Ok(()),
-    }
+    counts(&program.with_file_name("scaling_cost"))
 }
 
 /// What autoscaling has to look at grows with the services that there is news of.

@@ -1,11 +1,19 @@
 //! What can be done to the processes of a node.
 
+use std::time::Instant;
+
 use anyhow::{Result, anyhow};
 use rustix::process::Signal;
 
 use crate::node::Node;
 use crate::process::{Process, Role};
 use crate::wait;
+
+/// Prints the time to recovery, for the table in docs/testing.md. No test asserts it.
+#[allow(clippy::print_stderr, reason = "part of a test's output")]
+pub fn print_recovery(fault: &str, since: Instant) {
+    eprintln!("recovery: {fault}: {:.1} s", since.elapsed().as_secs_f64());
+}
 
 /// Kills the node's process of that role and waits until it is gone. Returns what was killed.
 pub async fn kill(node: &Node, role: Role) -> Result<Process> {

@@ -6,6 +6,7 @@ use std::time::Instant;
 use anyhow::{Result, ensure};
 use fleet_cluster_tests::cli::Cli;
 use fleet_cluster_tests::cluster::Cluster;
+use fleet_cluster_tests::faults::print_recovery;
 use fleet_cluster_tests::node::Node;
 use fleet_cluster_tests::{faults, wait};
 
@@ -50,7 +51,7 @@ async fn damaged_and_diverged_replicas_are_repaired_by_the_others() -> Result<()
         .await?;
         cluster.agreed_state(3).await?;
         let variables = variables(&cluster.cli_to(&[index])).await?;
-        println!("recovery: {fault}: {:.1} s", began.elapsed().as_secs_f64());
+        print_recovery(fault, began);
         ensure!(variables.contains(VICTIM), "{variables}");
         cluster.end()?;
     }
@@ -101,8 +102,7 @@ async fn recover_reports_entries_that_every_node_lost() -> Result<()> {
         "{report}"
     );
     let variables = variables(&cluster.cli_to(&[0])).await?;
-    let seconds = began.elapsed().as_secs_f64();
-    println!("recovery: damaged log on all nodes, with cluster recover: {seconds:.1} s");
+    print_recovery("damaged log on all nodes, with cluster recover", began);
     ensure!(
         variables.contains("KEPT=1") && !variables.contains("VICTIM"),
         "{variables}"

@@ -9,6 +9,7 @@ use anyhow::{Context as _, Result, ensure};
 use fleet_cluster_tests::app::{self, APP, Shop};
 use fleet_cluster_tests::cli::Cli;
 use fleet_cluster_tests::cluster::Cluster;
+use fleet_cluster_tests::faults::print_recovery;
 use fleet_cluster_tests::node::Node;
 use fleet_cluster_tests::process::Role;
 use fleet_cluster_tests::programs::run;
@@ -85,7 +86,6 @@ fn three_nodes_serve_while_disks_fill_and_are_freed() -> Result<()> {
     })
 }
 
-#[allow(clippy::print_stderr, reason = "reports the time to recovery")]
 async fn fill_and_free(cluster: &Cluster, shop: &mut Shop) -> Result<()> {
     let leader = cluster.leader().await?;
     let others = [(leader + 1) % 3, (leader + 2) % 3];
@@ -111,10 +111,7 @@ async fn fill_and_free(cluster: &Cluster, shop: &mut Shop) -> Result<()> {
     drop(fillers);
     let freed = Instant::now();
     cluster.ready().await?;
-    eprintln!(
-        "recovery: full disks: {:.1} s",
-        freed.elapsed().as_secs_f64()
-    );
+    print_recovery("full disks", freed);
     app::go_live(&cluster.cli, shop, "three").await?;
     for process in survivors {
         ensure!(process.is_alive(), "{process:?} has exited");

@@ -5,6 +5,7 @@ use std::time::Instant;
 
 use anyhow::{Context as _, Result, ensure};
 use fleet_cluster_tests::cluster::Cluster;
+use fleet_cluster_tests::faults::print_recovery;
 use fleet_cluster_tests::history::Outcome;
 use fleet_cluster_tests::process::Role;
 use fleet_cluster_tests::{clocks, faults, wait, workload};
@@ -59,8 +60,7 @@ async fn members_that_do_not_follow_are_reported() -> Result<()> {
     let repaired = Instant::now();
     responds(control, "/readyz", 200).await?;
     cluster.agreed_state(3).await?;
-    let seconds = repaired.elapsed().as_secs_f64();
-    eprintln!("recovery: control process cannot start: {seconds:.1} s");
+    print_recovery("control process cannot start", repaired);
     healthy(&cluster, &[0, 1, 2]).await?;
     cluster.end()
 }

@@ -3,11 +3,12 @@
 mod addresses;
 mod expiry;
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use fleet_cluster_tests::cli::Cli;
 use fleet_cluster_tests::cluster::Cluster;
+use fleet_cluster_tests::faults::print_recovery;
 use fleet_cluster_tests::node::Node;
 use fleet_cluster_tests::wait;
 use fleet_cluster_tests::workload::{self, Load, Running};
@@ -138,9 +139,4 @@ async fn addresses_recorded(cluster: &Cluster) -> Result<()> {
     })
     .await
     .with_context(|| cluster.logs())
-}
-
-#[allow(clippy::print_stdout, reason = "the figures are for docs/testing.md")]
-fn print_recovery(fault: &str, since: Instant) {
-    println!("recovery: {fault}: {:.1} s", since.elapsed().as_secs_f64());
 }

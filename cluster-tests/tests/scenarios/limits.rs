@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, ensure};
 use fleet_cluster_tests::cli::Cli;
 use fleet_cluster_tests::cluster::{Cluster, DOMAIN};
+use fleet_cluster_tests::faults::print_recovery;
 use fleet_cluster_tests::netns::Lan;
 use fleet_cluster_tests::process::Role;
 use fleet_cluster_tests::repository::Repository;
@@ -113,8 +114,7 @@ async fn failures_that_exceed_a_log_entry_are_recorded() -> Result<()> {
     let began = Instant::now();
     node.start().await?;
     healthy(&cluster, COUNT, &before).await?;
-    let seconds = began.elapsed().as_secs_f64();
-    println!("recovery: {COUNT} frontends fail at once: {seconds:.1} s");
+    print_recovery(&format!("{COUNT} frontends fail at once"), began);
     cluster.end()
 }
 

@@ -12,6 +12,7 @@ use fleet_cluster_tests::app::{self, Shop};
 use fleet_cluster_tests::binaries::binaries;
 use fleet_cluster_tests::cli::Cli;
 use fleet_cluster_tests::cluster::Cluster;
+use fleet_cluster_tests::faults::print_recovery;
 use fleet_cluster_tests::node::Node;
 use fleet_cluster_tests::process::Role;
 use fleet_cluster_tests::workload::{Load, Running};
@@ -52,8 +53,7 @@ async fn three_nodes_are_upgraded_and_downgraded_under_load() -> Result<()> {
                 ready = restart => drop(ready?),
                 failed = write(&cli, &load, &mut acknowledged) => failed?,
             }
-            let seconds = began.elapsed().as_secs_f64();
-            eprintln!("recovery: {direction} of one node: {seconds:.1} s");
+            print_recovery(&format!("{direction} of one node"), began);
 
             // Both versions apply a build that the restarted node proposes.
             let cli = cluster.cli_to(&[index]).in_dir(&shop.repository.dir);

@@ -6,6 +6,7 @@ use anyhow::{Context as _, Result, ensure};
 use fleet_cluster_tests::app::{self, Shop};
 use fleet_cluster_tests::clocks::{self, DAY, MINUTE};
 use fleet_cluster_tests::cluster::Cluster;
+use fleet_cluster_tests::faults::print_recovery;
 use fleet_cluster_tests::process::Role;
 use fleet_cluster_tests::workload::Load;
 use fleet_cluster_tests::{census, faults, wait};
@@ -36,7 +37,7 @@ async fn clock_steps_lose_no_write_and_no_request() -> Result<()> {
         load.more(100).await?;
         let corrected = Instant::now();
         writes.set_clocks(&cluster, &[0; 3]).await?;
-        report(fault, corrected);
+        print_recovery(fault, corrected);
     }
 
     // To its processes, a suspended machine resumes with a wall clock that is ahead of the monotonic one.
@@ -47,7 +48,7 @@ async fn clock_steps_lose_no_write_and_no_request() -> Result<()> {
     frozen.thaw();
     let resumed = Instant::now();
     writes.set_clocks(&cluster, &[480 * MINUTE; 3]).await?;
-    report("leader suspended", resumed);
+    print_recovery("leader suspended", resumed);
 
     // The next leader finds a log that is ahead of its clock.
     let leader = cluster.leader().await?;
@@ -57,7 +58,7 @@ async fn clock_steps_lose_no_write_and_no_request() -> Result<()> {
     faults::kill(&cluster.nodes[leader], Role::Control).await?;
     let killed = Instant::now();
     writes.set_clocks(&cluster, &[0; 3]).await?;
-    report("leader with a clock ahead killed", killed);
+    print_recovery("leader with a clock ahead killed", killed);
 
     cluster.ready().await?;
     app::go_live(&cluster.cli, &mut shop, "two").await?;
@@ -92,7 +93,7 @@ async fn frontends_are_replaced_after_a_start_with_a_log_from_the_future() -> Re
     })
     .await?;
     writes.set_clocks(&cluster, &[0]).await?;
-    report("start with a log 30 days ahead", corrected);
+    print_recovery("start with a log 30 days ahead", corrected);
     writes.check(&cluster).await?;
     cluster.end()
 }
@@ -136,8 +137,4 @@ impl Writes {
         }
         Ok(())
     }
-}
-
-fn report(fault: &str, since: Instant) {
-    eprintln!("recovery: {fault}: {:.1} s", since.elapsed().as_secs_f64());
 }

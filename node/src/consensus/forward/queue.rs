@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::sync::oneshot;
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::Attempt;
 use crate::consensus::handle::Handle;
@@ -17,6 +17,10 @@ use crate::consensus::options::MAX_PROPOSAL_BYTES;
 
 /// How long a batch waits for the previous one. Bounds the added latency on slow disks and links.
 const MAX_WAIT: Duration = Duration::from_millis(20);
+
+/// The pause after a batch of several proposals, in which the next one grows. A single caller never
+/// waits for it.
+const GROUP_DELAY: Duration = Duration::from_millis(1);
 
 const MAX_BATCH: usize = 256;
 
@@ -79,9 +83,12 @@ impl Handle {
 
     async fn send_batches(self) {
         while let Some(batch) = self.core().proposals.next_batch() {
+            let concurrent = batch.len() > 1;
             let mut sending = Box::pin(self.clone().send_batch(batch));
             if timeout(MAX_WAIT, &mut sending).await.is_err() {
                 tokio::spawn(sending);
+            } else if concurrent {
+                sleep(GROUP_DELAY).await;
             }
         }
     }

@@ -67,23 +67,31 @@ impl Tenants {
             // ends with the holder, and asking again starts a new one.
             match self.holder.events().await {
                 Ok(mut events) => {
+                    let follow = async {
+                        while let Some(event) = events.recv().await {
+                            tell(&event);
+                            super::status::record(alarms, &event);
+                        }
+                    };
                     if let Err(error) = self.ensure(node).await {
                         tracing::error!(
                             "the processes of this node could not be started: {error:#}"
                         );
                         alarms.raise(ProblemKind::StartFailed, format!("{error:#}"));
-                        tokio::time::sleep(RETRY).await;
+                        // The other processes can fail meanwhile.
+                        let _ = tokio::join!(
+                            tokio::time::timeout(RETRY, follow),
+                            tokio::time::sleep(RETRY)
+                        );
                         continue;
                     }
                     alarms.clear(ProblemKind::StartFailed);
-                    while let Some(event) = events.recv().await {
-                        tell(&event);
-                        super::status::record(alarms, &event);
-                    }
+                    follow.await;
                     tracing::warn!("lost the holder; looking for it");
                 }
                 Err(error) => {
                     tracing::error!(%error, "no holder");
+                    alarms.raise(ProblemKind::StartFailed, format!("no holder: {error}"));
                     tokio::time::sleep(RETRY).await;
                 }
             }

@@ -66,7 +66,9 @@ pub(super) fn run(context: Arc<Context>) -> impl Future<Output = ()> {
             let peers = state
                 .nodes_with(Role::Control)
                 .filter(|node| node.id != context.id());
-            let peers = peers.filter_map(|node| node.address.parse().ok());
+            let known = context.consensus.addresses();
+            let peers = peers
+                .filter_map(|node| known.get(&node.id.0).unwrap_or(&node.address).parse().ok());
             (report, peers.collect())
         };
         let publish = status::publish(&context.node.trust, Source::Control, next);

@@ -1,7 +1,7 @@
 //! Whole clusters of real processes, one scenario per file.
 //!
-//! They run one at a time (`--test-threads=1`): a deadline shall measure fleet and not the cluster
-//! next door. Each starts its own cluster and ends by checking that nothing of it is left.
+//! `./dev test` runs two at a time; one that needs the machine to itself must be listed in `dev`.
+//! Each starts its own cluster and ends by checking that nothing of it is left.
 
 mod access;
 mod acme;
@@ -29,6 +29,7 @@ mod held_back_ingress;
 mod hogs;
 mod hostile_clients;
 mod identity;
+mod idle;
 mod images;
 mod impostors;
 mod ingress_killed;

@@ -1,0 +1,41 @@
+//! An idle cluster keeps its connections and opens no new ones.
+
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, ensure};
+use fleet_cluster_tests::cluster::Cluster;
+use fleet_cluster_tests::netns::{Lan, alone};
+use fleet_cluster_tests::wait;
+
+/// Thirty heartbeats and at least one status report.
+const QUIET: Duration = Duration::from_secs(3);
+
+#[tokio::test(flavor = "multi_thread")]
+async fn heartbeats_open_no_connections() -> Result<()> {
+    if !Lan::possible() || alone("idle::heartbeats_open_no_connections")? {
+        return Ok(());
+    }
+    let cluster = Cluster::start(3).await?;
+    wait::until("a quiet period", wait::GENEROUS, async || {
+        let before = connections_opened()?;
+        ensure!(before > 0, "connections are not counted");
+        wait::holds_for("no new connection", QUIET, async || {
+            let new = connections_opened()? - before;
+            ensure!(new == 0, "{new} connections were opened");
+            Ok(())
+        })
+        .await
+    })
+    .await?;
+    cluster.end()
+}
+
+/// In this network namespace.
+fn connections_opened() -> Result<u64> {
+    let table = std::fs::read_to_string("/proc/net/snmp")?;
+    let mut rows = table.lines().filter(|row| row.starts_with("Tcp:"));
+    let (names, values) = rows.next().zip(rows.next()).context("no TCP counters")?;
+    let mut counters = names.split(' ').zip(values.split(' '));
+    let opened = counters.find(|(name, _)| *name == "ActiveOpens");
+    Ok(opened.context("no ActiveOpens")?.1.parse()?)
+}

@@ -48,7 +48,15 @@ fn find() -> Result<Binaries> {
 
 /// The same selection as `./dev build`: another one would compile RocksDB with other features.
 fn build() -> Result<PathBuf> {
-    let status = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()))
+    let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
+    // `cargo test` sets these. ring's build script watches them, so most crates would be compiled again.
+    for (name, _) in std::env::vars_os() {
+        let text = name.to_string_lossy();
+        if text.starts_with("CARGO_PKG_") || text.starts_with("CARGO_MANIFEST_") {
+            cargo.env_remove(&name);
+        }
+    }
+    let status = cargo
         .args(["build", "--workspace", "--bins", "--quiet"])
         .current_dir(source_root())
         .status()

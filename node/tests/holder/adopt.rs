@@ -147,6 +147,8 @@ async fn a_recorded_pid_that_became_another_process_is_left_alone() {
     let mut record = HeldRecord::decode(&fs::read(&path).unwrap()[..]).unwrap();
     assert_eq!(Some(record.pid), started.pid);
     record.pid = stranger.id();
+    // Both can have started within one clock tick, which is too short for a pid to be reused.
+    record.start_ticks -= 1;
     fs::write(&path, record.encode_to_vec()).unwrap();
 
     holder.recover().await;

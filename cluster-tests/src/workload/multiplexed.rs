@@ -28,7 +28,7 @@ type Connection = SendRequest<Empty<Bytes>>;
 type To<'a> = (SocketAddr, Option<&'a Arc<ClientConfig>>);
 
 impl Multiplexed {
-    /// Sends a request. Only when the connection had ended before, it is sent again on a new one.
+    /// Sends a request. It is sent again on a new connection only if the old one had ended or was ending.
     pub(super) async fn send(
         &self,
         to: To<'_>,
@@ -39,6 +39,10 @@ impl Multiplexed {
         let (connection, kept) = self.connection(to, host).await.context("connecting")?;
         match send_on(connection, to, host, path).await {
             Err(cause) if kept && closed_early(&cause) => *resent = true,
+            Err(cause) if kept && after_goaway(&cause) => {
+                *resent = true;
+                *self.open.lock().await = None;
+            }
             other => return other,
         }
         let (connection, _) = self.connection(to, host).await.context("connecting")?;
@@ -63,6 +67,16 @@ impl Multiplexed {
         *open = Some(connection.clone());
         Ok((connection, false))
     }
+}
+
+/// Whether the request came after a graceful GOAWAY, and so was not processed (RFC 9113, section 6.8).
+fn after_goaway(cause: &anyhow::Error) -> bool {
+    let mut errors = cause
+        .chain()
+        .filter_map(|error| error.downcast_ref::<h2::Error>());
+    errors.any(|error| {
+        error.is_go_away() && error.is_remote() && error.reason() == Some(h2::Reason::NO_ERROR)
+    })
 }
 
 async fn begin(stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static) -> Result<Connection> {

@@ -1,0 +1,1 @@
+//! Runs a command with a terminal or pipes, so that clients can attach to it and reconnect.

@@ -1,0 +1,1 @@
+//! Stores, searches and forwards the output of apps on one node.

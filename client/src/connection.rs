@@ -70,6 +70,7 @@ pub(crate) enum Kind {
 pub(crate) struct Connection {
     addresses: Vec<String>,
     bearer: MetadataValue<Ascii>,
+    user: Option<MetadataValue<Ascii>>,
     tls: Arc<ClientConfig>,
     timeout: Option<Duration>,
     state: Mutex<State>,
@@ -84,7 +85,11 @@ struct State {
 
 impl Connection {
     /// Opens nothing yet. `timeout` bounds each call.
-    pub(crate) fn new(target: &Target, timeout: Option<Duration>) -> Result<Self, Failure> {
+    pub(crate) fn new(
+        target: &Target,
+        user: &str,
+        timeout: Option<Duration>,
+    ) -> Result<Self, Failure> {
         let bearer = format!("Bearer {}", target.token.trim());
         let mut bearer: MetadataValue<Ascii> = bearer.parse().map_err(|_| {
             Failure::usage(format!("the token of {} has odd characters", target.origin))
@@ -94,6 +99,7 @@ impl Connection {
         Ok(Self {
             addresses: target.addresses.clone(),
             bearer,
+            user: user.parse().ok(),
             tls: tls(target)?,
             timeout,
             state,
@@ -188,6 +194,11 @@ impl Connection {
         request
             .metadata_mut()
             .insert("authorization", self.bearer.clone());
+        if let Some(user) = &self.user {
+            request
+                .metadata_mut()
+                .insert(fleet_proto::USER_METADATA, user.clone());
+        }
         request
     }
 

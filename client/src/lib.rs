@@ -18,6 +18,7 @@ mod progress;
 mod session;
 mod subprocess;
 mod surroundings;
+mod user;
 mod view;
 
 use std::io::Write as _;

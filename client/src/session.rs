@@ -40,7 +40,8 @@ impl Session {
             return Ok(connection.clone());
         }
         let target = context::resolve(&self.surroundings, self.globals.rack.as_deref()).await?;
-        let connection = Arc::new(Connection::new(&target, self.globals.timeout)?);
+        let user = crate::user::name(&self.surroundings);
+        let connection = Arc::new(Connection::new(&target, &user, self.globals.timeout)?);
         self.connected = Some((connection.clone(), target));
         Ok(connection)
     }

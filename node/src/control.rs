@@ -38,6 +38,8 @@ mod server;
 mod sessions;
 mod start;
 pub mod state_machine;
+mod user;
+mod workers;
 
 use std::{
     fs::{self, Permissions},

@@ -13,6 +13,7 @@ mod image;
 pub mod manifest;
 mod status;
 pub mod telemetry;
+mod tunnel;
 pub mod version;
 pub mod worker;
 

@@ -22,6 +22,7 @@ mod probe;
 pub mod runtime;
 mod session;
 mod supervisor;
+mod tunnels;
 mod usage;
 
 use std::path::PathBuf;
@@ -31,6 +32,7 @@ use anyhow::Context as _;
 use fleet_model::node::Role;
 use fleet_proto::internal as wire;
 use tokio::sync::watch;
+use tonic::service::Routes;
 
 use self::artefacts::{Artefacts, Holders, Layers};
 use self::builds::Builds;
@@ -110,6 +112,8 @@ pub async fn run<R: Runtime + Workshop>(
     let (supervisor, ended) =
         Supervisor::start(premises, Ledger::at(root.join("ledger.pb")), machine).await?;
 
+    let routes = Routes::default();
+
     let session = Session {
         introduction: Introduction {
             cluster_id: node.identity.cluster_id.clone(),
@@ -135,6 +139,7 @@ pub async fn run<R: Runtime + Workshop>(
     };
     tokio::select! {
         () = session.run() => Ok(()),
+        ended = tunnels::serve(node, routes) => ended.context("the worker's server failed"),
         ended = ended => ended.context("the supervisor of frontends panicked"),
     }
 }

@@ -23,5 +23,8 @@ pub mod stored {
     tonic::include_proto!("fleet.stored");
 }
 
+/// The metadata key under which a client states its `user@host`.
+pub const USER_METADATA: &str = "fleet-user";
+
 /// The file descriptors of `fleet.v1`, for server reflection.
 pub const V1_DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/fleet.v1.bin"));

@@ -36,11 +36,9 @@ use tonic::{Request, Status, service::Routes};
 use super::{
     Context,
     server::{self, LARGEST_MESSAGE},
+    user::actor,
 };
 use fleet_model::ids::RequestId;
-
-/// Who asks, until tokens bring names.
-const ACTOR: &str = "cli";
 
 /// All public services, and registration for nodes that join.
 pub(super) fn routes(context: &Arc<Context>) -> Routes {

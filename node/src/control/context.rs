@@ -9,7 +9,7 @@ use fleet_model::{
 };
 use tokio::sync::watch;
 
-use super::{board::Board, codec, format, monitor::Monitor};
+use super::{board::Board, codec, format, monitor::Monitor, workers::Workers};
 use crate::{
     blobs, clock, config,
     consensus::{self, ProposeError, ReadError},
@@ -32,6 +32,7 @@ pub(crate) struct Context {
     pub(crate) board: Board,
     pub(super) duplicates: super::discovery::Duplicates,
     pub(crate) monitor: Monitor,
+    pub(crate) workers: Workers,
     /// Problems of this process. Each makes `/readyz` fail.
     pub(crate) alarms: Alarms,
     /// What the leader's last plan waits for; empty elsewhere.
@@ -79,6 +80,7 @@ impl Context {
             board: Board::default(),
             duplicates: super::discovery::Duplicates::default(),
             monitor: Monitor::default(),
+            workers: Workers::default(),
             alarms: Alarms::default(),
             waiting,
             blobs,

@@ -22,7 +22,7 @@ use tokio::{sync::Semaphore, time::timeout};
 use tonic::{Status, body::Body};
 use tower::{Layer, Service};
 
-use super::{Context, authority::operator_digest, membership};
+use super::{Context, authority::operator_digest, membership, user};
 use crate::consensus::FROM;
 
 /// For a stranger to ask and be answered. Who joins gives up after 15 s (`agent/join.rs`).
@@ -58,7 +58,8 @@ where
 {
     type Response = Response<Body>;
     type Error = S::Error;
-    type Future = Either<S::Future, BoxFuture<'static, Result<Response<Body>, S::Error>>>;
+    type Future =
+        Either<user::Scoped<S::Future>, BoxFuture<'static, Result<Response<Body>, S::Error>>>;
 
     fn poll_ready(&mut self, task: &mut Task<'_>) -> Poll<Result<(), S::Error>> {
         self.inner.poll_ready(task)
@@ -79,7 +80,10 @@ where
         let open = matches!(admitted(path), Admitted::Everybody);
         let stranger = caller.filter(|caller| open && caller.peer.is_none());
         match stranger.map(|caller| caller.places.clone()) {
-            None => Either::Left(self.inner.call(request)),
+            None => {
+                let user = user::from_headers(request.headers());
+                Either::Left(user::scope(user, self.inner.call(request)))
+            }
             Some(places) => {
                 let call = self.inner.call(request);
                 Either::Right(briefly(places, STRANGER_WITHIN, call).boxed())
@@ -153,6 +157,10 @@ const RULES: &[Rule] = &[
     },
     Rule {
         path: "/fleet.internal.WorkerSessions/",
+        admitted: Admitted::Nodes(&[Role::Worker]),
+    },
+    Rule {
+        path: "/fleet.internal.Tunnels/",
         admitted: Admitted::Nodes(&[Role::Worker]),
     },
     Rule {

@@ -15,7 +15,7 @@ use tonic_health::{
     server::HealthReporter,
 };
 
-use super::{Context, api, guard::Guard, monitor, replica, sessions};
+use super::{Context, api, guard::Guard, monitor, replica, sessions, workers};
 use crate::blobs;
 
 /// Largest message taken. Uploads come in chunks, lists in pages, and consensus caps its own.
@@ -49,6 +49,7 @@ pub(super) async fn run(
         .add_service(sessions::workers(context.clone()))
         .add_service(sessions::ingresses(context.clone()))
         .add_service(monitor::service(context.clone()))
+        .add_service(workers::service(context.clone()))
         .add_service(BlobsServer::new(blobs::server::Service::new(
             context.blobs.clone(),
         )))

@@ -8,7 +8,7 @@ use fleet_model::{
 use fleet_proto::v1::{self, AppStatus, WaitGoal, apps_server::Apps};
 use tonic::{Request, Response, Status};
 
-use super::{ACTOR, instant, message, page, request_id, resolve};
+use super::{actor, instant, message, page, request_id, resolve};
 use crate::control::{
     Context,
     refusal::{refused, unread},
@@ -27,7 +27,7 @@ impl Apps for Api {
         let command = Command::CreateApp {
             name: asked.name.clone(),
         };
-        let outcome = self.0.ask(&id, ACTOR, &command).await.map_err(refused)?;
+        let outcome = self.0.ask(&id, &actor(), &command).await.map_err(refused)?;
         let state = self.0.read(false).await.map_err(unread)?;
         let created = state
             .apps
@@ -85,7 +85,7 @@ impl Apps for Api {
             Err(_) => resolve::app(&state, &asked.app)?,
         };
         let command = Command::DeleteApp { app: name.clone() };
-        let outcome = self.0.ask(&id, ACTOR, &command).await.map_err(refused)?;
+        let outcome = self.0.ask(&id, &actor(), &command).await.map_err(refused)?;
         Ok(Response::new(v1::DeleteAppResponse {
             receipt: Some(v1::Receipt {
                 log_index: outcome.index,
@@ -108,7 +108,7 @@ impl Apps for Api {
             app: app.clone(),
             on: asked.on,
         };
-        let outcome = self.0.ask(&id, ACTOR, &command).await.map_err(refused)?;
+        let outcome = self.0.ask(&id, &actor(), &command).await.map_err(refused)?;
         Ok(Response::new(v1::SetLockedResponse {
             receipt: Some(v1::Receipt {
                 log_index: outcome.index,
@@ -129,7 +129,7 @@ impl Apps for Api {
         let key = resolve::environment_or_default(&state, &asked.app, &asked.environment)?;
         let environment = key.clone();
         let command = Command::CancelRollout { environment };
-        let outcome = self.0.ask(&id, ACTOR, &command).await.map_err(refused)?;
+        let outcome = self.0.ask(&id, &actor(), &command).await.map_err(refused)?;
         Ok(Response::new(v1::CancelRolloutResponse {
             receipt: Some(resolve::of_release(&key, &outcome, WaitGoal::RolloutOver)),
         }))

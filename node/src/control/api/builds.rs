@@ -17,7 +17,7 @@ use fleet_model::{
 use fleet_proto::v1::{self, WaitGoal, builds_server::Builds};
 use tonic::{Request, Response, Status};
 
-use super::{ACTOR, instant, message, page, request_id, resolve};
+use super::{actor, instant, message, page, request_id, resolve};
 use crate::{
     blobs::{
         self,
@@ -77,7 +77,7 @@ impl Builds for Api {
             images: selection.images,
             layers,
         });
-        let outcome = self.0.ask(&id, ACTOR, &command).await.map_err(refused)?;
+        let outcome = self.0.ask(&id, &actor(), &command).await.map_err(refused)?;
         let state = self.0.read(false).await.map_err(unread)?;
         let Detail::Build { id, name, release } = outcome.detail else {
             return Err(Status::internal("a build was answered with something else"));
@@ -182,7 +182,7 @@ impl Builds for Api {
             app: app.clone(),
             reference: asked.build,
         };
-        let outcome = self.0.ask(&id, ACTOR, &command).await.map_err(refused)?;
+        let outcome = self.0.ask(&id, &actor(), &command).await.map_err(refused)?;
         let (build_id, name) = match outcome.detail {
             Detail::Build { id, name, .. } => (id.to_string(), name),
             _ => Default::default(),

@@ -14,7 +14,7 @@ use fleet_proto::v1::{self, certificates_server::Certificates};
 use fleet_trust::{Blocks, CertificateDer, Faulty, WebCertificate, certificates_to_pem, issuer_of};
 use tonic::{Request, Response, Status};
 
-use super::{ACTOR, environments::uncovered, instant, message, request_id};
+use super::{actor, environments::uncovered, instant, message, request_id};
 use crate::{
     control::{
         Context,
@@ -125,7 +125,10 @@ impl Api {
         change: CertificateChange,
     ) -> Result<Done, Status> {
         let command = Command::Certificate(Box::new(change));
-        self.0.ask(request, ACTOR, &command).await.map_err(refused)
+        self.0
+            .ask(request, &actor(), &command)
+            .await
+            .map_err(refused)
     }
 }
 

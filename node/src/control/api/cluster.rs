@@ -8,7 +8,7 @@ use fleet_model::{Command, State, format::FormatLevel, ids::EnvironmentName, nod
 use fleet_proto::v1::{self, cluster_server::Cluster};
 use tonic::{Request, Response, Status};
 
-use super::{ACTOR, message, problems, request_id, resolve};
+use super::{actor, message, problems, request_id, resolve};
 use crate::control::{
     Context,
     authority::fingerprints,
@@ -25,7 +25,7 @@ impl Cluster for Api {
         _request: Request<v1::UpgradeClusterRequest>,
     ) -> Result<Response<v1::UpgradeClusterResponse>, Status> {
         let state = self.0.read(false).await.map_err(unread)?;
-        let raised = format::raise(&self.0, &state, ACTOR, FormatLevel::LATEST).await;
+        let raised = format::raise(&self.0, &state, &actor(), FormatLevel::LATEST).await;
         raised.map_err(refused)?;
         let format_level = FormatLevel::LATEST.0;
         Ok(Response::new(v1::UpgradeClusterResponse { format_level }))
@@ -60,7 +60,7 @@ impl Cluster for Api {
         let key = resolve::environment(&state, app.as_str(), &name)?;
         let environment: EnvironmentName = key.name.clone();
         let command = Command::SetDefaultEnvironment { app, environment };
-        let outcome = self.0.ask(&id, ACTOR, &command).await.map_err(refused)?;
+        let outcome = self.0.ask(&id, &actor(), &command).await.map_err(refused)?;
         let state = self.0.read(false).await.map_err(unread)?;
         Ok(Response::new(v1::SetConfigResponse {
             receipt: Some(resolve::receipt(&outcome, &key)),

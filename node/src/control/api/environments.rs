@@ -14,7 +14,7 @@ use fleet_model::{
 use fleet_proto::v1::{self, WaitGoal, environments_server::Environments};
 use tonic::{Request, Response, Status};
 
-use super::{ACTOR, autoscaling, describe, message, page, request_id, resolve};
+use super::{actor, autoscaling, describe, message, page, request_id, resolve};
 use crate::control::{
     Context,
     context::Done,
@@ -294,7 +294,7 @@ impl Api {
 
     async fn commit(&self, request: &str, command: &Command) -> Result<Done, Status> {
         let id = request_id(request)?;
-        self.0.ask(&id, ACTOR, command).await.map_err(refused)
+        self.0.ask(&id, &actor(), command).await.map_err(refused)
     }
 
     async fn choose(

@@ -10,7 +10,7 @@ use fleet_model::{
 use fleet_proto::v1::{self, registries_server::Registries};
 use tonic::{Request, Response, Status};
 
-use super::{ACTOR, message, request_id};
+use super::{actor, message, request_id};
 use crate::control::{
     Context,
     refusal::{invalid, refused, rejected, unread},
@@ -81,7 +81,7 @@ impl Api {
 
     async fn commit(&self, request: &str, command: &Command) -> Result<v1::Receipt, Status> {
         let id = request_id(request)?;
-        let done = self.0.ask(&id, ACTOR, command).await.map_err(refused)?;
+        let done = self.0.ask(&id, &actor(), command).await.map_err(refused)?;
         Ok(v1::Receipt {
             log_index: done.index,
             repeated_request: done.repeated,

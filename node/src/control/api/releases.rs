@@ -13,7 +13,7 @@ use fleet_model::{
 use fleet_proto::v1::{self, WaitGoal, releases_server::Releases};
 use tonic::{Request, Response, Status};
 
-use super::{ACTOR, describe, instant, message, page, request_id, resolve};
+use super::{actor, describe, instant, message, page, request_id, resolve};
 use crate::control::{
     Context,
     context::Done,
@@ -90,7 +90,7 @@ impl Releases for Api {
             reference: named,
             force: asked.force,
         };
-        let outcome = self.0.ask(&id, ACTOR, &command).await.map_err(refused)?;
+        let outcome = self.0.ask(&id, &actor(), &command).await.map_err(refused)?;
         let mut receipt = resolve::of_release(&key, &outcome, WaitGoal::Promoted);
         let mut attached = false;
         match &outcome.detail {
@@ -116,7 +116,7 @@ impl Releases for Api {
             environment: key.clone(),
             reference: Some(asked.release).filter(|release| !release.is_empty()),
         };
-        let outcome = self.0.ask(&id, ACTOR, &command).await.map_err(refused)?;
+        let outcome = self.0.ask(&id, &actor(), &command).await.map_err(refused)?;
         let Detail::RolledBack {
             source,
             copy,
@@ -152,7 +152,7 @@ impl Releases for Api {
             build_from: asked.build_from,
             variables_from: asked.variables_from,
         };
-        let outcome = self.0.ask(&id, ACTOR, &command).await.map_err(refused)?;
+        let outcome = self.0.ask(&id, &actor(), &command).await.map_err(refused)?;
         let Detail::Release {
             release,
             description,

@@ -12,7 +12,7 @@ use fleet_model::{
 use fleet_proto::v1::{self, ServiceStatus, WaitGoal, services_server::Services};
 use tonic::{Request, Response, Status};
 
-use super::{ACTOR, message, request_id, resolve};
+use super::{actor, message, request_id, resolve};
 use crate::control::{
     Context,
     context::Done,
@@ -100,7 +100,7 @@ impl Api {
         goal: WaitGoal,
     ) -> Result<Response<v1::ServicesResponse>, Status> {
         let id = request_id(request)?;
-        let outcome = self.0.ask(&id, ACTOR, command).await.map_err(refused)?;
+        let outcome = self.0.ask(&id, &actor(), command).await.map_err(refused)?;
         let receipt = receipt(&self.0.snapshot(), &key, &outcome, goal);
         Ok(Response::new(v1::ServicesResponse {
             receipt: Some(receipt),

@@ -13,7 +13,7 @@ use fleet_proto::v1::{self, NodeRole, trust_server::Trust};
 use fleet_trust::JoinToken;
 use tonic::{Request, Response, Status};
 
-use super::{ACTOR, instant, message, nodes::role_of, request_id};
+use super::{actor, instant, message, nodes::role_of, request_id};
 use crate::control::{
     Context,
     authority::{another, fingerprints, secret_digest},
@@ -117,7 +117,10 @@ impl Api {
         change: TrustChange,
     ) -> Result<Done, Status> {
         let command = Command::Trust(Box::new(change));
-        self.0.ask(request, ACTOR, &command).await.map_err(refused)
+        self.0
+            .ask(request, &actor(), &command)
+            .await
+            .map_err(refused)
     }
 }
 

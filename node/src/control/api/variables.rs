@@ -6,7 +6,7 @@ use fleet_model::{Command, Detail, command::VariableChange, ids::EnvironmentKey,
 use fleet_proto::v1::{self, variables_server::Variables};
 use tonic::{Request, Response, Status};
 
-use super::{ACTOR, message, request_id, resolve};
+use super::{actor, message, request_id, resolve};
 use crate::control::{
     Context,
     refusal::{refused, rejected, unread},
@@ -97,7 +97,7 @@ impl Variables for Api {
             set: names(&asked.mask),
             unset: names(&asked.unmask),
         };
-        let outcome = self.0.ask(&id, ACTOR, &command).await.map_err(refused)?;
+        let outcome = self.0.ask(&id, &actor(), &command).await.map_err(refused)?;
         Ok(Response::new(v1::MaskVariablesResponse {
             receipt: Some(resolve::receipt(&outcome, &key)),
         }))
@@ -121,7 +121,7 @@ impl Api {
             environment: key.clone(),
             change,
         };
-        let outcome = self.0.ask(&id, ACTOR, &command).await.map_err(refused)?;
+        let outcome = self.0.ask(&id, &actor(), &command).await.map_err(refused)?;
         let Detail::Variables {
             release,
             description,

@@ -11,7 +11,7 @@ use fleet_model::{
 use fleet_proto::v1::{self, whitelists_server::Whitelists};
 use tonic::{Request, Response, Status};
 
-use super::{ACTOR, instant, message, request_id};
+use super::{actor, instant, message, request_id};
 use crate::control::{
     Context,
     refusal::{refused, rejected, unread},
@@ -89,7 +89,7 @@ impl Api {
             _ => None,
         };
         let command = Command::Access(Box::new(change));
-        let done = self.0.ask(&id, ACTOR, &command).await.map_err(refused)?;
+        let done = self.0.ask(&id, &actor(), &command).await.map_err(refused)?;
         let state = self.0.afterwards().await;
         let found = state.whitelists.get(name);
         let mut rules = found.iter().flat_map(|found| &found.rules);

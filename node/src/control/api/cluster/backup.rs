@@ -20,7 +20,7 @@ use crate::{
     blobs::Object,
     control::{
         Context,
-        api::{ACTOR, instant, request_id},
+        api::{actor, instant, request_id},
         backup::{Subject, hex},
         copies,
         refusal::{detail, refused, unread, with_detail},
@@ -180,7 +180,7 @@ pub(super) async fn set_schedule(
         directory: Some(schedule.directory).filter(|directory| !directory.is_empty()),
     });
     let command = Command::SetBackupSchedule { schedule };
-    let done = context.ask(&id, ACTOR, &command).await;
+    let done = context.ask(&id, &actor(), &command).await;
     done.map(|_| ()).map_err(refused)
 }
 

@@ -6,7 +6,7 @@ use tonic::{Response, Status};
 
 use super::{Api, resolve};
 use crate::control::{
-    api::{ACTOR, request_id},
+    api::{actor, request_id},
     refusal::{refused, unread},
 };
 
@@ -28,7 +28,7 @@ impl Api {
             ..v1::WaitTarget::default()
         });
         let command = Command::ChangeNode { node, change };
-        let outcome = self.0.ask(&id, ACTOR, &command).await.map_err(refused)?;
+        let outcome = self.0.ask(&id, &actor(), &command).await.map_err(refused)?;
         Ok(v1::Receipt {
             log_index: outcome.index,
             repeated_request: outcome.repeated,
@@ -42,7 +42,7 @@ impl Api {
         let command = Command::SetMoves {
             per_minute: asked.per_minute,
         };
-        let outcome = self.0.ask(&id, ACTOR, &command).await.map_err(refused)?;
+        let outcome = self.0.ask(&id, &actor(), &command).await.map_err(refused)?;
         Ok(v1::Receipt {
             log_index: outcome.index,
             repeated_request: outcome.repeated,

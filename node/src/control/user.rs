@@ -1,0 +1,57 @@
+//! The user of an API call, for events and releases. The client states it, so it grants no access.
+
+use std::sync::Arc;
+
+use http::HeaderMap;
+use tokio::task::futures::TaskLocalFuture;
+
+/// For clients that state no valid user, such as fleet 0.1.0.
+const UNKNOWN: &str = "cli";
+
+const MAX_BYTES: usize = 128;
+
+tokio::task_local! {
+    static USER: Arc<str>;
+}
+
+pub(super) type Scoped<F> = TaskLocalFuture<Arc<str>, F>;
+
+pub(super) fn from_headers(headers: &HeaderMap) -> Arc<str> {
+    let stated = headers.get(fleet_proto::USER_METADATA);
+    let stated = stated.and_then(|value| value.to_str().ok());
+    // The `@` keeps users apart from the cluster's own actors, such as `fleet`.
+    let valid = |user: &&str| {
+        user.len() <= MAX_BYTES && user.contains('@') && user.bytes().all(|b| b.is_ascii_graphic())
+    };
+    stated.filter(valid).unwrap_or(UNKNOWN).into()
+}
+
+/// Makes `user` the result of [`actor`] during `call`.
+pub(super) fn scope<F: Future>(user: Arc<str>, call: F) -> Scoped<F> {
+    USER.scope(user, call)
+}
+
+/// The user of the current call. Read it in the handler: response streams and spawned tasks have none.
+pub(super) fn actor() -> Arc<str> {
+    USER.try_with(Arc::clone).unwrap_or_else(|_| UNKNOWN.into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_short_user_at_host_is_accepted() {
+        let long = format!("{}@b", "a".repeat(MAX_BYTES));
+        for (stated, expected) in [
+            ("deploy@ci-1", "deploy@ci-1"),
+            ("fleet", UNKNOWN),
+            ("a\t@b", UNKNOWN),
+            (&long, UNKNOWN),
+        ] {
+            let mut headers = HeaderMap::new();
+            headers.insert(fleet_proto::USER_METADATA, stated.parse().unwrap());
+            assert_eq!(&*from_headers(&headers), expected);
+        }
+    }
+}

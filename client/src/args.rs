@@ -7,6 +7,7 @@ mod cluster;
 mod environment;
 mod log;
 mod node;
+mod overview;
 mod registry;
 mod release;
 mod service;
@@ -20,6 +21,7 @@ pub use cluster::{BackupArgs, BackupVerb, CaVerb, ClusterVerb, Copy, Every};
 pub use environment::{ChangeOptions, EnvironmentVerb, MaskVerb, OnOff, SetArgs, VariableVerb};
 pub use log::{LogVerb, ViewArgs};
 pub use node::{LabelsVerb, NodeVerb, Role, TokenVerb};
+pub use overview::{TopArgs, WhyArgs};
 pub use registry::{RegistryAdd, RegistryVerb};
 pub use release::{
     BuildArgs, BuildVerb, CreateFrom, DeployArgs, ImageOptions, PromoteOptions, ReleaseCreate,
@@ -88,6 +90,12 @@ pub enum Format {
 
 #[derive(Debug, Subcommand)]
 pub enum Noun {
+    /// Show all apps and environments, and current problems
+    Status,
+    /// Show the status and keep it up to date
+    Top(TopArgs),
+    /// Show the reasons for the state of an app, a frontend or a node
+    Why(WhyArgs),
     /// Apps: the things that are released
     #[command(subcommand)]
     Apps(AppVerb),

@@ -11,6 +11,7 @@ mod environment;
 mod events;
 mod log;
 mod node;
+mod overview;
 mod processes;
 mod promotion;
 mod receipt;
@@ -31,6 +32,9 @@ use crate::session::Session;
 pub(crate) async fn run(session: &mut Session, noun: Noun) -> Result<(), Failure> {
     // Boxed: each of these is a large state machine, and only one ever runs.
     match noun {
+        Noun::Status => Box::pin(overview::status(session)).await,
+        Noun::Top(options) => Box::pin(overview::top(session, options)).await,
+        Noun::Why(options) => Box::pin(overview::why(session, options)).await,
         Noun::Apps(verb) => Box::pin(apps::run(session, verb)).await,
         Noun::Release(verb) => Box::pin(release::run(session, verb)).await,
         Noun::Build(options) => Box::pin(build::build(session, options)).await,

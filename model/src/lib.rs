@@ -28,6 +28,7 @@ pub mod image;
 pub mod manifest;
 pub mod network;
 pub mod node;
+pub mod overview;
 pub mod plan;
 pub mod reference;
 pub mod registry;

@@ -1,5 +1,7 @@
 //! Rollouts: one activation, deactivation or promotion under way.
 
+use std::sync::Arc;
+
 use imbl::OrdMap;
 
 use crate::{
@@ -21,6 +23,8 @@ pub struct Rollout {
     pub strategy: Strategy,
     pub phase: Phase,
     pub started: Time,
+    /// Who requested it; empty at format level 1.
+    pub user: Arc<str>,
     /// When `phase` began.
     pub since: Time,
     /// Still Warming, Rolling or Reverting at this moment: it fails.

@@ -9,7 +9,7 @@ mod tests;
 
 pub use self::monitor::{Monitor, View};
 pub use self::replication::Follower;
-use crate::{Time, ids::NodeId, node::LOST_AFTER, time::Millis};
+use crate::{State, Time, ids::NodeId, node::LOST_AFTER, time::Millis};
 
 /// Time between two reports of a process.
 pub const REPORT_INTERVAL: Millis = Millis::seconds(2);
@@ -71,6 +71,15 @@ pub struct Problem {
 }
 
 impl Problem {
+    /// The detail, after the name of the node.
+    #[must_use]
+    pub fn message(&self, state: &State) -> String {
+        match self.node.and_then(|id| state.nodes.get(&id)) {
+            Some(node) => format!("node {}: {}", node.name, self.detail),
+            None => self.detail.clone(),
+        }
+    }
+
     fn new(node: NodeId, kind: ProblemKind, detail: impl Into<String>) -> Self {
         Self {
             node: Some(node),

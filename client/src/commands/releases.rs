@@ -60,9 +60,12 @@ async fn list(session: &mut Session, limit: u32) -> Result<(), Failure> {
         )
         .await?;
     let now_ms = session.surroundings.now_ms;
+    let terminal = session.console.output_is_terminal;
     session
         .console
-        .result(&ReleaseList::new(&releases), |view| view.text(now_ms))
+        .result(&ReleaseList::new(&releases), |view| {
+            view.text(now_ms, terminal)
+        })
 }
 
 async fn asked(session: &mut Session, release: String) -> Result<Release, Failure> {

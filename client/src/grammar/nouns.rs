@@ -118,6 +118,9 @@ const NOUNS: &[Noun] = &[
         now: &[],
         later: &["info", "stop"],
     },
+    whole("status", &["status"]),
+    whole("top", &["top"]),
+    whole("why", &["why"]),
     whole("build", &["build"]),
     whole("deploy", &["deploy"]),
     whole("scale", &["scale"]),
@@ -202,7 +205,6 @@ const LATER: &[&str] = &[
     "test",
     "update",
     "updates",
-    "why",
 ];
 
 /// A noun without verbs.

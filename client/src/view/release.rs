@@ -21,6 +21,7 @@ struct ReleaseRow {
     build_id: String,
     build: String,
     created: Option<String>,
+    user: String,
     description: String,
     #[serde(skip)]
     created_at: Option<Instant>,
@@ -37,6 +38,7 @@ impl From<&Release> for ReleaseRow {
             build: release.build.clone(),
             created: rfc3339(release.created.as_ref()),
             description: release.description.clone(),
+            user: release.user.clone(),
             created_at: release.created,
         }
     }
@@ -47,16 +49,21 @@ impl ReleaseList {
         Self(releases.iter().map(ReleaseRow::from).collect())
     }
 
-    pub(crate) fn text(&self, now_ms: u64) -> String {
-        let mut table = Plain::new(&["ID", "STATUS", "BUILD", "CREATED", "DESCRIPTION"]);
+    /// Only a terminal gets the user: scripts read the description as the rest of the line.
+    pub(crate) fn text(&self, now_ms: u64, terminal: bool) -> String {
+        let header = ["ID", "STATUS", "BUILD", "CREATED", "DESCRIPTION", "USER"];
+        let columns = header.len() - usize::from(!terminal);
+        let mut table = Plain::new(&header[..columns]);
         for release in &self.0 {
-            table.row(vec![
+            let cells = [
                 release.id.clone(),
                 release.status.to_owned(),
                 release.build_id.clone(),
                 ago(release.created_at.as_ref(), now_ms),
                 release.description.clone(),
-            ]);
+                release.user.clone(),
+            ];
+            table.row(cells[..columns].to_vec());
         }
         table.render()
     }

@@ -38,6 +38,7 @@ mod leader_killed;
 mod limits;
 mod nodes_replaced;
 mod observed;
+mod overview;
 mod partitions;
 mod ports_changed;
 mod power_back;

@@ -81,7 +81,7 @@ pub(super) fn create(
             .map(|environment| environment.variables.clone())
             .unwrap_or_default();
         let description = new.description.unwrap_or(described);
-        release::make(state, &key, Some(id.clone()), variables, description)
+        release::make(state, &key, Some(id.clone()), variables, description, actor)
     });
     Ok(Detail::Build {
         id,

@@ -8,6 +8,7 @@ use crate::{
     State,
     command::{Outcome, Rejection},
     event::{Event, KEPT, Kind},
+    format::FormatLevel,
     ids::{EnvironmentKey, RequestId},
     state::{Answered, REMEMBERED_REQUESTS},
 };
@@ -50,6 +51,14 @@ impl State {
         };
         self.events.insert(self.next_event, event);
         self.next_event += 1;
+    }
+
+    /// The user to store in a release or rollout. Format level 1 has no such field.
+    pub(super) fn stored_user(&self, actor: &Arc<str>) -> Arc<str> {
+        match self.format_level() >= FormatLevel::V2 {
+            true => actor.clone(),
+            false => Arc::default(),
+        }
     }
 
     /// Puts `earlier` before the events of one command, and removes the oldest above the limit.

@@ -34,7 +34,7 @@ pub(super) fn load(
         Loadable::Release(id) => id,
         Loadable::Build(build) => {
             let build = build.clone();
-            release_of(state, &environment, &build)
+            release_of(state, &environment, &build, actor)
         }
     };
     let loaded_key = LoadedKey {
@@ -66,7 +66,12 @@ pub(super) fn load(
 
 /// The release of this build with the environment's current variables: the one there is, or a new
 /// one. Equal content is equal behaviour, so nothing is made twice.
-pub(super) fn release_of(state: &mut State, environment: &Environment, build: &Build) -> ReleaseId {
+pub(super) fn release_of(
+    state: &mut State,
+    environment: &Environment,
+    build: &Build,
+    actor: &Arc<str>,
+) -> ReleaseId {
     let twin = state
         .releases
         .values()
@@ -87,6 +92,7 @@ pub(super) fn release_of(state: &mut State, environment: &Environment, build: &B
         Some(build.id.clone()),
         variables,
         description,
+        actor,
     )
 }
 

@@ -38,7 +38,7 @@ pub(super) fn promote(
 ) -> Result<Detail, Rejection> {
     let environment = reference::environment(state, key)?.clone();
     refuse_if_destroying(&environment)?;
-    let release = wanted(state, &environment, asked)?;
+    let release = wanted(state, &environment, asked, actor)?;
     if let Some(under_way) = under_way(state, &environment, &release) {
         return Ok(under_way);
     }
@@ -54,6 +54,7 @@ fn wanted(
     state: &mut State,
     environment: &Environment,
     asked: Option<&str>,
+    actor: &Arc<str>,
 ) -> Result<ReleaseId, Rejection> {
     let key = &environment.key;
     match asked {
@@ -71,7 +72,7 @@ fn wanted(
             Loadable::Release(id) => Ok(id),
             Loadable::Build(build) => {
                 let build = build.clone();
-                Ok(release_of(state, environment, &build))
+                Ok(release_of(state, environment, &build, actor))
             }
         },
     }
@@ -176,7 +177,7 @@ fn start(
         Some(release.clone()),
         environment.active.clone(),
         Strategy::Roll(roll),
-        Phase::Rolling,
+        actor,
     );
     if let Some(rollout) = state.rollouts.get_mut(key) {
         rollout.deadline = rollout.deadline.plus(ends);

@@ -23,6 +23,7 @@ pub(super) fn make(
     build: Option<BuildId>,
     variables: Variables,
     description: String,
+    actor: &Arc<str>,
 ) -> ReleaseId {
     let id = ReleaseId::from_index(state.index);
     let release = Release {
@@ -32,6 +33,7 @@ pub(super) fn make(
         variables: variables.clone(),
         description,
         created: state.now,
+        user: state.stored_user(actor),
         served: None,
     };
     state.releases.insert(id.clone(), release);
@@ -60,7 +62,7 @@ pub(super) fn create_from(
     let variables = reference::release(state, &environment, variables_from)?;
     let variables = found(state, &variables)?.variables;
     let description = "created-from".to_owned();
-    let release = make(state, key, build, variables, description.clone());
+    let release = make(state, key, build, variables, description.clone(), actor);
     state.record(
         Kind::Release,
         actor,
@@ -87,7 +89,7 @@ pub(super) fn copy(
         description,
         ..
     } = found(state, source)?;
-    let copy = make(state, key, build, variables, description);
+    let copy = make(state, key, build, variables, description, actor);
     let sentence = format!("release {copy} is a copy of {source}");
     state.record(Kind::Release, actor, Some(key), copy.as_str(), sentence);
     Ok(copy)

@@ -49,7 +49,7 @@ pub(super) fn activate(
         Some(incoming.release.clone()),
         outgoing,
         Strategy::Switch { before },
-        Phase::Warming,
+        actor,
     );
     let sentence = format!("release {name} is being activated in {}", key.name);
     state.record(Kind::Rollout, actor, Some(key), name.clone(), sentence);
@@ -113,8 +113,12 @@ pub(super) fn begin(
     incoming: Option<ReleaseId>,
     outgoing: Option<ReleaseId>,
     strategy: Strategy,
-    phase: Phase,
+    actor: &Arc<str>,
 ) -> RolloutId {
+    let phase = match strategy {
+        Strategy::Switch { .. } => Phase::Warming,
+        Strategy::Roll(_) => Phase::Rolling,
+    };
     let id = RolloutId(state.index);
     let rollout = Rollout {
         id,
@@ -124,6 +128,7 @@ pub(super) fn begin(
         strategy,
         phase,
         started: state.now,
+        user: state.stored_user(actor),
         since: state.now,
         deadline: state.now.plus(DEADLINE),
         revision: state.index,
@@ -155,7 +160,7 @@ pub(super) fn deactivate(
         Strategy::Switch {
             before: imbl::OrdMap::new(),
         },
-        Phase::Warming,
+        actor,
     );
     let sentence = format!("release {name} is being deactivated in {}", key.name);
     state.record(Kind::Rollout, actor, Some(key), name.clone(), sentence);

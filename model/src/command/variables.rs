@@ -45,7 +45,7 @@ pub(super) fn set(
         .and_then(|id| state.releases.get(id)?.build.clone());
     let active = &reference::environment(state, key)?.active;
     let forked_inactive = base.filter(|id| active.as_ref() != Some(id));
-    let release = release::make(state, key, build, after, description.clone());
+    let release = release::make(state, key, build, after, description.clone(), actor);
     // Names only: values are secrets.
     state.record(
         Kind::Release,

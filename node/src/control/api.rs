@@ -16,6 +16,7 @@ mod events;
 mod logs;
 mod membership;
 mod nodes;
+mod overview;
 mod page;
 mod problems;
 mod processes;
@@ -64,6 +65,9 @@ pub(super) fn routes(context: &Arc<Context>) -> Routes {
         .add_service(v1::events_server::EventsServer::new(events::Api(of())))
         .add_service(v1::logs_server::LogsServer::new(logs::Api(of())))
         .add_service(v1::nodes_server::NodesServer::new(nodes::Api(of())))
+        .add_service(v1::overview_server::OverviewServer::new(
+            overview::Api(of()),
+        ))
         .add_service(v1::processes_server::ProcessesServer::new(processes::Api(
             of(),
         )))

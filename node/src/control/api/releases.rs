@@ -250,6 +250,7 @@ fn release(state: &State, environment: &Environment, release: &Release) -> v1::R
         build: describe::build_name(state, release),
         created: Some(instant(release.created)),
         description: release.description.clone(),
+        user: release.user.to_string(),
         active: environment.active.as_ref() == Some(&release.id),
         ..v1::Release::default()
     }

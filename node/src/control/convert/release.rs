@@ -23,6 +23,7 @@ impl Stored for Release {
             description,
             created,
             served,
+            user,
         } = self;
         stored::Release {
             id: id.to_stored(),
@@ -31,6 +32,7 @@ impl Stored for Release {
             variables: variables_to_stored(variables),
             description: description.clone(),
             created_ms: created.to_stored(),
+            user: user.to_string(),
             served_ms: served.map(|at| at.0),
         }
     }
@@ -44,6 +46,7 @@ impl Stored for Release {
             description,
             created_ms,
             served_ms,
+            user,
         } = wire;
         Ok(Self {
             id: ReleaseId::from_stored(id)?,
@@ -52,6 +55,7 @@ impl Stored for Release {
             variables: variables_from_stored(variables),
             description,
             created: Time(created_ms),
+            user: user.into(),
             served: served_ms.map(Time),
         })
     }

@@ -1,0 +1,88 @@
+//! `status`, `top` and `why`: through a follower, after a failure, and without a leader.
+
+use anyhow::{Context as _, Result, ensure};
+use fleet_cluster_tests::app::{self, Shop};
+use fleet_cluster_tests::cli::Cli;
+use fleet_cluster_tests::cluster::Cluster;
+use fleet_cluster_tests::process::Role;
+use fleet_cluster_tests::workload::Load;
+use fleet_cluster_tests::{census, wait};
+use serde_json::Value;
+
+const USER: &str = "deploy@ci";
+
+async fn json(cli: &Cli, arguments: &[&str]) -> Result<Value> {
+    let output = cli.ok(&[arguments, &["-o", "json"]].concat()).await?;
+    Ok(serde_json::from_str(&output.stdout)?)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn any_node_shows_the_state_and_its_reasons() -> Result<()> {
+    let mut cluster = Cluster::start(3).await?;
+    let mut sources = Shop::create(cluster.path())?;
+    let follower = (cluster.leader().await? + 1) % 3;
+    let cli = cluster.cli_to(&[follower]).with("FLEET_USER", USER);
+    app::go_live(&cli, &mut sources, "one").await?;
+    let load = Load {
+        host: app::host("www"),
+        path: app::VERSION_PAGE.to_owned(),
+        ingresses: cluster.ingresses(),
+        rate: 20,
+    }
+    .start();
+    wait::until("requests in the status", wait::GENEROUS, async || {
+        let row = &json(&cli, &["status"]).await?["environments"][0];
+        ensure!(row["requests_per_second"].as_f64() > Some(0.0), "{row}");
+        ensure!(row["errors_per_second"] == 0.0, "{row}");
+        ensure!(row["ready"] != 0 && row["ready"] == row["desired"], "{row}");
+        ensure!(row["deployed_by"] == USER, "{row}");
+        Ok(())
+    })
+    .await?;
+    load.stop().await?;
+    ensure!(json(&cli, &["releases"]).await?[0]["user"] == USER);
+    ensure!(cli.ok(&["events"]).await?.stdout.contains(USER));
+    let top = cli.ok(&["top", "--count=2", "--interval=1ms"]).await?;
+    ensure!(top.stdout.matches(USER).count() == 2, "{}", top.stdout);
+    cli.refused(4, &["nope"], &["why", "nope"]).await?;
+    cli.refused(4, &["nope"], &["status", "-e", "nope"]).await?;
+
+    explains_a_crash(&cluster, &cli).await?;
+
+    for other in [(follower + 1) % 3, (follower + 2) % 3] {
+        cluster.nodes[other].end()?;
+    }
+    wait::until("the outage in the status", wait::GENEROUS, async || {
+        let status = json(&cli, &["status"]).await?;
+        ensure!(status["stale"] == true, "{status}");
+        ensure!(status["problems"][0].is_object(), "{status}");
+        ensure!(status["environments"][0]["app"] == app::APP, "{status}");
+        Ok(())
+    })
+    .await?;
+    cluster.end()
+}
+
+async fn explains_a_crash(cluster: &Cluster, cli: &Cli) -> Result<()> {
+    let frontends = census::of(&cluster.dirs(), &[Role::Frontend]);
+    frontends.iter().next().context("no frontend")?.kill()?;
+    let name = wait::until("the crash in `why`", wait::GENEROUS, async || {
+        let why = json(cli, &["why", app::APP]).await?;
+        let rows = why["explanations"].as_array().into_iter().flatten();
+        let mut past = rows
+            .filter(|row| row["current"] == false)
+            .filter_map(|row| row["text"].as_str());
+        let crash = past.find(|text| text.contains("signal 9"));
+        let name = crash.and_then(|text| text.split(' ').next());
+        Ok(name.with_context(|| why.to_string())?.to_owned())
+    })
+    .await?;
+    let why = cli.ok(&["why", &name]).await?.stdout;
+    let (_, earlier) = why.rsplit_once("signal 9").context(why.clone())?;
+    ensure!(earlier.contains("placed on"), "{why}");
+    ensure!(
+        why.lines().skip(1).all(|line| line.contains(&name)),
+        "{why}"
+    );
+    Ok(())
+}

@@ -1,0 +1,124 @@
+//! What `fleet status` shows of an environment.
+
+pub mod explain;
+
+use crate::{
+    State, Time,
+    environment::{Environment, LoadedStatus},
+    frontend::Phase,
+    ids::{EnvironmentKey, ReleaseId},
+    report::{Reason, Waiting},
+    rollout,
+    scaling::Signals,
+    time::Millis,
+};
+
+/// Request rates are averages over this time.
+pub const RATE_WINDOW: Millis = Millis::seconds(10);
+
+/// Ingresses report once a second, so the counts of the last second are incomplete.
+const REPORT_DELAY: Millis = Millis::seconds(1);
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Readiness {
+    pub ready: u32,
+    pub desired: u32,
+}
+
+/// Counts the frontends of the active release and of the releases of a rollout in progress.
+#[must_use]
+pub fn readiness(state: &State, environment: &Environment) -> Readiness {
+    let rollout = state.rollouts.get(&environment.key);
+    let rollout = rollout.filter(|rollout| !rollout.phase.over());
+    let counts = |release: &ReleaseId| {
+        let rolling = rollout.iter().flat_map(|r| [&r.incoming, &r.outgoing]);
+        let mut releases = rolling.chain([&environment.active]).flatten();
+        releases.any(|id| id == release)
+    };
+    let mut sum = Readiness::default();
+    for (key, loaded) in state.loaded_in(&environment.key) {
+        if counts(&key.release) {
+            sum.desired += loaded.desired.values().sum::<u32>();
+            sum.ready += state.frontends_of(key).filter(|f| f.healthy()).count() as u32;
+        }
+    }
+    sum
+}
+
+/// Counts within [`RATE_WINDOW`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Traffic {
+    pub requests: u64,
+    pub errors: u64,
+}
+
+/// `None` unless the reports of ingresses cover the window: missing reports are not zero requests.
+#[must_use]
+pub fn traffic(
+    state: &State,
+    signals: &Signals,
+    key: &EnvironmentKey,
+    now: Time,
+) -> Option<Traffic> {
+    let end = Time(now.0.saturating_sub(REPORT_DELAY.0));
+    let ((first, _), last) = (signals.traffic_since()?, signals.last_traffic()?);
+    if end.since(first) < RATE_WINDOW || end.since(last) > RATE_WINDOW {
+        return None;
+    }
+    let mut sum = Traffic::default();
+    for (key, loaded) in state.loaded_in(key) {
+        let services = loaded.manifest.services.keys();
+        for service in services.filter_map(|name| signals.of(key, name)) {
+            let flow = service.over(RATE_WINDOW, end);
+            sum.requests += flow.requests;
+            sum.errors += flow.errors;
+        }
+    }
+    Some(sum)
+}
+
+/// What needs attention in an environment. The normal steps of a rollout are not problems.
+#[must_use]
+pub fn problems(state: &State, waiting: &[Waiting], environment: &Environment) -> Vec<String> {
+    let key = &environment.key;
+    let mut problems = Vec::new();
+    if environment.settings.maintenance {
+        problems.push("maintenance is on".to_owned());
+    }
+    let rollout = state.rollouts.get(key);
+    if let Some(rollout::Phase::Failed { reason }) = rollout.map(|rollout| &rollout.phase) {
+        problems.push(format!("the last rollout failed: {reason}"));
+    }
+    for (key, loaded) in state.loaded_in(key) {
+        // A later rollout supersedes the failure; one that failed with it has been reported above.
+        if let LoadedStatus::Failed { reason } = &loaded.status
+            && rollout.is_none_or(|r| {
+                r.started < loaded.since && r.incoming.as_ref() != Some(&key.release)
+            })
+        {
+            problems.push(format!("release {} failed: {reason}", loaded.name));
+        }
+        let frontends = state.frontends_of(key);
+        let unhealthy =
+            frontends.filter(|f| f.holds_slot() && f.observed.phase == Phase::Unhealthy);
+        problems.extend(unhealthy.map(|frontend| explain::describe(state, frontend)));
+    }
+    let blocked = |w: &&Waiting| w.environment.as_ref() == Some(key) && is_problem(&w.reason);
+    problems.extend(waiting.iter().filter(blocked).map(|w| w.reason.to_string()));
+    problems
+}
+
+fn is_problem(reason: &Reason) -> bool {
+    !matches!(
+        reason,
+        Reason::Starting { .. }
+            | Reason::Warming { .. }
+            | Reason::Rolling { .. }
+            | Reason::Guarding { .. }
+            | Reason::Unconfirmed { .. }
+            | Reason::InFlight { .. }
+            | Reason::Listening { .. }
+            | Reason::Building { .. }
+            | Reason::Copies { .. }
+    )
+}

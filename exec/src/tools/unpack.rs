@@ -1,0 +1,155 @@
+//! Creates a file or a directory tree from records.
+//!
+//! The records can come from a compromised app. So the caller names the top entry, every other name is
+//! one component relative to an open directory, and no link below the destination is followed.
+
+use std::{
+    ffi::OsStr,
+    fs::{self, File},
+    io::{self, BufReader, Read, Write as _},
+    os::{fd::OwnedFd, unix::ffi::OsStrExt as _},
+    path::Path,
+    time::{Duration, UNIX_EPOCH},
+};
+
+use fleet_proto::v1::{CopyRecord, copy_record::Kind};
+use rustix::{
+    fs::{AtFlags, Mode, OFlags, mkdirat, open, openat, renameat, symlinkat, unlinkat},
+    io::Errno,
+};
+
+use super::{Totals, cannot, record};
+
+const DIRECTORY: OFlags = OFlags::DIRECTORY.union(OFlags::PATH).union(OFlags::CLOEXEC);
+const NEW_FILE: OFlags = OFlags::CREATE.union(OFlags::EXCL).union(OFlags::CLOEXEC);
+
+/// Creates `destination`, or `name` in it if it is a directory.
+///
+/// # Errors
+/// If something cannot be written, or the records are invalid or incomplete.
+pub fn unpack(input: impl Read, destination: &Path, name: &str) -> io::Result<Totals> {
+    let mut unpacker = Unpacker {
+        input: BufReader::new(input),
+        totals: Totals::default(),
+    };
+    let top = record::read(&mut unpacker.input)?;
+    let is_file = match top.kind {
+        Some(Kind::File(_)) => true,
+        Some(Kind::Directory(_)) => false,
+        _ => return Err(record::invalid("expected a file or a directory")),
+    };
+    let existing = fs::metadata(destination).ok();
+    // A device or pipe, such as /dev/null, must not be replaced.
+    if is_file && existing.is_some_and(|found| !found.is_file() && !found.is_dir()) {
+        let device = File::create(destination).map_err(cannot("write", destination))?;
+        unpacker.data(&device, destination)?;
+        return Ok(unpacker.totals);
+    }
+    let text = destination.as_os_str().as_bytes();
+    let into = destination.is_dir() || (is_file && (text.ends_with(b"/") || text.ends_with(b"/.")));
+    let resolved = fs::canonicalize(destination).or_else(|_| std::path::absolute(destination))?;
+    let (parent, name) = match resolved.parent().zip(resolved.file_name()) {
+        Some(split) if !into => split,
+        _ => (destination, OsStr::new(name)),
+    };
+    let directory = open(parent, DIRECTORY, Mode::empty()).map_err(cannot("write to", parent))?;
+    let place = Place {
+        directory: &directory,
+        name,
+        path: &parent.join(name),
+    };
+    unpacker.entry(&place, &top, 0)?;
+    Ok(unpacker.totals)
+}
+
+/// Where an entry is created.
+struct Place<'a> {
+    directory: &'a OwnedFd,
+    name: &'a OsStr,
+    /// Only for messages.
+    path: &'a Path,
+}
+
+impl Place<'_> {
+    /// Creates the entry under a temporary name, so that a failed copy keeps the previous file.
+    fn replace(&self, create: impl FnOnce(&str) -> io::Result<()>) -> io::Result<()> {
+        let temporary = format!(".fleet-cp-{:016x}", rand::random::<u64>());
+        let result = create(&temporary).and_then(|()| {
+            renameat(self.directory, &temporary, self.directory, self.name)
+                .map_err(cannot("write", self.path))
+        });
+        if result.is_err() {
+            let _ = unlinkat(self.directory, &temporary, AtFlags::empty());
+        }
+        result
+    }
+}
+
+struct Unpacker<R> {
+    input: R,
+    totals: Totals,
+}
+
+impl<R: Read> Unpacker<R> {
+    fn entry(&mut self, place: &Place, header: &CopyRecord, depth: usize) -> io::Result<()> {
+        let mode = Mode::from_raw_mode(header.mode & 0o777);
+        let failed = cannot("write", place.path);
+        match &header.kind {
+            Some(Kind::Directory(_)) => self.directory(place, mode, depth),
+            Some(Kind::File(_)) => place.replace(|name| {
+                let file = openat(place.directory, name, NEW_FILE | OFlags::WRONLY, mode);
+                let file = File::from(file.map_err(failed)?);
+                self.data(&file, place.path)?;
+                if let Ok(seconds) = u32::try_from(header.modified_unix_seconds) {
+                    // Not every file system can set it.
+                    drop(file.set_modified(UNIX_EPOCH + Duration::from_secs(seconds.into())));
+                }
+                Ok(())
+            }),
+            Some(Kind::Link(target)) => {
+                place.replace(|name| symlinkat(&target[..], place.directory, name).map_err(failed))
+            }
+            _ => Err(record::invalid("expected an entry")),
+        }
+    }
+
+    fn directory(&mut self, place: &Place, mode: Mode, depth: usize) -> io::Result<()> {
+        record::check_depth(depth).map_err(cannot("write", place.path))?;
+        let flags = DIRECTORY | OFlags::NOFOLLOW;
+        let directory = match mkdirat(place.directory, place.name, mode | Mode::RWXU) {
+            Ok(()) | Err(Errno::EXIST) => openat(place.directory, place.name, flags, Mode::empty()),
+            Err(error) => Err(error),
+        };
+        let directory = directory.map_err(cannot("create directory", place.path))?;
+        loop {
+            let header = record::read(&mut self.input)?;
+            if matches!(header.kind, Some(Kind::End(_))) {
+                return Ok(());
+            }
+            if matches!(&header.name[..], b"" | b"." | b"..") || header.name.contains(&b'/') {
+                return Err(record::invalid("a name is not a single path component"));
+            }
+            let name = OsStr::from_bytes(&header.name);
+            let place = Place {
+                directory: &directory,
+                name,
+                path: &place.path.join(name),
+            };
+            self.entry(&place, &header, depth + 1)?;
+        }
+    }
+
+    fn data(&mut self, mut file: &File, path: &Path) -> io::Result<()> {
+        self.totals.files += 1;
+        loop {
+            match record::read(&mut self.input)?.kind {
+                Some(Kind::Data(data)) => {
+                    file.write_all(&data).map_err(cannot("write", path))?;
+                    self.totals.bytes += data.len() as u64;
+                }
+                Some(Kind::End(_)) => return Ok(()),
+                _ => return Err(record::invalid("expected file data")),
+            }
+        }
+    }
+}

@@ -72,13 +72,13 @@ async fn explains_a_crash(cluster: &Cluster, cli: &Cli) -> Result<()> {
         let mut past = rows
             .filter(|row| row["current"] == false)
             .filter_map(|row| row["text"].as_str());
-        let crash = past.find(|text| text.contains("signal 9"));
+        let crash = past.find(|text| text.contains("SIGKILL"));
         let name = crash.and_then(|text| text.split(' ').next());
         Ok(name.with_context(|| why.to_string())?.to_owned())
     })
     .await?;
     let why = cli.ok(&["why", &name]).await?.stdout;
-    let (_, earlier) = why.rsplit_once("signal 9").context(why.clone())?;
+    let (_, earlier) = why.rsplit_once("SIGKILL").context(why.clone())?;
     ensure!(earlier.contains("placed on"), "{why}");
     ensure!(
         why.lines().skip(1).all(|line| line.contains(&name)),

@@ -24,7 +24,8 @@ pub enum Error {
 
 impl Error {
     /// The codes of `docker run`.
-    pub(crate) fn exit_code(&self) -> u8 {
+    #[must_use]
+    pub fn exit_code(&self) -> u8 {
         match self {
             Self::NotFound(_) => 127,
             Self::NotExecutable(_) => 126,

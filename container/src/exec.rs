@@ -26,6 +26,7 @@ use rustix::{
         RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer,
         SendAncillaryMessage, SendFlags, recvmsg, sendmsg,
     },
+    process::Pid,
 };
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
@@ -39,6 +40,7 @@ pub const SUBCOMMAND: &str = "keep-exec";
 
 const VERSION: u8 = 1;
 const SOCKET: &str = "exec.sock";
+const START_POLL: Duration = Duration::from_millis(50);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Bytes at the end of its output that a failed check reports.
@@ -134,6 +136,20 @@ async fn call(directory: &Path, argv: &[String], output: BorrowedFd<'_>) -> io::
     Ok(serde_json::from_slice(&reply)?)
 }
 
+/// Returns the keeper's pid once the container has started. The caller must be in the keeper's cgroup,
+/// so that it is killed if the keeper fails.
+pub(crate) fn keeper(directory: &Path) -> io::Result<Pid> {
+    while !is_available(directory) {
+        std::thread::sleep(START_POLL);
+    }
+    let directory = File::open(directory)?;
+    let mut stream = UnixStream::connect(short_path(&directory).join(SOCKET))?;
+    // The keeper rejects the empty request, but only after the start.
+    stream.shutdown(Shutdown::Write)?;
+    io::copy(&mut stream, &mut io::sink())?;
+    Ok(rustix::net::sockopt::socket_peercred(&stream)?.pid)
+}
+
 /// The path of a unix socket is limited to 107 bytes; that of the data directory is not.
 fn short_path(directory: &File) -> PathBuf {
     format!("/proc/self/fd/{}", directory.as_raw_fd()).into()
@@ -153,26 +169,32 @@ pub(crate) fn listen(directory: &Path) -> io::Result<UnixListener> {
 pub(crate) fn receive(client: &UnixStream) -> io::Result<(Vec<String>, OwnedFd)> {
     client.set_nonblocking(false)?;
     client.set_read_timeout(Some(REQUEST_TIMEOUT))?;
-    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
-    let mut control = RecvAncillaryBuffer::new(&mut space);
-    let mut version = [0];
-    rustix::io::retry_on_intr(|| {
-        recvmsg(
-            client,
-            &mut [IoSliceMut::new(&mut version)],
-            &mut control,
-            RecvFlags::CMSG_CLOEXEC,
-        )
-    })?;
-    let output = match (version, control.drain().next()) {
-        ([VERSION], Some(RecvAncillaryMessage::ScmRights(mut descriptors))) => descriptors.next(),
-        _ => None,
+    let (VERSION, Some(output)) = receive_descriptor(client)? else {
+        return Err(io::ErrorKind::Unsupported.into());
     };
-    let output = output.ok_or(io::ErrorKind::Unsupported)?;
     let mut line = String::new();
     BufReader::new(client).read_line(&mut line)?;
     client.set_nonblocking(true)?;
     Ok((serde_json::from_str(&line)?, output))
+}
+
+/// Reads one byte and the descriptor that was sent with it.
+pub(crate) fn receive_descriptor(client: &UnixStream) -> io::Result<(u8, Option<OwnedFd>)> {
+    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
+    let mut control = RecvAncillaryBuffer::new(&mut space);
+    let mut byte = [0];
+    rustix::io::retry_on_intr(|| {
+        recvmsg(
+            client,
+            &mut [IoSliceMut::new(&mut byte)],
+            &mut control,
+            RecvFlags::CMSG_CLOEXEC,
+        )
+    })?;
+    match control.drain().next() {
+        Some(RecvAncillaryMessage::ScmRights(mut descriptors)) => Ok((byte[0], descriptors.next())),
+        _ => Ok((byte[0], None)),
+    }
 }
 
 /// Errors are ignored: the client may have gone.

@@ -5,6 +5,8 @@
 
 mod cgroups;
 mod config;
+mod console;
+mod enter;
 pub(crate) mod init;
 mod mounts;
 pub(crate) mod oci_runtime;
@@ -29,6 +31,7 @@ use rustix::{
     process::{self, DumpableBehavior, Pid, WaitOptions},
 };
 
+pub use self::{console::Console, enter::RunningContainer};
 use self::{mounts::Bundle, oci_runtime::OciRuntime, rootfs::Rootfs, user::User};
 use crate::{Error, Spec, error::Context as _, log, network, proxy::Proxy, sys};
 
@@ -50,11 +53,7 @@ pub(crate) fn run(spec: &Spec) -> Result<ExitStatus, Error> {
     let container = Container::create(spec)?;
     let proxy = container.connect()?;
     let status = event_loop()?.block_on(supervise::run(&container))?;
-    // The disk may be full; the keeper's own exit status carries the same information.
-    let _ = fs::write(
-        spec.directory.join(STATUS_FILE),
-        status.into_raw().to_string(),
-    );
+    record_status(&spec.directory, status);
     if let Some(proxy) = proxy {
         proxy.finish();
     }
@@ -68,6 +67,12 @@ pub(crate) fn dry_run(spec: &Spec) -> Result<ExitStatus, Error> {
     process::waitpid(Some(container.pid), WaitOptions::empty())
         .context("wait for the container")?;
     Ok(ExitStatus::default())
+}
+
+/// Writes the status that [`recorded_status`] reads.
+pub fn record_status(directory: &Path, status: ExitStatus) {
+    // The disk may be full; the caller's own exit status carries the same information.
+    let _ = fs::write(directory.join(STATUS_FILE), status.into_raw().to_string());
 }
 
 /// How the container with this [directory](Spec::directory) ended, for when no holder saw it.
@@ -104,7 +109,7 @@ impl<'a> Container<'a> {
         bundle.write_etc("resolv.conf", &network::resolv_conf(spec.network.is_none()))?;
         let init = init::find().filter(|_| spec.init);
         let config = config::container(spec, &bundle, &user, init.as_deref(), &volumes);
-        let pid = runtime.create(&bundle, &config)?;
+        let pid = runtime.create(&bundle, config, Console::from_environment())?;
         Ok(Self {
             spec,
             runtime,

@@ -22,7 +22,7 @@ use std::{
 
 pub use self::{
     error::Error,
-    keeper::recorded_status,
+    keeper::{Console, RunningContainer, record_status, recorded_status},
     probe::probe,
     signal::parse_signal,
     spec::{IDS_PER_CONTAINER, Network, Port, Spec},
@@ -52,7 +52,8 @@ pub fn dispatch() -> Option<ExitCode> {
 }
 
 /// Ends this process as another one ended, so that the holder reports the same status.
-fn exit_like(status: ExitStatus) -> ExitCode {
+#[must_use]
+pub fn exit_like(status: ExitStatus) -> ExitCode {
     if let Some(signal) = status.signal() {
         sys::die_of(signal);
     }

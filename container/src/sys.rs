@@ -77,9 +77,10 @@ pub(crate) fn kill(child: Pid, signal: i32) {
 /// Ends this process by a fatal signal, without a core dump.
 pub(crate) fn die_of(signal: i32) {
     let _ = set_dumpable_behavior(DumpableBehavior::NotDumpable);
-    // SAFETY: the default action runs no code of this process.
+    // SAFETY: the default action runs no code of this process. Zeroes are an empty signal set.
     unsafe {
         libc::signal(signal, libc::SIG_DFL);
+        libc::sigprocmask(libc::SIG_SETMASK, &std::mem::zeroed(), std::ptr::null_mut());
         libc::raise(signal);
     }
 }

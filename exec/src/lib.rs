@@ -1,6 +1,9 @@
 //! Runs a command with a terminal or pipes, so that clients can attach to it and reconnect.
 
 pub mod client;
+pub mod frame;
+pub mod session;
+pub mod terminal;
 pub mod tools;
 
 /// Unacknowledged bytes that each side of a session may send.

@@ -45,6 +45,7 @@ mod wire;
 
 use std::path::PathBuf;
 
+pub(crate) use self::spawn::session;
 pub use self::{
     capabilities::{Capabilities, Cgroups, Rung, Verdict},
     client::{Client, Error, Refusal, Version},

@@ -6,7 +6,7 @@ use anyhow::Context as _;
 use clap::{CommandFactory as _, FromArgMatches as _};
 use fleet_node::config::{Node, Process, Run, Settings};
 use fleet_node::worker::runtime::workshop::BUILD_IMAGE;
-use fleet_node::{agent, entry, holder, telemetry, version};
+use fleet_node::{agent, entry, holder, telemetry, version, worker};
 
 /// `./dev` sets the variable to the version and the commit.
 const VERSION: &str = match option_env!("FLEET_BUILD_VERSION") {
@@ -15,8 +15,11 @@ const VERSION: &str = match option_env!("FLEET_BUILD_VERSION") {
 };
 
 fn main() -> ExitCode {
-    // Both enter namespaces, which needs a single thread, and neither reads the node's settings.
-    if let Some(status) = fleet_container::dispatch().or_else(build_image) {
+    // These fork or enter namespaces, which needs a single thread, and none reads the node's settings.
+    if let Some(status) = fleet_container::dispatch()
+        .or_else(worker::exec::process::dispatch)
+        .or_else(build_image)
+    {
         return status;
     }
     version::set(VERSION);

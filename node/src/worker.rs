@@ -13,6 +13,7 @@ mod artefacts;
 mod assignment;
 mod builds;
 mod capabilities;
+pub mod exec;
 mod hands;
 mod launch;
 mod ledger;
@@ -109,10 +110,15 @@ pub async fn run<R: Runtime + Workshop>(
         host: host.clone(),
         ports: node.settings.frontend_ports,
     };
-    let (supervisor, ended) =
-        Supervisor::start(premises, Ledger::at(root.join("ledger.pb")), machine).await?;
+    let (supervisor, ended) = Supervisor::start(
+        premises,
+        Ledger::at(root.join("ledger.pb")),
+        machine.clone(),
+    )
+    .await?;
 
-    let routes = Routes::default();
+    let exec = exec::service::server(runtime.clone(), machine, supervisor.clone());
+    let routes = Routes::default().add_service(exec);
 
     let session = Session {
         introduction: Introduction {

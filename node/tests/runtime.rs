@@ -8,6 +8,8 @@ mod containers;
 mod harness;
 #[path = "runtime/lifecycle.rs"]
 mod lifecycle;
+#[path = "runtime/sessions.rs"]
+mod sessions;
 
 use std::{
     fs,
@@ -124,6 +126,7 @@ fn spec(id: u64, command: Command, code: PathBuf) -> FrontendSpec {
         limits,
         termination_grace: Duration::from_secs(30),
         singleton: false,
+        job: None,
     }
 }
 

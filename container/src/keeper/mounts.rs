@@ -22,7 +22,7 @@ use crate::{Error, IDS_PER_CONTAINER, Spec, error::Context as _, sys};
 
 /// Empty on the host; each keeper mounts its own tmpfs here. The bundle cannot be in the data
 /// directory, because the OCI runtime opens it as the container's root user.
-const BUNDLE: &str = "/run/fleet-keeper";
+pub(super) const BUNDLE: &str = "/run/fleet-keeper";
 
 pub(super) const ROOTFS: &str = "rootfs";
 pub(super) const SYSFS: &str = "sys";

@@ -10,11 +10,15 @@ use std::{
 use rustix::process::Pid;
 use serde_json::Value;
 
-use super::{cgroups::CGROUPS, mounts::Bundle};
+use super::{
+    Console,
+    cgroups::CGROUPS,
+    mounts::{BUNDLE, Bundle},
+};
 use crate::{Error, error::Context as _, spec::node_path};
 
 /// Each keeper has its own state directory, so the id need not be unique.
-const ID: &str = "fleet-container";
+pub(super) const ID: &str = "fleet-container";
 const LOG: &str = "runtime.log";
 const PID_FILE: &str = "pid";
 
@@ -65,17 +69,25 @@ impl OciRuntime {
             .replace(" version", ""))
     }
 
-    /// Returns the container's PID 1, which is a child of the keeper and shares its output.
-    pub(super) fn create(&self, bundle: &Bundle, config: &Value) -> Result<Pid, Error> {
+    /// Returns the container's PID 1, which is a child of the keeper. Without a console, it shares the
+    /// keeper's standard streams.
+    pub(super) fn create(
+        &self,
+        bundle: &Bundle,
+        mut config: Value,
+        console: Option<Console>,
+    ) -> Result<Pid, Error> {
+        let mut command = self.command("create", Some(LOG));
+        if let Some(console) = console {
+            console.configure(&mut config["process"], &mut command);
+        }
         fs::write(bundle.path("config.json"), config.to_string()).context("write config.json")?;
-        self.run(bundle, |command| {
-            command.args(["create", "--pid-file", PID_FILE])
-        })?;
+        self.run(bundle, command.args(["--pid-file", PID_FILE]))?;
         read_pid(bundle)
     }
 
     pub(super) fn start(&self, bundle: &Bundle) -> Result<(), Error> {
-        self.run(bundle, |command| command.arg("start"))
+        self.run(bundle, &mut self.command("start", Some(LOG)))
     }
 
     /// Starts another process in the container. It is a child of the keeper in a new session.
@@ -88,35 +100,35 @@ impl OciRuntime {
         let file = bundle.path("process.json");
         fs::write(&file, process.to_string()).context("write process.json")?;
         let errors = output.try_clone().context("duplicate a descriptor")?;
-        self.run(bundle, |command| {
-            command.args(["exec", "--detach", "--pid-file", PID_FILE, "--process"]);
-            command.arg(file).stdout(output).stderr(errors)
-        })?;
+        let mut command = self.command("exec", Some(LOG));
+        command.args(["--detach", "--pid-file", PID_FILE, "--process"]);
+        command.arg(file).stdin(Stdio::null());
+        self.run(bundle, command.stdout(output).stderr(errors))?;
         read_pid(bundle)
     }
 
-    fn run(
-        &self,
-        bundle: &Bundle,
-        configure: impl FnOnce(&mut Command) -> &mut Command,
-    ) -> Result<(), Error> {
+    /// Errors go to the file `log` in the bundle, or else to standard error.
+    pub(super) fn command(&self, subcommand: &str, log: Option<&str>) -> Command {
+        let bundle = Path::new(BUNDLE);
+        let mut command = Command::new(&self.program);
+        command.env_clear().current_dir(bundle);
+        command
+            .args([self.inherit_cgroup, "--root"])
+            .arg(bundle.join("state"));
+        if let Some(log) = log {
+            command
+                .args(["--log-format=json", "--log"])
+                .arg(bundle.join(log));
+        }
+        command.arg(subcommand);
+        command
+    }
+
+    fn run(&self, bundle: &Bundle, command: &mut Command) -> Result<(), Error> {
         let log = bundle.path(LOG);
         fs::write(&log, "").context("clear the OCI runtime's log")?;
-        let mut command = Command::new(&self.program);
-        command
-            .env_clear()
-            .current_dir(bundle.path(""))
-            .stdin(Stdio::null());
-        command
-            .arg(self.inherit_cgroup)
-            .arg("--root")
-            .arg(bundle.path("state"));
-        command.args(["--log-format=json", "--log"]).arg(&log);
         let program = self.program.display();
-        let status = configure(&mut command)
-            .arg(ID)
-            .status()
-            .context(format!("run {program}"))?;
+        let status = command.arg(ID).status().context(format!("run {program}"))?;
         if status.success() {
             return Ok(());
         }

@@ -7,6 +7,7 @@ use std::os::fd::OwnedFd;
 
 use seccompiler::BpfProgram;
 
+pub(crate) use self::seccomp::forbid_new_code;
 use super::spec::Sandbox;
 
 /// A sandbox as descriptors and programs.
@@ -28,14 +29,18 @@ pub(super) enum Error {
 
 /// Builds what the kernel offers of `sandbox`; what it does not offer is left out, as the
 /// capability ladder reports. `fifos` are the process's own outputs, which programs like to open
-/// once more as `/dev/stderr`.
-pub(super) fn build(sandbox: &Sandbox, fifos: &[&std::path::Path]) -> Result<Built, Error> {
+/// once more as `/dev/stderr`. With `scope_signals`, it can signal only its own tree.
+pub(super) fn build(
+    sandbox: &Sandbox,
+    fifos: &[&std::path::Path],
+    scope_signals: bool,
+) -> Result<Built, Error> {
     let mut built = Built {
         no_new_privs: sandbox.no_new_privs || sandbox.seccomp || sandbox.landlock.is_some(),
         ..Built::default()
     };
     if let Some(rules) = &sandbox.landlock {
-        built.ruleset = landlock::ruleset(rules, fifos)?;
+        built.ruleset = landlock::ruleset(rules, fifos, scope_signals)?;
     }
     if sandbox.seccomp && super::sys::has_seccomp() {
         built.filters = seccomp::filters()?;

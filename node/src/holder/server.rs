@@ -116,7 +116,7 @@ impl Holder {
         let _ = fs::write("/proc/self/oom_score_adj", OOM_SCORE);
         std::env::set_current_dir("/")?;
         rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o077));
-        let signals = sys::signal_fd()?;
+        let signals = sys::signal_fd(&[libc::SIGCHLD, libc::SIGTERM])?;
         let node = node_name(data_dir);
         let place = Place::find(&node);
         let capabilities = capabilities::probe(&place);

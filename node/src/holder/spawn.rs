@@ -2,6 +2,7 @@
 #![allow(unsafe_code)]
 
 mod child;
+pub(crate) mod session;
 
 use std::{
     collections::BTreeMap,
@@ -12,6 +13,8 @@ use std::{
         unix::ffi::OsStrExt as _,
     },
 };
+
+use rustix::process::{Pid, PidfdFlags, pidfd_open};
 
 pub(super) use self::child::Step;
 use self::child::{Child, Failure};
@@ -28,6 +31,8 @@ pub(super) const MOST_LISTENERS: usize = 32;
 
 /// What a child gets besides its spec.
 pub(super) struct Gifts<'a> {
+    /// Descriptor 0, by default `/dev/null`. A terminal becomes the controlling terminal.
+    pub(super) input: Option<BorrowedFd<'a>>,
     /// Descriptor 1 and 2.
     pub(super) output: [BorrowedFd<'a>; 2],
     /// Descriptors 3 and up, in the order of the spec.
@@ -41,6 +46,8 @@ pub(super) struct Gifts<'a> {
     /// RLIMIT_DATA and RLIMIT_NPROC where no cgroup limits these.
     pub(super) limit_data: Option<u64>,
     pub(super) limit_processes: Option<u64>,
+    /// Called in place of the program; returns the exit code.
+    pub(super) function: Option<&'a dyn Fn() -> u8>,
 }
 
 /// A child that is about to be executed.
@@ -58,6 +65,39 @@ pub(super) struct Failed {
     pub(super) errno: i32,
 }
 
+impl Failed {
+    /// The message for the author of the command.
+    pub(super) fn describe(&self, spec: &ProcessSpec) -> String {
+        let error = rustix::io::Errno::from_raw_os_error(self.errno);
+        let program = &spec.argv[0];
+        let cwd = spec.cwd.display();
+        let user = spec
+            .user
+            .map_or_else(String::new, |user| format!(" for uid {}", user.uid));
+        match (self.step, self.errno) {
+            (Step::Exec, libc::ENOENT) if program.contains('/') => {
+                format!("command {program:?} not found, or its interpreter is missing")
+            }
+            (Step::Exec, libc::ENOENT) => format!("command {program:?} not found in PATH"),
+            (Step::Exec, libc::EACCES) => format!("command {program:?} may not be executed{user}"),
+            (Step::Exec, libc::ENOEXEC) => format!(
+                "command {program:?} is neither a program for this machine nor a script that names its interpreter"
+            ),
+            (Step::Exec, libc::E2BIG) => format!(
+                "arguments and variables of {program:?} are too long: Linux allows 128 KiB each, and a quarter of the stack limit in total"
+            ),
+            (Step::Exec, _) => format!("command {program:?} cannot be executed: {error}"),
+            (Step::Directory, libc::EACCES) => {
+                format!("working directory {cwd} may not be entered{user}")
+            }
+            (Step::Directory, _) => format!("working directory {cwd} cannot be entered: {error}"),
+            (step, _) => {
+                format!("{program:?} was not executed: {step:?} failed: {error}").to_lowercase()
+            }
+        }
+    }
+}
+
 /// Clones; returns as soon as the child exists.
 pub(super) fn spawn(spec: &ProcessSpec, gifts: &Gifts<'_>) -> io::Result<Spawned> {
     let (outcome, report) = rustix::pipe::pipe_with(rustix::pipe::PipeFlags::CLOEXEC)?;
@@ -68,7 +108,7 @@ pub(super) fn spawn(spec: &ProcessSpec, gifts: &Gifts<'_>) -> io::Result<Spawned
         rustix::fs::Mode::empty(),
     )?;
 
-    let mut places = vec![lift(&null)?];
+    let mut places = vec![lift(&gifts.input.unwrap_or(null.as_fd()))?];
     for fd in gifts
         .output
         .iter()
@@ -111,6 +151,8 @@ pub(super) fn spawn(spec: &ProcessSpec, gifts: &Gifts<'_>) -> io::Result<Spawned
         no_new_privs: gifts.sandbox.no_new_privs,
         ruleset: ruleset.as_ref(),
         filters: &gifts.sandbox.filters,
+        terminal: gifts.input.is_some_and(rustix::termios::isatty),
+        function: gifts.function,
     };
     let sys::Child { pid, pidfd } = clone(child, gifts.cgroup)?;
     Ok(Spawned {
@@ -133,6 +175,12 @@ pub(super) fn outcome(pipe: &OwnedFd) -> Option<Result<(), Failed>> {
 }
 
 fn clone(mut child: Child<'_>, cgroup: Option<&Cgroup>) -> io::Result<sys::Child> {
+    if child.function.is_some() {
+        child
+            .members
+            .extend(cgroup.map(Cgroup::open_unified_members).transpose()?);
+        return fork_with_libc(&child);
+    }
     if let Some(cgroup) = cgroup {
         // Preferred: joining by a write waits for an RCU grace period, 9 to 13 ms the first time.
         match fork(&child, Some(&cgroup.open_unified()?)) {
@@ -157,6 +205,21 @@ fn fork(child: &Child<'_>, cgroup: Option<&OwnedFd>) -> io::Result<sys::Child> {
     // SAFETY: the holder has one thread and CLONE_VM is not asked for, so the child has a copy of
     // everything `child` points to; it makes system calls on that memory and never returns.
     unsafe { Ok(sys::fork(0, cgroup)?.unwrap_or_else(|| child.run())) }
+}
+
+/// Unlike the bare system call, this leaves libc usable in the child, including threads.
+fn fork_with_libc(child: &Child<'_>) -> io::Result<sys::Child> {
+    // SAFETY: the process has one thread, so the child inherits no held lock. It never returns.
+    let pid = unsafe {
+        match libc::fork() {
+            ..0 => return Err(io::Error::last_os_error()),
+            pid => Pid::from_raw(pid).unwrap_or_else(|| child.run()),
+        }
+    };
+    Ok(sys::Child {
+        pid: pid.as_raw_pid(),
+        pidfd: pidfd_open(pid, PidfdFlags::empty())?,
+    })
 }
 
 /// A copy of a descriptor that putting others in place does not overwrite.

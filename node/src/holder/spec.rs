@@ -115,7 +115,7 @@ pub struct PortRedirect {
 }
 
 /// Whose rights a process has. Supplementary groups are always emptied.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct User {
     pub uid: u32,
     pub gid: u32,
@@ -152,7 +152,7 @@ pub enum Restart {
 }
 
 /// What is taken away from a process before it is executed.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Sandbox {
     pub no_new_privs: bool,
     /// The deny-list of `sandbox/seccomp.rs`; implies `no_new_privs`.
@@ -163,7 +163,7 @@ pub struct Sandbox {
 }
 
 /// What a process may still reach. Paths that do not exist are skipped: nothing is there to reach.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Landlock {
     pub read: Vec<PathBuf>,
     /// Read and execute.

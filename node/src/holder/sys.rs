@@ -9,16 +9,17 @@ use std::{
     os::fd::{AsFd, AsRawFd as _, FromRawFd as _, OwnedFd},
 };
 
-/// Blocks SIGCHLD and SIGTERM and returns a descriptor that becomes readable when one is pending.
-pub(super) fn signal_fd() -> io::Result<OwnedFd> {
+/// Blocks `signals` and returns a descriptor that becomes readable when one is pending.
+pub(super) fn signal_fd(signals: &[i32]) -> io::Result<OwnedFd> {
     let mut set = MaybeUninit::<libc::sigset_t>::uninit();
     // SAFETY: sigemptyset initialises the set it is given; the other calls take it initialised.
     // The process has one thread, so that its mask is the mask of the process. The descriptor is
     // new and owned by nobody else.
     unsafe {
         libc::sigemptyset(set.as_mut_ptr());
-        libc::sigaddset(set.as_mut_ptr(), libc::SIGCHLD);
-        libc::sigaddset(set.as_mut_ptr(), libc::SIGTERM);
+        for signal in signals {
+            libc::sigaddset(set.as_mut_ptr(), *signal);
+        }
         check(libc::sigprocmask(
             libc::SIG_BLOCK,
             set.as_ptr(),

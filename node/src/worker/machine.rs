@@ -45,7 +45,7 @@ impl<R: Runtime> Machine<R> {
         }
     }
 
-    fn spec(&self, launch: Launch) -> FrontendSpec {
+    pub(crate) fn spec(&self, launch: Launch) -> FrontendSpec {
         let assignment = &launch.assignment;
         FrontendSpec {
             id: key(assignment.id),
@@ -60,6 +60,7 @@ impl<R: Runtime> Machine<R> {
             },
             termination_grace: assignment.termination_grace,
             singleton: assignment.singleton,
+            job: None,
         }
     }
 

@@ -132,6 +132,17 @@ pub struct FrontendSpec {
     pub termination_grace: Duration,
     /// It may run only until the end of the tenure, see [`Runtime::renew`].
     pub singleton: bool,
+    /// `None`: a frontend.
+    pub job: Option<JobSession>,
+}
+
+/// How the input and output of a job are connected.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct JobSession {
+    /// `None`: pipes.
+    pub terminal: Option<fleet_proto::v1::TerminalSize>,
+    /// A client is waiting for the output.
+    pub attached: bool,
 }
 
 /// A frontend whose directories and rights are ready, so that starting it is one call.
@@ -257,6 +268,15 @@ pub trait Runtime: Send + Sync + 'static {
         argv: &[String],
         timeout: Duration,
     ) -> impl Future<Output = Result<(), String>> + Send;
+
+    /// Connects to the session that `open` names, and starts it first if `open` asks for that.
+    /// `frontend` is `None` if it is not running. The caller then sends `open` itself.
+    fn open_session(
+        &self,
+        id: FrontendKey,
+        frontend: Option<FrontendSpec>,
+        open: &fleet_proto::v1::SessionOpen,
+    ) -> impl Future<Output = Result<tokio::net::UnixStream, super::exec::Error>> + Send;
 
     /// Everything that runs or has ended and was not removed, from before this process began too. A
     /// frontend of which there is only a step is told as that.

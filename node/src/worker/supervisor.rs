@@ -41,6 +41,7 @@ use self::next::Action;
 pub(crate) use self::resume::Found;
 use self::stage::Outcome;
 use super::hands::{Hands, Sighting};
+use super::launch::Launch;
 use super::ledger::{self, Ledger, LedgerError};
 use super::order::{Fence, Order};
 use crate::clock::{self, Boot};
@@ -62,6 +63,7 @@ pub(crate) struct Premises {
 #[derive(Clone, Debug)]
 pub(crate) struct Supervisor {
     orders: mpsc::Sender<(Order, oneshot::Sender<Result<(), Refused>>)>,
+    lookups: mpsc::Sender<Lookup>,
     confirmed: Arc<watch::Sender<Boot>>,
     view: watch::Receiver<View>,
 }
@@ -116,6 +118,7 @@ impl Supervisor {
         let same_boot = remembered.boot_id == premises.boot_id;
         let book = Book::resume(&premises.host, remembered, found, same_boot, clock::now());
         let (orders, inbox) = mpsc::channel(16);
+        let (lookups_in, lookups) = mpsc::channel(16);
         let (outcomes_in, outcomes) = mpsc::channel(256);
         // From the first moment on: a session that opens at once must not tell of an empty worker.
         let (publish, view) = watch::channel(View::of(&book));
@@ -136,6 +139,7 @@ impl Supervisor {
         };
         let inbox = Inbox {
             orders: inbox,
+            lookups,
             outcomes,
             sightings,
             confirmations,
@@ -144,6 +148,7 @@ impl Supervisor {
         let task = tokio::spawn(shell.run(inbox));
         let supervisor = Self {
             orders,
+            lookups: lookups_in,
             confirmed: Arc::new(confirmed),
             view,
         };
@@ -164,6 +169,13 @@ impl Supervisor {
     /// [`obey`](Self::obey) took over everything that control had said before.
     pub(crate) fn confirm(&self, until: Boot) {
         self.confirmed.send_replace(until);
+    }
+
+    /// What a frontend was started with, if it is running.
+    pub(crate) async fn running(&self, id: FrontendId) -> Option<Launch> {
+        let (reply, answer) = oneshot::channel();
+        self.lookups.send((id, reply)).await.ok()?;
+        answer.await.ok()?
     }
 
     pub(crate) fn view(&self) -> watch::Receiver<View> {
@@ -201,6 +213,7 @@ fn remember(ledger: &Ledger, premises: &Premises) -> Result<stored::WorkerLedger
     }
 }
 
+type Lookup = (FrontendId, oneshot::Sender<Option<Launch>>);
 type Answer = oneshot::Sender<Result<(), Refused>>;
 
 /// The loop and everything it holds.
@@ -225,6 +238,7 @@ struct Shell<H> {
 /// What the loop waits for.
 struct Inbox {
     orders: mpsc::Receiver<(Order, Answer)>,
+    lookups: mpsc::Receiver<Lookup>,
     outcomes: mpsc::Receiver<(FrontendId, Outcome)>,
     sightings: mpsc::Receiver<Sighting>,
     confirmations: watch::Receiver<Boot>,
@@ -235,6 +249,7 @@ impl<H: Hands> Shell<H> {
     async fn run(mut self, inbox: Inbox) {
         let Inbox {
             mut orders,
+            mut lookups,
             mut outcomes,
             mut sightings,
             mut confirmations,
@@ -254,6 +269,7 @@ impl<H: Hands> Shell<H> {
                         self.book.learn(id, outcome, clock::now());
                     }
                 }
+                Some((id, reply)) = lookups.recv() => drop(reply.send(self.running(id))),
                 Some(sighting) = sightings.recv() => self.see(sighting),
                 Ok(()) = confirmations.changed() => {
                     let until = *confirmations.borrow_and_update();

@@ -128,6 +128,7 @@ impl Node {
             limits: Limits::default(),
             termination_grace: Duration::ZERO,
             singleton: false,
+            job: None,
         }
     }
 

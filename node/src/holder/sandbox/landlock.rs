@@ -17,12 +17,18 @@ use super::super::spec::Landlock;
 const NEWEST: ABI = ABI::V6;
 
 /// `None` on a kernel without Landlock.
-pub(super) fn ruleset(rules: &Landlock, fifos: &[&Path]) -> Result<Option<OwnedFd>, RulesetError> {
+pub(super) fn ruleset(
+    rules: &Landlock,
+    fifos: &[&Path],
+    scope_signals: bool,
+) -> Result<Option<OwnedFd>, RulesetError> {
+    let mut scope = BitFlags::from(Scope::AbstractUnixSocket);
+    scope.set(Scope::Signal, scope_signals);
     let mut ruleset = Ruleset::default()
         .set_compatibility(CompatLevel::BestEffort)
         .handle_access(AccessFs::from_all(NEWEST))?
         .handle_access(AccessNet::BindTcp)?
-        .scope(Scope::AbstractUnixSocket | Scope::Signal)?
+        .scope(scope)?
         .create()?;
     let read = AccessFs::ReadFile | AccessFs::ReadDir;
     // Devices are written to and controlled, but never made.

@@ -86,6 +86,25 @@ pub(super) fn filters() -> Result<Vec<BpfProgram>, BackendError> {
     ])
 }
 
+/// Applies [`filters`] to this process, and prevents it from executing programs and loading libraries.
+/// In a container's file system, glibc would otherwise load the image's NSS modules to resolve a name.
+pub(crate) fn forbid_new_code() -> Result<(), seccompiler::Error> {
+    let bit = libc::PROT_EXEC as u64;
+    let executable =
+        SeccompCondition::new(2, SeccompCmpArgLen::Dword, SeccompCmpOp::MaskedEq(bit), bit)?;
+    let executable = vec![SeccompRule::new(vec![executable])?];
+    let denied = [
+        (libc::SYS_mmap, executable.clone()),
+        (libc::SYS_mprotect, executable),
+        (libc::SYS_execve, Vec::new()),
+        (libc::SYS_execveat, Vec::new()),
+    ];
+    for program in filters()? {
+        seccompiler::apply_filter(&program)?;
+    }
+    seccompiler::apply_filter(&filter(denied.into(), libc::EPERM)?)
+}
+
 fn filter(rules: BTreeMap<i64, Vec<SeccompRule>>, errno: i32) -> Result<BpfProgram, BackendError> {
     let arch = TargetArch::try_from(std::env::consts::ARCH)?;
     let answer = SeccompAction::Errno(errno.cast_unsigned());

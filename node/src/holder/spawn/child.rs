@@ -5,12 +5,13 @@
 use std::{
     ffi::{CString, c_char, c_int, c_long},
     os::fd::{AsRawFd as _, OwnedFd},
+    panic::{AssertUnwindSafe, catch_unwind},
     ptr,
 };
 
 use seccompiler::BpfProgram;
 
-use super::{super::spec::User, Failed};
+use super::{super::spec::User, ABOVE, Failed};
 
 /// What the child was doing when it failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -102,6 +103,9 @@ pub(super) struct Child<'a> {
     pub(super) no_new_privs: bool,
     pub(super) ruleset: Option<&'a OwnedFd>,
     pub(super) filters: &'a [BpfProgram],
+    /// Descriptor 0 is a terminal.
+    pub(super) terminal: bool,
+    pub(super) function: Option<&'a dyn Fn() -> u8>,
 }
 
 impl Child<'_> {
@@ -142,7 +146,10 @@ impl Child<'_> {
                     return (step, errno);
                 }
             }
-            (Step::Exec, self.exec())
+            match self.function {
+                Some(function) => call(function),
+                None => (Step::Exec, self.exec()),
+            }
         }
     }
 
@@ -195,6 +202,10 @@ impl Child<'_> {
             // SAFETY: the source is numbered above every place.
             check(unsafe { libc::dup3(fd.as_raw_fd(), place, 0) }.into())?;
             place += 1;
+        }
+        if self.terminal {
+            // SAFETY: this request takes an integer.
+            check(unsafe { libc::ioctl(0, libc::TIOCSCTTY, 0) }.into())?;
         }
         // Whoever started the holder may have left it descriptors. Kernels before 5.11 lack the
         // flag; ours are closed on exec anyway.
@@ -305,6 +316,22 @@ impl Child<'_> {
             }
         }
         telling
+    }
+}
+
+/// Closes descriptors as an exec would, and exits with the result of `function`.
+unsafe fn call(function: &dyn Fn() -> u8) -> ! {
+    // SAFETY: the owners of the descriptors are never used or dropped again, also after a panic.
+    unsafe {
+        // A session process has a few from 3 and a few from `ABOVE`. close_range needs Linux 5.9.
+        for fd in 3..4 * ABOVE {
+            libc::close(fd);
+        }
+        libc::_exit(
+            catch_unwind(AssertUnwindSafe(function))
+                .unwrap_or(125)
+                .into(),
+        )
     }
 }
 

@@ -1,6 +1,6 @@
 //! From a spec to a cloned child, and from there to a program that runs or a reason why not.
 
-use std::{collections::BTreeMap, io};
+use std::{collections::BTreeMap, io, os::fd::AsFd};
 
 use super::{
     super::{
@@ -13,7 +13,7 @@ use super::{
         port_redirect::{self, LANDLOCK_PORTS_ABI},
         process::{ExecFailure, Main, Process},
         sandbox,
-        spawn::{self, Failed, Gifts, Step},
+        spawn::{self, Gifts},
         spec::{Phase, ProcessId, ProcessSpec, Sandbox},
         tree,
     },
@@ -81,13 +81,12 @@ impl Table {
         };
         let limits = &process.spec.limits;
         let gifts = Gifts {
-            output: [
-                std::os::fd::AsFd::as_fd(&out),
-                std::os::fd::AsFd::as_fd(&err),
-            ],
-            listeners: listeners.map(std::os::fd::AsFd::as_fd).collect(),
-            notify: notify.as_ref().map(std::os::fd::AsFd::as_fd),
-            sandbox: sandbox::build(&sandbox, &process.fifos.outputs())
+            input: None,
+            function: None,
+            output: [out.as_fd(), err.as_fd()],
+            listeners: listeners.map(AsFd::as_fd).collect(),
+            notify: notify.as_ref().map(AsFd::as_fd),
+            sandbox: sandbox::build(&sandbox, &process.fifos.outputs(), true)
                 .map_err(io::Error::other)?,
             cgroup: process.cgroup.as_ref(),
             env: self.environment(&process.spec),
@@ -165,43 +164,12 @@ impl Table {
             Ok(()) => self.executed(id, now),
             // The child ends by itself; what follows happens when it has been reaped.
             Err(failed) => {
-                let sentence = sentence(&process.spec, &failed);
+                let sentence = failed.describe(&process.spec);
                 process.exec_failure = Some(ExecFailure {
                     sentence,
                     errno: failed.errno,
                 });
             }
-        }
-    }
-}
-
-/// What went wrong, for whoever wrote the command.
-fn sentence(spec: &ProcessSpec, failed: &Failed) -> String {
-    let error = rustix::io::Errno::from_raw_os_error(failed.errno);
-    let program = &spec.argv[0];
-    let cwd = spec.cwd.display();
-    let user = spec
-        .user
-        .map_or_else(String::new, |user| format!(" for uid {}", user.uid));
-    match (failed.step, failed.errno) {
-        (Step::Exec, libc::ENOENT) if program.contains('/') => {
-            format!("command {program:?} not found, or its interpreter is missing")
-        }
-        (Step::Exec, libc::ENOENT) => format!("command {program:?} not found in PATH"),
-        (Step::Exec, libc::EACCES) => format!("command {program:?} may not be executed{user}"),
-        (Step::Exec, libc::ENOEXEC) => format!(
-            "command {program:?} is neither a program for this machine nor a script that names its interpreter"
-        ),
-        (Step::Exec, libc::E2BIG) => format!(
-            "arguments and variables of {program:?} are too long: Linux allows 128 KiB each, and a quarter of the stack limit in total"
-        ),
-        (Step::Exec, _) => format!("command {program:?} cannot be executed: {error}"),
-        (Step::Directory, libc::EACCES) => {
-            format!("working directory {cwd} may not be entered{user}")
-        }
-        (Step::Directory, _) => format!("working directory {cwd} cannot be entered: {error}"),
-        (step, _) => {
-            format!("{program:?} was not executed: {step:?} failed: {error}").to_lowercase()
         }
     }
 }

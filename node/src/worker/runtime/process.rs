@@ -18,11 +18,13 @@ mod directories;
 mod launcher;
 mod names;
 mod rights;
+mod sessions;
 mod workshop;
 
 use std::{
     collections::BTreeMap,
     ops::Range,
+    os::unix::process::ExitStatusExt as _,
     path::{Path, PathBuf},
     sync::{Arc, Mutex, PoisonError},
     time::Duration,
@@ -46,6 +48,7 @@ use crate::clock::Boot;
 use crate::holder::{
     self, Capabilities, Client, EventKind, ProcessId, ProcessInfo, ProcessSpec, Refusal,
 };
+use crate::worker::exec::{Error as SessionError, Sessions};
 
 /// Uids of frontends when fleetd is root: outside those of users, of systemd's dynamic users
 /// (61184-65519), and of `/etc/subuid` as Debian hands it out (100000-165535 for the first user,
@@ -76,6 +79,7 @@ pub struct ProcessRuntime {
     directories: Directories,
     uids: Mutex<Uids>,
     containers: Arc<Containers>,
+    sessions: Arc<Sessions>,
     fleetd: PathBuf,
 }
 
@@ -88,13 +92,18 @@ impl ProcessRuntime {
         containers: ContainerSettings,
     ) -> Result<Self, Error> {
         let capabilities = holder.ping().await.map_err(unavailable)?.capabilities;
+        let directories = Directories::new(data_dir.clone());
+        let sessions = Sessions::new(holder.clone(), data_dir.clone(), containers.fleetd.clone());
         let mut uids = Uids::new(uids);
         // A repeated order must find its frontend with the rights it was started with.
         for process in holder.list().await.map_err(unavailable)? {
+            // Of a job, the holder knows only the session process, which has no user of its own.
+            let uid = process.user.map(|user| user.uid);
+            let uid = uid.or_else(|| directories.user(frontend_key(&process.id)?));
             let frontend = owner(&process.id).map(Owner::Frontend);
             let owner = frontend.or_else(|| build_key(&process.id).map(Owner::Build));
-            if let (Some(owner), Some(user)) = (owner, process.user) {
-                uids.keep(owner, user.uid);
+            if let (Some(owner), Some(uid)) = (owner, uid) {
+                uids.keep(owner, uid);
             }
         }
         Ok(Self {
@@ -103,7 +112,8 @@ impl ProcessRuntime {
             capabilities,
             fleetd: containers.fleetd.clone(),
             containers: Arc::new(Containers::open(&data_dir, containers)?),
-            directories: Directories::new(data_dir),
+            directories,
+            sessions: Arc::new(sessions),
             uids: Mutex::new(uids),
         })
     }
@@ -131,7 +141,7 @@ impl ProcessRuntime {
         let list = self.holder.list().await.map_err(unavailable)?;
         let found = frontends(list).find(|(found, _)| *found == id);
         found
-            .map(|(id, process)| running(id, process, &self.containers))
+            .map(|(id, process)| running(id, process, &self.containers, &self.sessions))
             .ok_or(Error::Unknown(id))
     }
 
@@ -218,6 +228,10 @@ impl ProcessRuntime {
         process.limits = held_to(spec.limits, None);
         process.stop_grace = spec.termination_grace;
         process.tenured = spec.singleton;
+        if let Some(job) = spec.job.filter(|_| step.is_none()) {
+            let keeper = matches!(spec.program, Program::Container(_));
+            process = self.sessions.job(process, job, keeper);
+        }
         Ok(process)
     }
 }
@@ -235,7 +249,7 @@ impl Runtime for ProcessRuntime {
     async fn start(&self, prepared: Prepared<ProcessSpec>) -> Result<Running, Error> {
         let id = prepared.id;
         match self.launcher.start(prepared.plan).await {
-            Ok(process) => Ok(running(id, process, &self.containers)),
+            Ok(process) => Ok(running(id, process, &self.containers, &self.sessions)),
             // An id is used once: whatever has it is this frontend, started by an earlier order.
             Err(error) if error.refusal() == Some(Refusal::Conflict) => self.find(id).await,
             Err(error) => Err(failed(id, error)),
@@ -250,7 +264,7 @@ impl Runtime for ProcessRuntime {
         let plan = self.specification(Some(step), spec)?;
         let process = self.launcher.run(plan).await;
         let process = process.map_err(|error| failed(id, error))?;
-        running(id, process, &self.containers)
+        running(id, process, &self.containers, &self.sessions)
             .exit
             .ok_or(Error::Unknown(id))
     }
@@ -264,6 +278,16 @@ impl Runtime for ProcessRuntime {
         exec::check(&self.containers.main(id), argv, timeout).await
     }
 
+    async fn open_session(
+        &self,
+        id: FrontendKey,
+        frontend: Option<FrontendSpec>,
+        open: &fleet_proto::v1::SessionOpen,
+    ) -> Result<tokio::net::UnixStream, SessionError> {
+        let process = self.session_process(id, frontend, open).await?;
+        self.sessions.connect(&process).await
+    }
+
     async fn adopt(&self) -> Result<Vec<Running>, Error> {
         let list = self.holder.list().await.map_err(unavailable)?;
         let mut found = BTreeMap::new();
@@ -274,7 +298,7 @@ impl Runtime for ProcessRuntime {
             if let Some(id) = owner(&process.id) {
                 found
                     .entry(id)
-                    .or_insert_with(|| running(id, process, &self.containers));
+                    .or_insert_with(|| running(id, process, &self.containers, &self.sessions));
             }
         }
         Ok(found.into_values().collect())
@@ -286,7 +310,7 @@ impl Runtime for ProcessRuntime {
             self.end_step(id, step).await?;
         }
         let process = process.map_err(|error| failed(id, error))?;
-        running(id, process, &self.containers)
+        running(id, process, &self.containers, &self.sessions)
             .exit
             .ok_or(Error::Unknown(id))
     }
@@ -315,6 +339,7 @@ impl Runtime for ProcessRuntime {
             .forget(&process_id(id))
             .await
             .map_err(|error| failed(id, error))?;
+        self.sessions.remove(&process_id(id)).await;
         self.directories.remove(id).await?;
         self.containers.remove(id).await?;
         self.give_back(Owner::Frontend(id)).await;
@@ -343,7 +368,7 @@ impl Runtime for ProcessRuntime {
     async fn exits(&self) -> Result<mpsc::Receiver<Exited>, Error> {
         let mut events = self.holder.events().await.map_err(unavailable)?;
         let (sender, receiver) = mpsc::channel(UNREAD_EXITS);
-        let containers = self.containers.clone();
+        let (containers, sessions) = (self.containers.clone(), self.sessions.clone());
         tokio::spawn(async move {
             while let Some(event) = events.recv().await {
                 let Some(id) = frontend_key(&event.process.id) else {
@@ -352,7 +377,7 @@ impl Runtime for ProcessRuntime {
                 if event.kind != EventKind::Exited {
                     continue;
                 }
-                let Some(exit) = running(id, event.process, &containers).exit else {
+                let Some(exit) = running(id, event.process, &containers, &sessions).exit else {
                     continue;
                 };
                 if sender.send(Exited { id, exit }).await.is_err() {
@@ -402,13 +427,21 @@ fn frontends(list: Vec<ProcessInfo>) -> impl Iterator<Item = (FrontendKey, Proce
         .filter_map(|process| Some((frontend_key(&process.id)?, process)))
 }
 
-fn running(id: FrontendKey, process: ProcessInfo, containers: &Containers) -> Running {
+fn running(
+    id: FrontendKey,
+    process: ProcessInfo,
+    containers: &Containers,
+    sessions: &Sessions,
+) -> Running {
     let mut exit = ended(&process);
     if let Some(exit) = &mut exit
         && exit.status == ExitStatus::Unknown
-        && let Some(status) = containers.recorded_status(id, &process.id)
+        && let Some(status) = containers
+            .recorded_status(id, &process.id)
+            .or_else(|| sessions.recorded_status(&process.id))
     {
-        exit.status = status;
+        let signal = status.signal().map_or(exit.status, ExitStatus::Signal);
+        exit.status = status.code().map_or(signal, ExitStatus::Code);
     }
     Running {
         id,

@@ -170,6 +170,12 @@ impl<H: Hands> Shell<H> {
         self.publish.send_modify(|view| view.census = census);
     }
 
+    pub(super) fn running(&self, id: FrontendId) -> Option<Launch> {
+        let frontend = self.book.frontend(id)?;
+        let pid = frontend.observed(&self.premises.host).pid;
+        pid.map(|_| self.launch(frontend))
+    }
+
     fn launch(&self, frontend: &Frontend) -> Launch {
         let site = Site {
             rack: &self.premises.cluster_name,

@@ -6,18 +6,16 @@
 use std::{
     collections::BTreeMap,
     fs, io,
-    os::unix::{
-        fs::{MetadataExt as _, PermissionsExt as _, chown},
-        process::ExitStatusExt as _,
-    },
+    os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown},
     path::{Path, PathBuf},
+    process::ExitStatus,
     sync::{Mutex, MutexGuard, PoisonError},
 };
 
 use fleet_container::{IDS_PER_CONTAINER, Network, Port, Spec, exec, network};
 
 use super::{
-    super::{Container, ContainerSettings, Error, ExitStatus, FrontendKey, FrontendSpec, Step},
+    super::{Container, ContainerSettings, Error, FrontendKey, FrontendSpec, Step},
     PATH, command,
     directories::{failed, make_dir, remove_tree},
     names::process_id,
@@ -87,9 +85,7 @@ impl Containers {
 
     /// The exit status that the process recorded, if it was a keeper.
     pub(super) fn recorded_status(&self, id: FrontendKey, name: &ProcessId) -> Option<ExitStatus> {
-        let status = fleet_container::recorded_status(&self.keeper_directory(id, name))?;
-        let signal = status.signal().map(ExitStatus::Signal);
-        status.code().map(ExitStatus::Code).or(signal)
+        fleet_container::recorded_status(&self.keeper_directory(id, name))
     }
 
     /// Removes the writable layers of a frontend that has ended, and frees its ids.

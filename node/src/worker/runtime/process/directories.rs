@@ -80,6 +80,13 @@ impl Directories {
         self.data_dir.join("logs").join(process.as_str())
     }
 
+    /// The uid that owns a frontend's directories, unless it is that of fleetd.
+    pub(super) fn user(&self, id: FrontendKey) -> Option<u32> {
+        let home = self.frontends.join(id.to_string()).join("data");
+        let uid = fs::symlink_metadata(home).ok()?.uid();
+        (uid != rustix::process::geteuid().as_raw()).then_some(uid)
+    }
+
     pub(super) async fn remove(&self, id: FrontendKey) -> Result<(), Error> {
         remove_tree(&self.frontends.join(id.to_string())).await
     }

@@ -1,0 +1,279 @@
+//! The event loop of a session process: one command, and at most one client at a time.
+//!
+//! `fleet/v1/session.proto` describes the protocol. The client's input is limited by the window, so
+//! the socket is always read, and a signal never waits behind input.
+
+mod buffers;
+mod command;
+mod connection;
+#[cfg(test)]
+mod tests;
+
+use std::{
+    collections::VecDeque,
+    fs::File,
+    io::{self, Write as _},
+    os::{
+        fd::{AsFd as _, OwnedFd},
+        unix::{net::UnixListener, process::ExitStatusExt as _},
+    },
+    process::ExitStatus,
+    time::{Duration, Instant},
+};
+
+use fleet_proto::v1::{
+    SessionExit, SessionMarker, SessionOpen, SessionOpened, session_request::Kind as Request,
+    session_response::Kind as Response,
+};
+use rustix::{
+    event::{PollFd, PollFlags, Timespec, poll},
+    process::Signal,
+};
+
+pub use self::command::{Command, Streams};
+use self::{
+    buffers::{Input, Output},
+    connection::Connection,
+};
+use crate::{MAX_CHUNK, terminal};
+
+/// How many clients of a job are remembered, so that a replaced one cannot take the job back.
+const REMEMBERED_CLIENTS: usize = 64;
+
+pub struct Options {
+    pub listener: UnixListener,
+    /// Becomes readable when the command is to get SIGTERM.
+    pub terminate: OwnedFd,
+    /// How long a client may stay away before it counts as having closed the session.
+    pub reconnect_timeout: Duration,
+    /// A job continues when its client closes the session. Other commands are hung up.
+    pub job: Option<Job>,
+}
+
+pub struct Job {
+    /// A client is about to attach. Otherwise, the job has no input unless it has a terminal.
+    pub attached: bool,
+    /// Receive copies of standard output and standard error.
+    pub log: [File; 2],
+}
+
+enum Client {
+    Connected(Connection),
+    /// Output is kept for it until this time.
+    Expected(Instant),
+    Gone,
+}
+
+struct Session {
+    options: Options,
+    command: Command,
+    input: Input,
+    output: Output,
+    client: Client,
+    /// Ids, the current client's first.
+    clients: VecDeque<String>,
+    /// A connection whose first message has not arrived.
+    accepted: Option<Connection>,
+    terminating: bool,
+}
+
+/// Serves clients until the command has ended and no client needs its output.
+pub fn run(command: Command, options: Options) -> io::Result<ExitStatus> {
+    options.listener.set_nonblocking(true)?;
+    let mut session = Session {
+        command,
+        input: Input::default(),
+        output: Output::default(),
+        client: Client::Expected(Instant::now() + options.reconnect_timeout),
+        clients: VecDeque::new(),
+        accepted: None,
+        terminating: false,
+        options,
+    };
+    if let Some(Job {
+        attached: false, ..
+    }) = session.options.job
+    {
+        session.client = Client::Gone;
+        session.input.ended = true;
+    }
+    loop {
+        session.transfer();
+        if let Client::Gone = session.client {
+            if session.options.job.is_none() {
+                drop(session.options);
+                return session.command.hang_up();
+            }
+            if let Some(status) = session.command.finished() {
+                return Ok(status);
+            }
+            session.output.make_room();
+        }
+        session.handle_events()?;
+    }
+}
+
+impl Session {
+    /// Moves data as far as is possible without blocking.
+    fn transfer(&mut self) {
+        self.command.write(&mut self.input);
+        let mut buffer = [0; MAX_CHUNK];
+        // Standard error first, so that bulk output cannot starve it.
+        for stream in [1, 0] {
+            if let Some(data) = self.command.read(stream, &mut buffer[..self.output.room()]) {
+                self.output.push(data, stream == 1);
+                if let Some(job) = &mut self.options.job {
+                    // A broken log must not end the job.
+                    let _ = job.log[stream].write_all(data);
+                }
+            }
+        }
+        if let Client::Connected(connection) = &mut self.client {
+            let stdout_ended = self.command.streams.outputs[0].is_none();
+            let exit = self.command.finished().map(exit_message);
+            connection.update(&self.input, &self.output, stdout_ended, exit);
+        }
+    }
+
+    fn handle_events(&mut self) -> io::Result<()> {
+        let [listener, terminate, exit, input, ..] = self.wait()?;
+        if !terminate.is_empty() {
+            self.terminating = true;
+            self.command.signal(Signal::TERM);
+        }
+        if !exit.is_empty() {
+            self.command.reap()?;
+        }
+        // Writing to a terminal that no process has open does not fail.
+        if input.contains(PollFlags::HUP) {
+            self.command.streams.input = None;
+        }
+        if !listener.is_empty() {
+            let accepted = self.options.listener.accept();
+            self.accepted = accepted
+                .and_then(|(socket, _)| Connection::new(socket))
+                .ok();
+        }
+        self.read_open();
+        if self.read_requests().is_err() {
+            self.client = Client::Gone;
+        }
+        if let Client::Expected(deadline) = self.client
+            && (self.terminating || deadline <= Instant::now())
+        {
+            self.client = Client::Gone;
+        }
+        Ok(())
+    }
+
+    fn wait(&self) -> io::Result<[PollFlags; 8]> {
+        let Streams { input, outputs, .. } = &self.command.streams;
+        let reading = self.output.room() > 0 && outputs.iter().any(Option::is_some);
+        let input = input.as_ref().filter(|_| !self.input.pending.is_empty());
+        let (client, reconnect) = match &self.client {
+            Client::Connected(connection) => (Some(connection), None),
+            Client::Expected(deadline) => (None, Some(*deadline)),
+            Client::Gone => (None, None),
+        };
+        let readable = |fd| (OwnedFd::as_fd(fd), PollFlags::IN);
+        let interests = [
+            Some((self.options.listener.as_fd(), PollFlags::IN)),
+            (!self.terminating).then_some(readable(&self.options.terminate)),
+            self.command.pidfd.as_ref().map(readable),
+            input.map(|fd| (fd.as_fd(), PollFlags::OUT)),
+            outputs[0].as_ref().filter(|_| reading).map(readable),
+            outputs[1].as_ref().filter(|_| reading).map(readable),
+            self.accepted.as_ref().map(Connection::interest),
+            client.map(Connection::interest),
+        ];
+        let drain = self.command.drain_until.filter(|_| reading);
+        let timeout = reconnect
+            .into_iter()
+            .chain(drain)
+            .min()
+            .and_then(|deadline| {
+                Timespec::try_from(deadline.saturating_duration_since(Instant::now())).ok()
+            });
+        let fds = interests.iter().flatten();
+        let mut fds: Vec<_> = fds.map(|(fd, flags)| PollFd::new(fd, *flags)).collect();
+        rustix::io::retry_on_intr(|| poll(&mut fds, timeout.as_ref()))?;
+        let mut events = fds.iter().map(PollFd::revents);
+        Ok(interests.map(|fd| fd.and_then(|_| events.next()).unwrap_or(PollFlags::empty())))
+    }
+
+    fn read_open(&mut self) {
+        let Some(mut connection) = self.accepted.take() else {
+            return;
+        };
+        let is_open = connection.receive();
+        match connection.next_request() {
+            Ok(Some(request)) => {
+                if let Some(Request::Open(open)) = request.kind {
+                    self.open(connection, open);
+                }
+            }
+            Ok(None) if is_open => self.accepted = Some(connection),
+            _ => {}
+        }
+    }
+
+    /// Closes the previous connection. A replaced client gets the reason when it reconnects.
+    fn open(&mut self, mut connection: Connection, open: SessionOpen) {
+        match self.clients.iter().position(|id| *id == open.id) {
+            Some(0) => {}
+            Some(_) => return connection.send(Response::Replaced(SessionMarker {})),
+            None => {
+                self.clients.push_front(open.id);
+                self.clients.truncate(REMEMBERED_CLIENTS);
+                self.input = Input::default();
+            }
+        }
+        connection.send(Response::Opened(SessionOpened {
+            output_offset: self.output.acknowledge(open.output_offset),
+            terminal: self.command.streams.terminal.is_some(),
+        }));
+        self.client = Client::Connected(connection);
+    }
+
+    /// Fails if the client violates the protocol.
+    fn read_requests(&mut self) -> io::Result<()> {
+        let Client::Connected(connection) = &mut self.client else {
+            return Ok(());
+        };
+        let is_open = connection.receive();
+        while let Some(request) = connection.next_request()? {
+            match request.kind {
+                Some(Request::Input(input)) => self.input.push(&input)?,
+                Some(Request::OutputAck(offset)) => _ = self.output.acknowledge(offset),
+                Some(Request::Resize(size)) => {
+                    if let Some(master) = &self.command.streams.terminal {
+                        let _ = terminal::resize(master, size);
+                    }
+                }
+                Some(Request::Signal(number)) => {
+                    if let Some(signal) = Signal::from_named_raw(number) {
+                        self.command.signal(signal);
+                    }
+                }
+                Some(Request::Close(_)) => {
+                    self.client = Client::Gone;
+                    return Ok(());
+                }
+                // A session outlives upgrades, so it can get requests of a later version.
+                Some(Request::Open(_)) | None => {}
+            }
+        }
+        if !is_open {
+            self.client = Client::Expected(Instant::now() + self.options.reconnect_timeout);
+        }
+        Ok(())
+    }
+}
+
+fn exit_message(status: ExitStatus) -> SessionExit {
+    let signal = status.signal().unwrap_or(0);
+    SessionExit {
+        code: status.code().unwrap_or(128 + signal).cast_unsigned(),
+        signal,
+    }
+}

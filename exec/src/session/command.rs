@@ -1,0 +1,158 @@
+//! The command's process and the session's ends of its standard streams.
+
+use std::{
+    io,
+    os::{fd::OwnedFd, unix::process::ExitStatusExt as _},
+    process::ExitStatus,
+    time::{Duration, Instant},
+};
+
+use bytes::Buf as _;
+use rustix::{
+    event::{PollFd, PollFlags, Timespec, poll},
+    io::{Errno, retry_on_intr},
+    process::{self, Pid, PidfdFlags, Signal, WaitOptions},
+};
+
+use super::buffers::Input;
+
+/// Background processes may keep the output open after the command has exited. It is then read for
+/// this time, and afterwards until it is empty, up to the capacity of a pipe.
+const DRAIN_TIME: Duration = Duration::from_secs(1);
+const DRAIN_BYTES: usize = 1 << 20;
+
+/// From SIGHUP to SIGKILL.
+const HANGUP_GRACE: Timespec = Timespec {
+    tv_sec: 5,
+    tv_nsec: 0,
+};
+
+/// The session's ends of the standard streams.
+pub struct Streams {
+    pub(super) input: Option<OwnedFd>,
+    /// Standard output and standard error.
+    pub(super) outputs: [Option<OwnedFd>; 2],
+    pub(super) terminal: Option<OwnedFd>,
+}
+
+impl Streams {
+    /// Also returns the command's descriptors 0, 1 and 2.
+    pub fn pipes() -> io::Result<(Self, [OwnedFd; 3])> {
+        let (stdin, stdout, stderr) = (io::pipe()?, io::pipe()?, io::pipe()?);
+        let ends: [OwnedFd; 3] = [stdin.0.into(), stdout.1.into(), stderr.1.into()];
+        for end in &ends {
+            // Lets the command's user open `/dev/stdout`. The pipes have no other name.
+            rustix::fs::fchmod(end, 0o666.into())?;
+        }
+        let streams = Self {
+            input: Some(stdin.1.into()),
+            outputs: [Some(stdout.0.into()), Some(stderr.0.into())],
+            terminal: None,
+        };
+        Ok((streams, ends))
+    }
+
+    /// Replaces standard input and output. The third pipe stays, for errors of the start.
+    pub fn use_terminal(&mut self, master: OwnedFd) -> io::Result<()> {
+        self.input = Some(master.try_clone()?);
+        self.outputs[0] = Some(master.try_clone()?);
+        self.terminal = Some(master);
+        Ok(())
+    }
+}
+
+/// A child of this process, in another process group.
+pub struct Command {
+    pub(super) streams: Streams,
+    /// `None` once it is reaped.
+    pub(super) pidfd: Option<OwnedFd>,
+    pub(super) status: Option<ExitStatus>,
+    pid: Pid,
+    pub(super) drain_until: Option<Instant>,
+    drained: [usize; 2],
+}
+
+impl Command {
+    pub fn new(pid: Pid, streams: Streams) -> io::Result<Self> {
+        for fd in streams.outputs.iter().chain([&streams.input]).flatten() {
+            rustix::io::ioctl_fionbio(fd, true)?;
+        }
+        Ok(Self {
+            streams,
+            pidfd: Some(process::pidfd_open(pid, PidfdFlags::empty())?),
+            status: None,
+            pid,
+            drain_until: None,
+            drained: [0; 2],
+        })
+    }
+
+    /// The status, once all output has been read.
+    pub(super) fn finished(&self) -> Option<ExitStatus> {
+        let outputs = &self.streams.outputs;
+        self.status.filter(|_| outputs.iter().all(Option::is_none))
+    }
+
+    pub(super) fn signal(&self, signal: Signal) {
+        if self.status.is_none()
+            && let Ok(group) = process::getpgid(Some(self.pid))
+        {
+            let _ = process::kill_process_group(group, signal);
+        }
+    }
+
+    pub(super) fn reap(&mut self) -> io::Result<ExitStatus> {
+        let reaped = retry_on_intr(|| process::waitpid(Some(self.pid), WaitOptions::empty()))?;
+        let (_, status) = reaped.ok_or(Errno::CHILD)?;
+        self.pidfd = None;
+        self.drain_until = Some(Instant::now() + DRAIN_TIME);
+        Ok(*self.status.insert(ExitStatus::from_raw(status.as_raw())))
+    }
+
+    /// Standard input stays open, so that the command cannot take partial input for complete.
+    pub(super) fn hang_up(mut self) -> io::Result<ExitStatus> {
+        self.signal(Signal::HUP);
+        if let Some(pidfd) = &self.pidfd {
+            let mut exit = [PollFd::new(pidfd, PollFlags::IN)];
+            if retry_on_intr(|| poll(&mut exit, Some(&HANGUP_GRACE)))? == 0 {
+                self.signal(Signal::KILL);
+            }
+        }
+        self.status.map_or_else(|| self.reap(), Ok)
+    }
+
+    /// Input that the command can no longer read is discarded.
+    pub(super) fn write(&mut self, input: &mut Input) {
+        let streams = &mut self.streams;
+        if let Some(fd) = streams.input.as_ref().filter(|_| !input.pending.is_empty()) {
+            match rustix::io::write(fd, &input.pending) {
+                Ok(length) => input.pending.advance(length),
+                Err(Errno::AGAIN) => {}
+                Err(_) => streams.input = None,
+            }
+        }
+        if input.ended && input.pending.is_empty() && streams.terminal.is_none() {
+            streams.input = None;
+        }
+        if streams.input.is_none() {
+            input.pending.clear();
+        }
+    }
+
+    /// Reads one of the [outputs](Streams::outputs), and closes it at its end.
+    pub(super) fn read<'a>(&mut self, stream: usize, buffer: &'a mut [u8]) -> Option<&'a [u8]> {
+        let output = &mut self.streams.outputs[stream];
+        let fd = output.as_ref().filter(|_| !buffer.is_empty())?;
+        let late = self.drain_until.is_some_and(|end| end <= Instant::now());
+        match rustix::io::read(fd, &mut *buffer) {
+            Ok(length @ 1..) if self.drained[stream] < DRAIN_BYTES => {
+                self.drained[stream] += if late { length } else { 0 };
+                return Some(&buffer[..length]);
+            }
+            Err(Errno::AGAIN) if !late => {}
+            // A terminal ends with EIO.
+            _ => *output = None,
+        }
+        None
+    }
+}

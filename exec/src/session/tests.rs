@@ -1,0 +1,213 @@
+//! The event loop with real commands, in a thread.
+
+use std::{
+    io::{PipeWriter, Read as _},
+    os::unix::{net::UnixStream, process::CommandExt as _},
+    thread::{self, JoinHandle},
+};
+
+use bytes::{Bytes, BytesMut};
+use fleet_proto::v1::{SessionInput, SessionRequest, SessionResponse};
+use rustix::process::Pid;
+
+use super::*;
+use crate::{WINDOW, frame};
+
+const LONG: Duration = Duration::from_secs(120);
+
+struct Fixture {
+    directory: tempfile::TempDir,
+    terminate: PipeWriter,
+    thread: JoinHandle<ExitStatus>,
+}
+
+/// With `attached`, the script is a job.
+#[allow(clippy::zombie_processes, reason = "the session reaps it")]
+fn start(script: &str, attached: Option<bool>, reconnect_timeout: Duration) -> Fixture {
+    let directory = tempfile::tempdir().unwrap();
+    let (streams, [stdin, stdout, stderr]) = Streams::pipes().unwrap();
+    // The tests may run under nohup.
+    let child = std::process::Command::new("env")
+        .args(["--default-signal", "sh", "-c", script])
+        .process_group(0)
+        .stdin(stdin)
+        .stdout(stdout)
+        .stderr(stderr)
+        .spawn()
+        .unwrap();
+    let command = Command::new(Pid::from_child(&child), streams).unwrap();
+    let (reader, terminate) = io::pipe().unwrap();
+    let log = ["out", "err"].map(|name| File::create(directory.path().join(name)).unwrap());
+    let options = Options {
+        listener: UnixListener::bind(directory.path().join("socket")).unwrap(),
+        terminate: reader.into(),
+        reconnect_timeout,
+        job: attached.map(|attached| Job { attached, log }),
+    };
+    Fixture {
+        directory,
+        terminate,
+        thread: thread::spawn(|| run(command, options).unwrap()),
+    }
+}
+
+impl Fixture {
+    fn connect(&self, id: &str, output_offset: u64) -> Peer {
+        let socket = UnixStream::connect(self.directory.path().join("socket")).unwrap();
+        socket.set_read_timeout(Some(LONG)).unwrap();
+        let mut peer = Peer(socket, BytesMut::new());
+        peer.send(Request::Open(SessionOpen {
+            id: id.into(),
+            mode: None,
+            output_offset,
+        }));
+        peer
+    }
+}
+
+struct Peer(UnixStream, BytesMut);
+
+impl Peer {
+    fn send(&mut self, kind: Request) {
+        let mut buffer = BytesMut::new();
+        frame::encode(&SessionRequest { kind: Some(kind) }, &mut buffer);
+        self.0.write_all(&buffer).unwrap();
+    }
+
+    fn input(&mut self, offset: usize, data: &[u8], end: bool) {
+        let (offset, data) = (offset as u64, Bytes::copy_from_slice(data));
+        self.send(Request::Input(SessionInput { offset, data, end }));
+    }
+
+    fn receive(&mut self) -> Response {
+        loop {
+            if let Some(SessionResponse { kind }) = frame::decode(&mut self.1).unwrap() {
+                return kind.unwrap();
+            }
+            let mut buffer = [0; MAX_CHUNK];
+            let length = self.0.read(&mut buffer).unwrap();
+            assert_ne!(length, 0, "the session closed the connection");
+            self.1.extend_from_slice(&buffer[..length]);
+        }
+    }
+
+    fn output(&mut self) -> Bytes {
+        loop {
+            if let Response::Output(output) = self.receive() {
+                return output.data;
+            }
+        }
+    }
+
+    /// Returns the exit code and both outputs.
+    fn finish(mut self) -> (u32, [String; 2]) {
+        let mut texts = [String::new(), String::new()];
+        loop {
+            match self.receive() {
+                Response::Output(output) => {
+                    texts[usize::from(output.stderr)] += str::from_utf8(&output.data).unwrap();
+                    self.send(Request::OutputAck(output.offset + output.data.len() as u64));
+                }
+                Response::Exit(exit) => {
+                    self.send(Request::Close(SessionMarker {}));
+                    return (exit.code, texts);
+                }
+                _ => {}
+            }
+        }
+    }
+}
+
+#[test]
+fn reconnecting_loses_and_repeats_nothing() {
+    let session = start("cat; echo done >&2; exit 7", None, LONG);
+    let data: Vec<u8> = (0..2 * WINDOW).map(|n| (n % 251) as u8).collect();
+    let mut echoed: Vec<u8> = Vec::new();
+    while echoed.len() < data.len() {
+        let at = echoed.len();
+        let mut peer = session.connect("a", at as u64);
+        peer.input(at, &data[at..data.len().min(at + MAX_CHUNK)], false);
+        // The next connection resumes in the middle of both messages.
+        echoed.extend(peer.output().iter().take(40_001));
+    }
+    assert!(echoed == data);
+    let mut peer = session.connect("a", data.len() as u64);
+    peer.input(data.len(), b"", true);
+    while !matches!(peer.receive(), Response::Exit(_)) {}
+    let again = session.connect("a", data.len() as u64);
+    assert_eq!(again.finish(), (7, ["".into(), "done\n".into()]));
+    assert_eq!(session.thread.join().unwrap().code(), Some(7));
+}
+
+#[test]
+fn a_signal_overtakes_unread_input() {
+    let session = start("exec sleep 600", None, LONG);
+    let mut peer = session.connect("a", 0);
+    for offset in (0..WINDOW).step_by(MAX_CHUNK) {
+        peer.input(offset, &[0; MAX_CHUNK], false);
+    }
+    peer.send(Request::Signal(15));
+    assert_eq!(peer.finish().0, 143);
+}
+
+#[test]
+fn a_command_without_a_client_is_hung_up() {
+    let gap = Request::Input(SessionInput {
+        offset: 1,
+        ..SessionInput::default()
+    });
+    let close = Request::Close(SessionMarker {});
+    for (trap, request, signal) in [("-", gap, 1), ("-", close.clone(), 1), ("''", close, 9)] {
+        let session = start(&format!("trap {trap} HUP; echo; exec cat"), None, LONG);
+        let mut peer = session.connect("a", 0);
+        peer.output();
+        peer.send(request);
+        assert_eq!(session.thread.join().unwrap().signal(), Some(signal));
+    }
+    let abandoned = start("exec cat", None, Duration::from_millis(10));
+    assert!(abandoned.thread.join().unwrap().signal().is_some());
+}
+
+#[test]
+fn background_processes_do_not_keep_the_session_open() {
+    for script in ["exec 3<&0; cat <&3 &", "while echo y; do :; done >&2 &"] {
+        let session = start(&format!("{script} echo last"), None, LONG);
+        let (code, [stdout, _]) = session.connect("a", 0).finish();
+        assert_eq!((code, &*stdout), (0, "last\n"));
+    }
+}
+
+#[test]
+fn a_job_without_a_client_never_blocks_and_logs_everything() {
+    for (attached, first) in [(false, "cat"), (true, "true")] {
+        let script = format!("{first}; head -c 5000000 /dev/zero; echo >&2; exit 3");
+        let job = start(&script, Some(attached), Duration::from_millis(10));
+        assert_eq!(job.thread.join().unwrap().code(), Some(3));
+        let size = |name| job.directory.path().join(name).metadata().unwrap().len();
+        assert_eq!([size("out"), size("err")], [5_000_000, 1]);
+    }
+}
+
+#[test]
+fn an_attached_job_keeps_its_output_for_the_client() {
+    let job = start("head -c 5000000 /dev/zero", Some(true), LONG);
+    assert_eq!(job.connect("a", 0).finish().1[0].len(), 5_000_000);
+}
+
+#[test]
+fn the_latest_client_has_the_job() {
+    let mut job = start("exec cat", Some(true), LONG);
+    let mut first = job.connect("a", 0);
+    first.input(0, b"1", false);
+    assert_eq!(first.output(), "1");
+    let mut second = job.connect("b", 0);
+    assert_eq!(second.output(), "1");
+    assert!(matches!(
+        job.connect("a", 1).receive(),
+        Response::Replaced(_)
+    ));
+    second.input(0, b"2", false);
+    assert_eq!(second.output(), "2");
+    job.terminate.write_all(b"x").unwrap();
+    assert_eq!(second.finish().0, 143);
+}

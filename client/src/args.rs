@@ -27,7 +27,7 @@ pub use release::{
     BuildArgs, BuildVerb, CreateFrom, DeployArgs, ImageOptions, PromoteOptions, ReleaseCreate,
     ReleaseVerb, ReleasesVerb,
 };
-pub use service::{ProcessArgs, ScaleArgs, ServiceVerb};
+pub use service::{ProcessArgs, ProcessVerb, ScaleArgs, ServiceVerb};
 pub use whitelist::{LimitOptions, Rate, WhitelistVerb};
 
 /// Release software on your own machines.
@@ -137,7 +137,7 @@ pub enum Noun {
     /// Services: the entries of the manifest, as they run
     #[command(subcommand)]
     Services(ServiceVerb),
-    /// Processes: frontends, one by one
+    /// Processes: frontends and jobs
     Ps(ProcessArgs),
     /// The history
     Events(EventArgs),

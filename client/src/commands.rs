@@ -50,7 +50,7 @@ pub(crate) async fn run(session: &mut Session, noun: Noun) -> Result<(), Failure
         Noun::Cert(verb) => Box::pin(certificate::run(session, verb)).await,
         Noun::Whitelist(verb) => Box::pin(whitelist::run(session, verb)).await,
         Noun::Config(verb) => Box::pin(config::run(session, verb)).await,
-        Noun::Ps(options) => Box::pin(processes::list(session, options)).await,
+        Noun::Ps(options) => Box::pin(processes::run(session, options)).await,
         Noun::Events(options) => Box::pin(events::run(session, options)).await,
         Noun::Log(verb) => Box::pin(log::run(session, verb)).await,
         Noun::Node(verb) => Box::pin(node::run(session, verb)).await,

@@ -46,7 +46,7 @@ pub(crate) use log::{LogLineView, LogList};
 pub(crate) use masking::Masking;
 pub(crate) use node::{NodeDescriptionView, NodeList};
 pub(crate) use overview::{ExplanationList, OverviewView};
-pub(crate) use process::ProcessList;
+pub(crate) use process::{ProcessList, ProcessView};
 pub(crate) use promotion::PromotionView;
 pub(crate) use registry::{AddedRegistries, RegistryList};
 pub(crate) use release::{CreatedReleaseView, ReleaseList, ReleaseView};

@@ -12,6 +12,7 @@ use crate::{
     environment::LoadedStatus,
     frontend::Desired,
     ids::{FrontendId, LoadedKey, NodeId},
+    job,
     rollout::Phase,
 };
 
@@ -22,6 +23,7 @@ pub fn violations(state: &State) -> Vec<String> {
     active_release_is_loaded(state, &mut found);
     statuses_agree_with_pointers(state, &mut found);
     frontends_belong(state, &mut found);
+    jobs_belong(state, &mut found);
     incarnations_are_unique(state, &mut found);
     counts_are_in_bounds(state, &mut found);
     promotions_aim_within_bounds(state, &mut found);
@@ -33,6 +35,27 @@ pub fn violations(state: &State) -> Vec<String> {
     whitelists_are_there(state, &mut found);
     orders_are_few_and_known(state, &mut found);
     found
+}
+
+/// Jobs have ids of their own, and what an active job needs exists.
+fn jobs_belong(state: &State, found: &mut Vec<String>) {
+    for job in state.jobs.all() {
+        if job.id.0 >= state.next_frontend || state.frontends.contains_key(&job.id) {
+            found.push(format!("job {} has no id of its own", job.id));
+        }
+        if !state.environments.contains_key(&job.spec.environment) {
+            found.push(format!("job {} has no environment", job.id));
+        }
+    }
+    for job in state.jobs.active() {
+        let exists = |node| state.nodes.contains_key(&node);
+        if job.build(state).is_none() || !job.node.map_or(job.started.is_none(), exists) {
+            found.push(format!("job {} lacks its build or its node", job.id));
+        }
+    }
+    if state.jobs.ended().count() > job::KEPT || state.jobs.active().count() > job::MAX_ACTIVE {
+        found.push("too many jobs".to_owned());
+    }
 }
 
 /// There are two authorities while one replaces the other, and never more; certificates are of nodes.

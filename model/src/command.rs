@@ -17,6 +17,7 @@ mod domain;
 mod environment;
 mod frontend;
 mod history;
+mod job;
 mod load;
 mod node;
 mod outcome;
@@ -43,6 +44,7 @@ pub use backup::BackupResult;
 pub use certificate::{Change as CertificateChange, NewCertificate};
 pub use environment::Wishes;
 pub use frontend::{Action, Placement, Report, Step};
+pub use job::JobCommand;
 pub use node::NodeChange;
 pub use outcome::{Class, Code, Detail, Outcome, Rejection};
 pub use registry::RegistryChange;
@@ -279,6 +281,8 @@ pub enum Command {
     CancelRollout {
         environment: EnvironmentKey,
     },
+
+    Job(Box<JobCommand>),
 
     // From the planner; each item carries the revision it assumed.
     Place(Vec<Placement>),

@@ -73,6 +73,7 @@ impl Command {
                 build.manifest.format_level()
             }
             Self::CreateBuild(_) => FormatLevel::V2,
+            Self::Job(_) => FormatLevel::V2,
             Self::SetClock { .. } => FormatLevel::V2,
             Self::ReportBuild(report)
                 if report.end == Built::Images

@@ -25,6 +25,7 @@ pub mod goal;
 pub mod health;
 pub mod ids;
 pub mod image;
+pub mod job;
 pub mod manifest;
 pub mod network;
 pub mod node;

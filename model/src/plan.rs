@@ -27,6 +27,7 @@ mod disks;
 pub mod drain;
 mod guard;
 pub mod ingress;
+mod jobs;
 pub mod lease;
 pub mod loading;
 pub mod membership;
@@ -112,6 +113,7 @@ pub fn plan(state: &State, load: &Load, now: Time) -> Plan {
     lease::plan(state, load, &mut draft);
     let leases = draft.commands.len();
     slots::plan(state, &load.full_disks, &mut draft);
+    jobs::plan(state, &load.full_disks, &mut draft);
     withdrawal::plan(state, &ingresses, &mut draft);
     loading::plan(state, &mut draft);
     rollout::plan(state, load, &ingresses, &mut draft);

@@ -37,6 +37,8 @@ pub enum Reason {
         missing: u32,
         refusals: Vec<Refusal>,
     },
+    /// No node can take a job.
+    NoNodeForJob { job: String, refusals: Vec<Refusal> },
     /// What has to stop before the next one starts stays, for that one would have no place.
     Stuck { frontend: String, why: String },
     /// Many workers vanished at once: replacements are made a few at a time.
@@ -126,6 +128,10 @@ impl fmt::Display for Reason {
                     f,
                     "no node can take {missing} more of {service}, {placed} of {wanted} are placed"
                 )?;
+                refused(f, refusals)
+            }
+            Self::NoNodeForJob { job, refusals } => {
+                write!(f, "no node can take job {job}")?;
                 refused(f, refusals)
             }
             Self::Stuck { frontend, why } => write!(f, "{frontend} {why}"),

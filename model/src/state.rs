@@ -25,6 +25,7 @@ use crate::{
         AppName, BuildId, EnvironmentKey, FrontendId, LoadedKey, NodeId, ReleaseId, RequestId,
         ServiceName,
     },
+    job::Jobs,
     node::{Node, Role},
     registry::Registry,
     release::Release,
@@ -55,6 +56,7 @@ pub struct State {
     pub loaded: OrdMap<LoadedKey, Loaded>,
     pub rollouts: OrdMap<EnvironmentKey, Rollout>,
     pub frontends: OrdMap<FrontendId, Frontend>,
+    pub jobs: Jobs,
     pub whitelists: OrdMap<Arc<str>, Whitelist>,
     pub certificates: OrdMap<Arc<str>, Certificate>,
     /// With authorities that give certificates, by their directories.
@@ -73,7 +75,7 @@ pub struct State {
     pub trust: Trust,
     pub tls: Tls,
     pub balance: Balance,
-    /// The id the next frontend gets.
+    /// The id the next frontend or job gets.
     pub next_frontend: u64,
     /// The sequence number the next event gets.
     pub next_event: u64,
@@ -161,6 +163,11 @@ impl State {
         self.loaded
             .range(first..)
             .take_while(move |(key, _)| key.environment == *environment)
+    }
+
+    /// Whether an environment has no loaded release and no active job.
+    pub(crate) fn is_unused(&self, key: &EnvironmentKey) -> bool {
+        self.loaded_in(key).next().is_none() && self.jobs.active_in(key).next().is_none()
     }
 
     /// Environments of an app, by name.

@@ -45,11 +45,25 @@ impl ScaleArgs {
 }
 
 #[derive(Debug, Args)]
+#[command(args_conflicts_with_subcommands = true)]
 pub struct ProcessArgs {
+    #[command(subcommand)]
+    pub verb: Option<ProcessVerb>,
+    /// Include jobs that have ended
+    #[arg(long)]
+    pub all: bool,
     /// Only those of one release
     #[arg(long, value_name = "RELEASE")]
     pub release: Option<String>,
     /// Only those of one service
     #[arg(short, long, value_name = "SERVICE")]
     pub service: Option<String>,
+}
+
+#[derive(Debug, Subcommand)]
+pub enum ProcessVerb {
+    /// Show one frontend or job
+    Info { id: String },
+    /// Stop a job, or replace a frontend
+    Stop { id: String },
 }

@@ -1,14 +1,35 @@
-//! `ps`: frontends, one by one.
+//! `ps`: frontends and jobs.
 
-use fleet_proto::v1::ListProcessesRequest;
+use std::time::Duration;
+
 use fleet_proto::v1::processes_client::ProcessesClient;
+use fleet_proto::v1::{
+    GetProcessRequest, ListProcessesRequest, Process, ProcessStatus, Receipt, StopProcessRequest,
+};
 
-use crate::args::ProcessArgs;
+use super::receipt;
+use crate::args::{ProcessArgs, ProcessVerb};
+use crate::connection::Connection;
+use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::session::Session;
-use crate::view::ProcessList;
+use crate::view::{ProcessList, ProcessView};
 
-pub(super) async fn list(session: &mut Session, options: ProcessArgs) -> Result<(), Failure> {
+/// The first and the longest pause between two requests for the status of a process.
+const POLL: (Duration, Duration) = (Duration::from_millis(20), Duration::from_secs(1));
+
+/// Waiting continues through this many failed requests in a row, as during an election.
+const MAX_FAILED_POLLS: u32 = 15;
+
+pub(super) async fn run(session: &mut Session, options: ProcessArgs) -> Result<(), Failure> {
+    match &options.verb {
+        None => list(session, options).await,
+        Some(ProcessVerb::Info { id }) => info(session, id).await,
+        Some(ProcessVerb::Stop { id }) => stop(session, id).await,
+    }
+}
+
+async fn list(session: &mut Session, options: ProcessArgs) -> Result<(), Failure> {
     let app = session.app().await?;
     let (environment, stale) = (session.environment(), session.globals.stale);
     let release = options.release.unwrap_or_default();
@@ -18,6 +39,7 @@ pub(super) async fn list(session: &mut Session, options: ProcessArgs) -> Result<
         environment: environment.clone(),
         release: release.clone(),
         service: service.clone(),
+        all: options.all,
         stale,
         page_size,
         page_token,
@@ -34,4 +56,96 @@ pub(super) async fn list(session: &mut Session, options: ProcessArgs) -> Result<
     session
         .console
         .result(&ProcessList::new(&processes), |view| view.text(now_ms))
+}
+
+async fn info(session: &mut Session, id: &str) -> Result<(), Failure> {
+    let app = session.app().await?;
+    let view = ProcessView::from(&get(session, &app, id).await?);
+    let now_ms = session.surroundings.now_ms;
+    session.console.result(&view, |view| view.text(now_ms))
+}
+
+async fn stop(session: &mut Session, id: &str) -> Result<(), Failure> {
+    let app = session.app().await?;
+    let text = format!("Stopping {id}... ");
+    session.console.step(&text)?;
+    let mut result = request_stop(session, &app, id).await;
+    if result.is_ok() && session.globals.wait {
+        result = stopped(session, &app, id).await.and(result);
+    }
+    session.console.end_step(&result)?;
+    receipt::settle_step(session, result?, &format!("{text}OK")).await
+}
+
+async fn stopped(session: &mut Session, app: &str, id: &str) -> Result<(), Failure> {
+    let limit = session.globals.timeout.unwrap_or(Duration::MAX);
+    match tokio::time::timeout(limit, wait(session, app, id, has_ended)).await {
+        // A frontend is forgotten as soon as it has ended.
+        Ok(Err(failure)) if failure.exit != Exit::NotFound => Err(failure),
+        Ok(_) => Ok(()),
+        Err(_) => Err(Failure::new(
+            Exit::TimedOut,
+            "TIMED_OUT",
+            format!("{id} is still stopping"),
+        )),
+    }
+}
+
+pub(super) async fn request_stop(
+    session: &mut Session,
+    app: &str,
+    id: &str,
+) -> Result<Option<Receipt>, Failure> {
+    let request = StopProcessRequest {
+        request_id: Connection::request_id(),
+        app: app.to_owned(),
+        environment: session.environment(),
+        id: id.to_owned(),
+    };
+    let send = |c, r| async move { ProcessesClient::new(c).stop(r).await };
+    Ok(session.write(request, send).await?.receipt)
+}
+
+pub(super) async fn get(session: &mut Session, app: &str, id: &str) -> Result<Process, Failure> {
+    let request = GetProcessRequest {
+        app: app.to_owned(),
+        environment: session.environment(),
+        id: id.to_owned(),
+        stale: session.globals.stale,
+    };
+    let send = |c, r| async move { ProcessesClient::new(c).get(r).await };
+    let response = session.read(request, send).await?;
+    Ok(response.process.unwrap_or_default())
+}
+
+/// Returns the process once `done` accepts its status.
+pub(super) async fn wait(
+    session: &mut Session,
+    app: &str,
+    id: &str,
+    done: fn(ProcessStatus) -> bool,
+) -> Result<Process, Failure> {
+    let (mut pause, mut failures) = (POLL.0, 0);
+    loop {
+        match get(session, app, id).await {
+            Ok(process) if done(process.status()) => return Ok(process),
+            Ok(_) => failures = 0,
+            Err(failure) if !matches!(failure.exit, Exit::Unreachable | Exit::TimedOut) => {
+                return Err(failure);
+            }
+            Err(_) if failures < MAX_FAILED_POLLS => failures += 1,
+            // `Unreachable` would mean that the command had no effect.
+            Err(failure) => {
+                let what = format!("stopped waiting for {id}: {}", failure.what);
+                let hint = format!("check it later: fleet ps info {id}");
+                return Err(Failure::new(Exit::TimedOut, "TIMED_OUT", what).hint(hint));
+            }
+        }
+        tokio::time::sleep(pause).await;
+        pause = (pause * 5 / 4).min(POLL.1);
+    }
+}
+
+pub(super) fn has_ended(status: ProcessStatus) -> bool {
+    matches!(status, ProcessStatus::Complete | ProcessStatus::Failed)
 }

@@ -193,8 +193,6 @@ fn documented_forms_of_later_versions_are_refused_as_such() {
         "login",
         "update",
         "apps params",
-        "ps info P",
-        "ps stop P",
     ];
     for line in later.iter().filter(|line| **line != "release create") {
         let got = canonical(&words(line));
@@ -256,6 +254,7 @@ fn other_nouns() {
         services                   => services list
         services restart web       => services restart web
         ps -s web                  => ps -s web
+        ps stop web-3 -w           => --wait ps stop web-3
         cert                       => cert list
         cert add shop              => cert add shop
         cert add --cert a.pem --key k.pem shop --force => cert add --cert a.pem --key k.pem shop --force

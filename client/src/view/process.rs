@@ -2,7 +2,7 @@ use fleet_proto::v1::{Instant, Process, ProcessStatus};
 use serde::Serialize;
 
 use super::word;
-use crate::output::{Plain, ago, rfc3339};
+use crate::output::{Plain, ago, elapsed, rfc3339};
 
 /// `ps`.
 #[derive(Debug, Serialize)]
@@ -10,7 +10,7 @@ use crate::output::{Plain, ago, rfc3339};
 pub(crate) struct ProcessList(Vec<ProcessView>);
 
 #[derive(Debug, Serialize)]
-struct ProcessView {
+pub(crate) struct ProcessView {
     id: String,
     app: String,
     environment: String,
@@ -29,8 +29,21 @@ struct ProcessView {
     /// What it requests of its node; 0: nothing.
     cpu_millicores: u32,
     memory_bytes: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    job: Option<JobView>,
     #[serde(skip)]
     started_at: Option<Instant>,
+}
+
+#[derive(Debug, Serialize)]
+struct JobView {
+    user: String,
+    timer: String,
+    created: Option<String>,
+    ended: Option<String>,
+    exit_status: Option<u32>,
+    #[serde(skip)]
+    duration: String,
 }
 
 impl From<&Process> for ProcessView {
@@ -58,8 +71,47 @@ impl From<&Process> for ProcessView {
             reason: process.reason.clone(),
             cpu_millicores: process.cpu_millicores,
             memory_bytes: process.memory_bytes,
+            job: process.job.as_ref().map(|job| JobView {
+                user: job.user.clone(),
+                timer: job.timer.clone(),
+                created: rfc3339(job.created.as_ref()),
+                ended: rfc3339(job.ended.as_ref()),
+                exit_status: job.exit_status,
+                duration: elapsed(process.started.as_ref(), job.ended.as_ref()),
+            }),
             started_at: process.started,
         }
+    }
+}
+
+impl ProcessView {
+    /// `ps info`.
+    pub(crate) fn text(&self, now_ms: u64) -> String {
+        let mut table = Plain::new(&[]);
+        let mut row = |name: &str, value: &str| {
+            if !value.is_empty() {
+                table.row(vec![name.to_owned(), value.to_owned()]);
+            }
+        };
+        row("Id", &self.id);
+        row("App", &self.app);
+        row("Environment", &self.environment);
+        row("Command", &self.command);
+        row("Node", &self.node);
+        row("Address", &self.address);
+        row("Release", &self.release_id);
+        row("Service", &self.service);
+        row("Started", &ago(self.started_at.as_ref(), now_ms));
+        row("Status", &self.status);
+        row("Reason", &self.reason);
+        if let Some(job) = &self.job {
+            let status = job.exit_status.map(|status| status.to_string());
+            row("Exit status", &status.unwrap_or_default());
+            row("Duration", &job.duration);
+            row("Timer", &job.timer);
+            row("User", &job.user);
+        }
+        table.render()
     }
 }
 

@@ -79,6 +79,7 @@ pub(super) fn restore(state: &mut State, restored: Restored) -> Result<Detail, R
     state.backups.last = None;
     state.backups.taken.clear();
     let everybody: BTreeSet<NodeId> = state.nodes.keys().copied().collect();
+    super::job::cancel_pending(state);
     node::forget(state, &everybody);
     let Detail::Node(founder) = node::register(state, founder, &itself())? else {
         return Err(Rejection::stale("the cluster"));
@@ -131,6 +132,7 @@ pub(super) fn recover(
             }
         ),
     );
+    super::job::cancel_pending(state);
     node::forget(state, &others);
     lose_artefacts(state);
     build::complete_all(state);

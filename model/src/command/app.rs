@@ -70,6 +70,7 @@ pub(super) fn delete(
                     .hint(format!("fleet env protected {} OFF -a {name}", key.name)),
             );
         }
+        super::job::refuse_if_any(state.jobs.active_in(key), "app")?;
         if state.loaded_in(key).next().is_some() {
             return Err(Rejection::new(
                 Code::InUse,

@@ -184,6 +184,7 @@ impl State {
                 assumed,
                 step,
             } => rollout::advance(self, &environment, rollout, assumed, step),
+            Command::Job(command) => super::job::apply(self, *command, actor),
             Command::Place(placements) => frontend::place(self, placements),
             Command::Move { frontend, assumed } => frontend::relocate(self, frontend, assumed),
             Command::SetClock { to } => Ok(clock::set(self, to)),

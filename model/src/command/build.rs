@@ -257,6 +257,9 @@ pub(super) fn destroy(
             key.environment.name, loaded.name
         )));
     }
+    let jobs = state.jobs.active();
+    let users = jobs.filter(|job| job.build(state).is_some_and(|used| used.id == build.id));
+    super::job::refuse_if_any(users, "release")?;
     state.builds.remove(&build.id);
     // Releases made of it can never be loaded again; the newest of an environment stays, because
     // the next change of variables forks it.

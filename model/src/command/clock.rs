@@ -59,6 +59,11 @@ fn shift_timers(state: &mut State, shift: Shift) {
         shift.apply([&mut frontend.placed, &mut frontend.desired_since]);
         shift.apply([&mut frontend.observed.since]);
     });
+    for mut job in state.jobs.clone().active().cloned() {
+        shift.apply([&mut job.created]);
+        shift.apply(&mut job.started);
+        state.jobs.put(job);
+    }
     update(&mut state.loaded, |loaded| shift_loaded(loaded, shift));
     update(&mut state.rollouts, |rollout| {
         shift.apply([&mut rollout.started, &mut rollout.since]);

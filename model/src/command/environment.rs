@@ -115,7 +115,8 @@ pub(super) fn destroy(
         format!("environment {} is being destroyed", key.name),
         actor,
     );
-    if loaded.is_empty() {
+    super::job::stop_all(state, key, "its environment is being destroyed");
+    if state.is_unused(key) {
         forget(state, key);
     }
     Ok(Detail::Done)
@@ -128,10 +129,7 @@ pub(super) fn remove(
     assumed: u64,
 ) -> Result<Detail, Rejection> {
     let environment = reference::environment(state, key)?;
-    if environment.revision != assumed
-        || !environment.destroying
-        || state.loaded_in(key).next().is_some()
-    {
+    if environment.revision != assumed || !environment.destroying || !state.is_unused(key) {
         return Err(Rejection::stale(format_args!("environment {key}")));
     }
     forget(state, key);
@@ -155,6 +153,7 @@ pub(super) fn forget(state: &mut State, key: &EnvironmentKey) {
     for release in releases {
         state.releases.remove(&release);
     }
+    state.jobs.remove_history(key);
     state.rollouts.remove(key);
     state.environments.remove(key);
     state.reroute(key);

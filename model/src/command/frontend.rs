@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{Code, Detail, Rejection, itself};
+use super::{Code, Detail, Rejection, itself, job};
 use crate::{
     State,
     environment::{Failure, Loaded},
@@ -63,7 +63,7 @@ impl Report {
         let frontend = state.frontends.get(&self.frontend);
         frontend.is_some_and(|frontend| {
             frontend.node == node && observed(state, frontend, self.clone()).is_some()
-        })
+        }) || job::changed_by(state, node, self).is_some()
     }
 }
 
@@ -247,12 +247,12 @@ pub(super) fn step(state: &mut State, steps: Vec<Step>) -> Result<Detail, Reject
     Ok(Detail::Batch { applied, stale })
 }
 
-fn say_if_drained(state: &mut State, node: NodeId) {
+pub(super) fn say_if_drained(state: &mut State, node: NodeId) {
     let drained = state.nodes.get(&node).filter(|node| node.draining);
     let Some(name) = drained.map(|node| node.name.clone()) else {
         return;
     };
-    if state.frontends_on(node).next().is_none() {
+    if state.frontends_on(node).next().is_none() && state.jobs.active_on(node).next().is_none() {
         let sentence = format!("node {name} is drained: nothing is left on it");
         state.record(Kind::Node, &itself(), None, name, sentence);
     }
@@ -297,6 +297,11 @@ pub(super) fn observe(
     let (mut applied, mut stale) = (0, 0);
     let mut rerouted: BTreeSet<EnvironmentKey> = BTreeSet::new();
     for report in reports {
+        if let Some(job) = job::changed_by(state, node, &report).cloned() {
+            job::observe(state, job, report);
+            applied += 1;
+            continue;
+        }
         let current = state
             .frontends
             .get(&report.frontend)

@@ -108,8 +108,8 @@ pub(super) fn served(state: &mut State, release: Option<&ReleaseId>) {
     }
 }
 
-/// Forgets the oldest releases of an environment. What is loaded, active, newest, previous or being
-/// rolled out is never forgotten.
+/// Forgets the oldest releases of an environment. What is loaded, active, newest, previous, being
+/// rolled out or used by a job is never forgotten.
 pub(super) fn collect(state: &mut State, key: &EnvironmentKey) {
     let (mut served, mut never) = (Vec::new(), Vec::new());
     for release in state.releases.values().filter(|r| r.environment == *key) {
@@ -141,5 +141,6 @@ fn referenced(state: &State, key: &EnvironmentKey, release: &ReleaseId) -> bool 
     let rolling = state.rollouts.get(key).is_some_and(|rollout| {
         rollout.incoming.as_ref() == Some(release) || rollout.outgoing.as_ref() == Some(release)
     });
-    by_environment || loaded || rolling
+    let by_job = state.jobs.active().any(|job| job.release == *release);
+    by_environment || loaded || rolling || by_job
 }

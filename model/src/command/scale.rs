@@ -29,7 +29,7 @@ pub struct Scale {
 }
 
 /// Least memory a frontend may be given; below it no process starts.
-const LEAST_MEMORY: u64 = 4 << 20;
+pub(super) const LEAST_MEMORY: u64 = 4 << 20;
 
 pub(super) fn scale(
     state: &mut State,
@@ -218,7 +218,7 @@ pub(super) fn restart(
     Ok(Detail::Done)
 }
 
-fn service_of(loaded: &Loaded, asked: &str) -> Result<ServiceName, Rejection> {
+pub(super) fn service_of(loaded: &Loaded, asked: &str) -> Result<ServiceName, Rejection> {
     let services = &loaded.manifest.services;
     services
         .keys()

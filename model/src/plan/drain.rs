@@ -12,10 +12,11 @@ use crate::{
     frontend::{Desired, Frontend, Phase},
     ids::{EnvironmentKey, FrontendId, NodeId},
     manifest::Service,
+    node::Lease,
     report::{Refusal, refused},
 };
 
-/// A frontend that is still there.
+/// A frontend or job that is still there.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Left {
     pub frontend: FrontendId,
@@ -38,6 +39,8 @@ pub enum Stay {
     Waiting,
     /// It stops when nothing else is left on the node: an agent belongs to its node.
     Agent,
+    /// A job cannot move.
+    Job,
     /// No other node can take it.
     Stuck {
         singleton: bool,
@@ -46,13 +49,23 @@ pub enum Stay {
     },
 }
 
-/// Frontends on a node, oldest first, each with what it waits for.
+/// Frontends and jobs on a node, oldest first, each with what it waits for.
 #[must_use]
 pub fn left(state: &State, node: NodeId) -> Vec<Left> {
     let there = state
         .frontends_on(node)
         .filter(|f| !f.observed.phase.over());
-    there.map(|frontend| of(state, frontend)).collect()
+    let lost = state.nodes.get(&node).map(|node| node.lease) == Some(Lease::Lost);
+    let jobs = state.jobs.active_on(node).map(|job| Left {
+        frontend: job.id,
+        name: job.name(),
+        environment: job.spec.environment.clone(),
+        reason: if lost { Stay::Lost } else { Stay::Job },
+    });
+    there
+        .map(|frontend| of(state, frontend))
+        .chain(jobs)
+        .collect()
 }
 
 /// What one frontend of a node that is drained waits for.
@@ -135,6 +148,7 @@ impl fmt::Display for Stay {
             Self::Lost => f.write_str("is lost with its node"),
             Self::Replacing { by, on } => write!(f, "waits for {by} on {on} to be healthy"),
             Self::Waiting => f.write_str("waits for its turn to be placed elsewhere"),
+            Self::Job => f.write_str("is a job and runs until it ends"),
             Self::Agent => f.write_str("is an agent and stops when all else is gone"),
             Self::Stuck {
                 singleton,

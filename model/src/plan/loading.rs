@@ -28,7 +28,7 @@ pub(super) fn plan(state: &State, draft: &mut Draft) {
         }
     }
     for environment in state.environments.values().filter(|e| e.destroying) {
-        if state.loaded_in(&environment.key).next().is_none() {
+        if state.is_unused(&environment.key) {
             draft.commands.push(Command::RemoveEnvironment {
                 environment: environment.key.clone(),
                 assumed: environment.revision,

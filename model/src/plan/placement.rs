@@ -2,6 +2,7 @@
 //! an ordered score.
 
 pub mod capacity;
+pub(crate) mod jobs;
 
 use std::{
     cell::OnceCell,
@@ -47,7 +48,7 @@ struct Score {
     in_zone: u32,
     /// And on the node itself.
     on_node: u32,
-    /// Frontends of any kind on the node.
+    /// Frontends and jobs on the node.
     total: u32,
     /// Where its artefact is already, there is nothing to fetch.
     fetches: bool,
@@ -231,6 +232,9 @@ impl<'a> Tally<'a> {
             .filter(|f| f.desired != Desired::Stop)
         {
             tally.add(&frontend.loaded, &frontend.service, frontend.node);
+        }
+        for node in state.jobs.active().filter_map(|job| job.node) {
+            *tally.total.entry(node).or_default() += 1;
         }
         tally
     }

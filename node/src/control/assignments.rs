@@ -1,5 +1,7 @@
 //! What a worker shall run, derived from the state.
 
+mod job;
+
 use std::collections::BTreeMap;
 
 use fleet_images::ImageConfig;
@@ -7,10 +9,11 @@ use fleet_model::{
     State,
     build::Build,
     frontend::{Desired, Frontend},
-    ids::{Digest, FrontendId, NodeId},
+    ids::{Digest, FrontendId, LoadedKey, NodeId, ServiceName},
     image::Image,
-    manifest::{Health, Liveness, Resources, Run, Service, Startup, Timings},
+    manifest::{Health, Liveness, Manifest, Resources, Run, Service, Startup, Timings},
     node::{Node, Role},
+    release::Variables,
 };
 use fleet_proto::internal::{
     self, Artefact, AssignedImage, Assignment, AssignmentDelta, CommandWords, FullAssignments,
@@ -20,18 +23,24 @@ use imbl::OrdSet;
 
 use crate::image::security_to_wire;
 
-/// What was last said to a worker of each of its frontends. Everything else of an assignment is
-/// fixed when the frontend is placed.
+/// What was last said to a worker of each of its frontends and jobs. Everything else of an
+/// assignment is fixed when it is placed.
 #[derive(Debug, Default)]
-pub(super) struct Said(BTreeMap<FrontendId, Desired>);
+pub(super) struct Said(BTreeMap<FrontendId, Instruction>);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Instruction {
+    /// A job that may not start yet.
+    Prepare,
+    Run,
+    Stop,
+}
 
 impl Said {
     /// Everything, for the beginning of a session.
     pub(super) fn full(state: &State, node: NodeId) -> (Self, Order) {
         let said = Self::of(state, node);
-        let assignments = state
-            .frontends_on(node)
-            .filter_map(|f| assignment(state, f));
+        let assignments = said.0.keys().filter_map(|id| assignment(state, *id));
         let assignments = assignments.collect();
         (said, Order::Full(FullAssignments { assignments }))
     }
@@ -43,7 +52,7 @@ impl Said {
             .0
             .iter()
             .filter(|(id, desired)| self.0.get(*id) != Some(*desired))
-            .filter_map(|(id, _)| assignment(state, state.frontends.get(id)?))
+            .filter_map(|(id, _)| assignment(state, *id))
             .collect();
         let gone = self.0.keys().filter(|id| !now.0.contains_key(*id));
         let removals: Vec<u64> = gone.map(|id| id.0).collect();
@@ -54,44 +63,69 @@ impl Said {
 
     fn of(state: &State, node: NodeId) -> Self {
         let order = |frontend: &Frontend| match frontend.desired {
-            Desired::Stop => Desired::Stop,
+            Desired::Stop => Instruction::Stop,
             // A withdrawn frontend runs on: leaving the route table is the ingress's business.
-            Desired::Run | Desired::Withdrawn { .. } => Desired::Run,
+            Desired::Run | Desired::Withdrawn { .. } => Instruction::Run,
         };
-        Self(state.frontends_on(node).map(|f| (f.id, order(f))).collect())
+        let frontends = state.frontends_on(node).map(|f| (f.id, order(f)));
+        let jobs = state.jobs.active_on(node);
+        let jobs = jobs.map(|job| (job.id, job::instruction(job)));
+        Self(frontends.chain(jobs).collect())
     }
 }
 
-fn assignment(state: &State, frontend: &Frontend) -> Option<Assignment> {
-    let loaded = state.loaded.get(&frontend.loaded)?;
-    let service = loaded.manifest.services.get(&frontend.service)?;
+fn assignment(state: &State, id: FrontendId) -> Option<Assignment> {
+    let Some(frontend) = state.frontends.get(&id) else {
+        return job::assignment(state, state.jobs.get(id)?);
+    };
+    let (key, service) = (&frontend.loaded, &frontend.service);
+    let loaded = state.loaded.get(key)?;
     let build = state.builds.get(&loaded.build)?;
-    let environment = state.environments.get(&frontend.loaded.environment);
-    let held_to = environment.map_or(service.limits, |environment| {
-        loaded.limits(&frontend.service, &environment.settings)
-    });
-    let image = build.image_of(&frontend.service);
-    let assigned = |image| assigned_image(state, build, image);
+    let mut base = of_service(
+        state,
+        key,
+        build,
+        &loaded.manifest,
+        &loaded.variables,
+        service,
+    )?;
+    if let Some(environment) = state.environments.get(&key.environment) {
+        base.limits = Some(limits(loaded.limits(service, &environment.settings)));
+    }
     let desired = match frontend.desired {
         Desired::Run | Desired::Withdrawn { .. } => assignment::Desired::Run,
         Desired::Stop => assignment::Desired::Stop,
     };
-    let variables = loaded
-        .manifest
-        .variables_of(&frontend.service, &loaded.variables);
     Some(Assignment {
-        frontend_id: frontend.id.0,
-        app: frontend.loaded.environment.app.to_string(),
-        environment: frontend.loaded.environment.name.to_string(),
-        release_id: loaded.release.to_string(),
+        frontend_id: id.0,
         release_name: loaded.name.clone(),
-        service: frontend.service.to_string(),
         slot: frontend.slot,
         incarnation: u32::try_from(frontend.incarnation).unwrap_or(u32::MAX),
         desired: desired.into(),
+        ..base
+    })
+}
+
+/// The part of an assignment that is the same for all frontends of a service.
+fn of_service(
+    state: &State,
+    key: &LoadedKey,
+    build: &Build,
+    manifest: &Manifest,
+    variables: &Variables,
+    name: &ServiceName,
+) -> Option<Assignment> {
+    let service = manifest.services.get(name)?;
+    let image = build.image_of(name);
+    let assigned = |image| assigned_image(state, build, image);
+    Some(Assignment {
+        app: key.environment.app.to_string(),
+        environment: key.environment.name.to_string(),
+        release_id: key.release.to_string(),
+        service: name.to_string(),
         artefact: Some(artefact(state, &build.digest, build.size, &build.holders)),
         command: service.command.as_ref().map(command),
-        variables,
+        variables: manifest.variables_of(name, variables),
         wants_port: service.port.is_some(),
         health: Some(
             image
@@ -99,7 +133,7 @@ fn assignment(state: &State, frontend: &Frontend) -> Option<Assignment> {
                 .unwrap_or_else(|| health(service)),
         ),
         termination_grace_ms: service.termination_grace.0,
-        limits: Some(limits(held_to)),
+        limits: Some(limits(service.limits)),
         build_id: build.id.to_string(),
         build_description: build.message.clone(),
         init_step: service.init_step.as_ref().map(command),
@@ -110,7 +144,7 @@ fn assignment(state: &State, frontend: &Frontend) -> Option<Assignment> {
         agent: service.agent,
         singleton: service.singleton,
         image: image.map(assigned),
-        init_image: build.init_image_of(&frontend.service).map(assigned),
+        init_image: build.init_image_of(name).map(assigned),
         manifest_port: service.port.as_ref().map_or(0, |port| port.number.into()),
         directory: service
             .runtime
@@ -120,6 +154,7 @@ fn assignment(state: &State, frontend: &Frontend) -> Option<Assignment> {
             .unwrap_or_default(),
         init: service.init,
         security: Some(security_to_wire(&service.runtime.security)),
+        ..Assignment::default()
     })
 }
 

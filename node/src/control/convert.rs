@@ -16,6 +16,7 @@ mod environment;
 mod event;
 mod frontend;
 mod image;
+mod job;
 mod loaded;
 mod manifest;
 mod names;

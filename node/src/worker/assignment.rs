@@ -11,6 +11,7 @@ use fleet_model::image::source_path;
 use fleet_model::manifest::SecurityContext;
 use fleet_proto::internal as wire;
 
+use super::runtime::JobSession;
 use crate::config::Endpoint;
 use crate::image::security_from_wire;
 
@@ -33,6 +34,8 @@ pub(crate) struct Assignment {
     pub(crate) slot: u32,
     pub(crate) incarnation: u32,
     pub(crate) desired: Desired,
+    /// `None`: a frontend.
+    pub(crate) job: Option<Job>,
     pub(crate) artefact: Artefact,
     /// `None` only with an image, whose CMD then applies.
     pub(crate) command: Option<Command>,
@@ -80,6 +83,15 @@ impl Assignment {
         self.manifest_port
             .filter(|_| self.image.is_some() && !self.agent)
     }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Job {
+    /// Control has committed that the job starts on this node and on no other.
+    pub(crate) may_start: bool,
+    /// `${NAME}` in the words of the command is not replaced.
+    pub(crate) literal: bool,
+    pub(crate) session: JobSession,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -226,6 +238,14 @@ impl TryFrom<wire::Assignment> for Assignment {
             slot: wire.slot,
             incarnation: wire.incarnation,
             desired,
+            job: wire.job.map(|job| Job {
+                may_start: job.may_start,
+                literal: job.literal,
+                session: JobSession {
+                    terminal: job.terminal,
+                    attached: job.attached,
+                },
+            }),
             artefact: artefact.try_into()?,
             command,
             image: wire.image.map(image).transpose()?,

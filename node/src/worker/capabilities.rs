@@ -6,7 +6,10 @@ use std::{
     time::{Duration, Instant},
 };
 
-use fleet_model::image::{BUILDER, CONTAINERS};
+use fleet_model::{
+    image::{BUILDER, CONTAINERS},
+    job::JOBS,
+};
 use fleet_proto::internal as wire;
 use tokio::sync::watch;
 
@@ -66,6 +69,7 @@ impl Prober {
             all.push(probed("container network", network));
         }
         all.push(probed(BUILDER, self.builder.run(fleet_builder::detect)));
+        all.push(probed(JOBS, Ok("one-off commands and timers".to_owned())));
         all
     }
 }

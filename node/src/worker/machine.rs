@@ -60,13 +60,17 @@ impl<R: Runtime> Machine<R> {
             },
             termination_grace: assignment.termination_grace,
             singleton: assignment.singleton,
-            job: None,
+            job: assignment.job.map(|job| job.session),
         }
     }
 
     fn program(&self, launch: &Launch) -> Program {
         let assignment = &launch.assignment;
-        let command = launch.command.clone().map(runtime::Command::from);
+        let literal = assignment.job.is_some_and(|job| job.literal);
+        let command = launch.command.clone().map(|command| match command {
+            assignment::Command::Words(words) if literal => runtime::Command::Literal(words),
+            command => command.into(),
+        });
         let Some(image) = &launch.image else {
             let code = self.artefacts.directory(&assignment.artefact.digest);
             return Program::Process {

@@ -35,8 +35,10 @@ impl std::fmt::Display for FrontendKey {
 pub enum Command {
     /// One line: given to `/bin/sh` for a plain process, split into words for a container.
     Line(String),
-    /// Program and arguments, executed as they are.
+    /// Program and arguments, in which `${NAME}` is replaced.
     Words(Vec<String>),
+    /// Program and arguments, executed as they are.
+    Literal(Vec<String>),
 }
 
 /// A command that runs beside the main one of a frontend.

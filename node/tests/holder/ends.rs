@@ -317,6 +317,7 @@ fn frontend(holder: &Holder, line: &str) -> FrontendSpec {
         limits: runtime::Limits::default(),
         termination_grace: Duration::from_secs(7),
         singleton: false,
+        job: None,
     }
 }
 

@@ -121,7 +121,7 @@ fn drain(state: &mut State, node: &Node, deadline: Option<Millis>) -> String {
     let limit = deadline.map_or_else(String::new, |deadline| {
         format!("; what is left after {deadline} is sent away")
     });
-    match state.frontends_on(node.id).count() {
+    match state.frontends_on(node.id).count() + state.jobs.active_on(node.id).count() {
         0 => format!("node {name} is drained: nothing runs there, and nothing will"),
         _ => format!("node {name} is being drained{limit}"),
     }
@@ -296,6 +296,9 @@ fn remove(
 fn refuse_if_in_use(state: &State, node: &Node, force: bool) -> Result<(), Rejection> {
     let running = state.frontends_on(node.id).filter(|f| f.is_there()).count();
     let silent = node.lease == Lease::Lost || force && node.lease == Lease::Suspect;
+    if running == 0 && !silent {
+        crate::command::job::refuse_if_any(state.jobs.active_on(node.id), "node")?;
+    }
     if running == 0 || silent {
         return Ok(());
     }

@@ -48,6 +48,7 @@ pub(in crate::command) fn forget(state: &mut State, nodes: &BTreeSet<NodeId>) {
         }
     }
     for id in nodes {
+        crate::command::job::forget_node(state, *id);
         state.nodes.remove(id);
         state.trust.held.remove(id);
     }

@@ -1,4 +1,4 @@
-//! What the frontends of a node have requested, against what it has.
+//! What the frontends and jobs of a node have requested, against what it has.
 //!
 //! A request is a promise of room, not a bound (docs/manifest.md): a service that requests nothing
 //! fits anywhere, and a node that has not said what it has is not asked.
@@ -21,12 +21,15 @@ pub struct Requested {
 }
 
 impl Requested {
-    /// Of the frontends of a node that run, or are about to, or have not ended yet.
+    /// Of the frontends and jobs of a node that run, or are about to, or have not ended yet.
     #[must_use]
     pub fn on(state: &State, node: NodeId) -> Self {
         let mut sum = Self::default();
         let there = state.frontends_on(node).filter(|f| f.is_there());
         there.for_each(|frontend| sum.add(of(state, frontend)));
+        for job in state.jobs.active_on(node) {
+            sum.add(job.spec.options.requests);
+        }
         sum
     }
 
@@ -37,6 +40,11 @@ impl Requested {
             sums.entry(frontend.node)
                 .or_default()
                 .add(of(state, frontend));
+        }
+        for job in state.jobs.active() {
+            if let Some(node) = job.node {
+                sums.entry(node).or_default().add(job.spec.options.requests);
+            }
         }
         sums
     }

@@ -45,7 +45,8 @@ pub(super) fn agents(work: &Work<'_>, service: &ServiceName, draft: &mut Draft) 
     for node in state.nodes.values().filter(|node| node.draining) {
         let needed = state
             .frontends_on(node.id)
-            .any(|f| f.is_there() && !is_agent(f));
+            .any(|f| f.is_there() && !is_agent(f))
+            || state.jobs.active_on(node.id).next().is_some();
         let ours = state.frontends_on(node.id).filter(|f| {
             f.loaded == *work.key && f.service == *service && f.desired == Desired::Run
         });

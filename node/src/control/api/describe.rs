@@ -292,7 +292,7 @@ fn here(context: &Context, key: &EnvironmentKey) -> Vec<v1::Waiting> {
 pub(super) fn sentence(waiting: &Waiting) -> v1::Waiting {
     let reason = match waiting.reason {
         Reason::Starting { .. } => "FRONTENDS_STARTING",
-        Reason::NoNode { .. } => "NO_NODE",
+        Reason::NoNode { .. } | Reason::NoNodeForJob { .. } => "NO_NODE",
         Reason::Stuck { .. } => "CANNOT_MOVE",
         Reason::Storm { .. } => "MANY_WORKERS_LOST",
         Reason::BackOff { .. } => "BACK_OFF",

@@ -124,6 +124,7 @@ fn lived_states_hold_something_of_everything() {
     assert!(!state.loaded.is_empty() && !state.frontends.is_empty() && !state.rollouts.is_empty());
     assert!(!state.events.is_empty() && !state.requests.is_empty());
     assert!(!state.route_changes.is_empty());
+    assert_eq!(state.jobs.all().count(), 1);
     assert!(state.loaded.values().any(|loaded| !loaded.slots.is_empty()));
 }
 

@@ -213,6 +213,7 @@ impl Stored for Command {
                 environment,
                 reference,
             } => Wire::Unload(asked::unload_to_stored(environment, reference)),
+            Self::Job(command) => Wire::Job(command.to_stored()),
             Self::Place(placements) => Wire::Place(stored::Place {
                 placements: all_stored(placements),
             }),
@@ -443,6 +444,7 @@ impl Stored for Command {
                 environment: key(environment)?,
                 reference,
             },
+            Wire::Job(wire) => Self::Job(Box::new(Stored::from_stored(wire)?)),
             Wire::Place(stored::Place { placements }) => Self::Place(all(placements)?),
             Wire::Step(stored::Steps { steps }) => Self::Step(all(steps)?),
             Wire::SettleLoaded(stored::SettleLoaded {

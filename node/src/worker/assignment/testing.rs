@@ -16,6 +16,7 @@ pub(crate) fn assignment(id: u64) -> Assignment {
         slot: 1,
         incarnation: 2,
         desired: Desired::Run,
+        job: None,
         artefact: Artefact {
             digest: Digest::parse(&"ab".repeat(32)).unwrap(),
             size_bytes: 10,

@@ -24,6 +24,12 @@ impl From<&Assignment> for wire::Assignment {
             slot: assignment.slot,
             incarnation: assignment.incarnation,
             desired: desired.into(),
+            job: assignment.job.map(|job| wire::AssignedJob {
+                may_start: job.may_start,
+                literal: job.literal,
+                attached: job.session.attached,
+                terminal: job.session.terminal,
+            }),
             artefact: Some((&assignment.artefact).into()),
             command: assignment.command.as_ref().map(command),
             image: assignment.image.as_deref().map(Into::into),

@@ -28,10 +28,17 @@ pub(crate) struct Frontend {
 
 impl Frontend {
     pub(crate) fn accept(assignment: Assignment, index: u64, now: Now) -> Self {
+        // Control allows a start only after this worker has reported the job, so its record is lost.
+        let stage = if assignment.job.is_some_and(|job| job.may_start) {
+            let reason = "may have run, but its worker has lost the record of it";
+            Stage::Ended(End::failed(reason.to_owned(), None))
+        } else {
+            Stage::Accepted
+        };
         Self {
             wanted: wanted(&assignment),
             assignment,
-            stage: Stage::Accepted,
+            stage,
             port: None,
             since_unix_ms: now.unix_ms,
             started_unix_ms: 0,

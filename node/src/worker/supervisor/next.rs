@@ -75,6 +75,7 @@ pub(crate) fn next(wanted: Wanted, stage: &Stage, assignment: &Assignment, now: 
         Stage::Lapsed { due: at } => due(*at, now, Action::Revive),
         Stage::Accepted => Next::Do(Action::Fetch),
         Stage::FetchFailed { retry_at, .. } => due(*retry_at, now, Action::Fetch),
+        Stage::Fetched if assignment.job.is_some_and(|job| !job.may_start) => Next::Rest,
         Stage::Fetched if assignment.init_step.is_some() => Next::Do(Action::Init),
         Stage::Fetched | Stage::Initialised => Next::Do(Action::Start),
         Stage::Running(_) | Stage::Initialising { .. } if !run => {

@@ -96,6 +96,13 @@ fn stage(
         None => !same_boot,
     };
     let starting_again = down && (asked.init || asked.start) && phase != Phase::Stopping;
+    // A job may have run even if the runtime has no record of it.
+    if starting_again && assignment.job.is_some() {
+        return Stage::Ended(match found {
+            Some(Found::Exited(exit)) if !exit.unseen() => End::by_itself(exit),
+            _ => End::failed("ended when its node went down".to_owned(), None),
+        });
+    }
     if starting_again && !assignment.singleton {
         return Stage::Lapsed {
             due: now.instant + CONTROL_FIRST,

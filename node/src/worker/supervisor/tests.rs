@@ -1,6 +1,7 @@
 #![allow(clippy::unwrap_used)]
 
 pub(crate) mod fake;
+mod jobs;
 mod life;
 mod property;
 mod restart;

@@ -18,6 +18,7 @@ use fleet_model::{
     event::Event,
     frontend::Frontend,
     ids::{EnvironmentKey, FrontendId, RequestId},
+    job::Job,
     node::Node,
     registry::Registry,
     release::Release,
@@ -91,7 +92,7 @@ fn section_of(record: &Record) -> u8 {
         Record::Environment(_) => 5,
         Record::Loaded(_) => 6,
         Record::Rollout(_) => 7,
-        Record::Frontend(_) => 8,
+        Record::Frontend(_) | Record::Job(_) => 8,
         Record::Whitelist(_) => 9,
         Record::Certificate(_) => 10,
         Record::Event(_) => 11,
@@ -151,6 +152,7 @@ fn take(state: &mut State, record: Record) -> Result<Taken, DecodeError> {
             }
             follows
         }
+        Record::Job(wire) => add_job(state, Job::from_stored(wire)?),
         Record::Whitelist(wire) => {
             let whitelist = Whitelist::from_stored(wire)?;
             let name: Arc<str> = whitelist.name.as_str().into();
@@ -190,6 +192,12 @@ fn take(state: &mut State, record: Record) -> Result<Taken, DecodeError> {
         }
     };
     Ok(if kept { Taken::Kept } else { Taken::Misplaced })
+}
+
+fn add_job(state: &mut State, job: Job) -> bool {
+    let is_new = state.jobs.get(job.id).is_none();
+    state.jobs.put(job);
+    is_new
 }
 
 /// Adds what must come behind everything that is there.

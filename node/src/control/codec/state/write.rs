@@ -48,6 +48,9 @@ pub fn write_state(state: &State, out: &mut dyn Write) -> io::Result<()> {
     records.put_all(&state.frontends, |_, frontend| {
         Record::Frontend(frontend.to_stored())
     })?;
+    for job in state.jobs.all() {
+        records.put(Record::Job(job.to_stored()))?;
+    }
     records.put_all(&state.whitelists, |_, whitelist| {
         Record::Whitelist(whitelist.to_stored())
     })?;

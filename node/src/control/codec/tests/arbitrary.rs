@@ -5,6 +5,7 @@ mod backups;
 mod builds;
 mod certificates;
 mod images;
+mod jobs;
 mod manifest;
 mod nodes;
 mod planned;
@@ -39,7 +40,7 @@ pub(super) fn command() -> impl Strategy<Value = Command> {
         2 => cluster_command().boxed(),
         3 => app_command().boxed(),
         4 => environment_command().boxed(),
-        1 => builds::command().boxed(),
+        2 => prop_oneof![builds::command(), jobs::command()].boxed(),
         2 => trust::command().boxed(),
         2 => certificates::command().boxed(),
         2 => access::command().boxed(),

@@ -4,9 +4,10 @@ use std::sync::Arc;
 
 use fleet_model::{
     Command, State,
-    command::{NewBuild, Registration, Report},
+    command::{JobCommand, NewBuild, Registration, Report},
     frontend::{Desired, Phase},
     ids::NodeId,
+    job::{JobOptions, JobSpec, Origin},
     manifest::{Manifest, Port, Run, Scheme, Service},
     node::Role,
     plan::{IngressFacts, Load},
@@ -57,6 +58,19 @@ pub(super) fn beginning() -> Vec<Command> {
         environment: environment.clone(),
         reference: "037205f".to_owned(),
     });
+    commands.push(Command::Job(Box::new(JobCommand::Run {
+        spec: Box::new(JobSpec {
+            environment: environment.clone(),
+            service: service("web"),
+            command: Run::Shell("migrate".to_owned()),
+            origin: Origin::Command {
+                detached: true,
+                terminal: None,
+            },
+            options: JobOptions::default(),
+        }),
+        release: "037205f".to_owned(),
+    })));
     commands.push(Command::SetRecycling {
         environment: environment.clone(),
         on: true,

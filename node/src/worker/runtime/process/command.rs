@@ -26,7 +26,12 @@ pub(super) fn argv(
     environment: &BTreeMap<String, String>,
 ) -> Result<Vec<String>, Error> {
     match command {
-        Command::Words(words) if words.first().is_none_or(String::is_empty) => Err(empty()),
+        Command::Words(words) | Command::Literal(words)
+            if words.first().is_none_or(String::is_empty) =>
+        {
+            Err(empty())
+        }
+        Command::Literal(words) => Ok(words.clone()),
         Command::Words(words) => {
             let value = |name: &str| environment.get(name).map(String::as_str);
             let words = words.iter().map(|word| interpolated(word, value));
@@ -88,7 +93,7 @@ fn is_plain(line: &str) -> bool {
 pub(super) fn names_port(command: &Command) -> bool {
     let texts = match command {
         Command::Line(line) => std::slice::from_ref(line),
-        Command::Words(words) => words,
+        Command::Words(words) | Command::Literal(words) => words,
     };
     texts
         .iter()

@@ -1,0 +1,307 @@
+//! Creates, places, stops and ends jobs.
+
+mod spec;
+
+use std::sync::Arc;
+
+use super::{
+    Action, Code, Detail, Rejection, Report, Step, environment::refuse_if_destroying, frontend,
+    itself, load,
+};
+use crate::{
+    State,
+    event::Kind,
+    frontend::{Desired, Exit, Phase},
+    ids::{EnvironmentKey, FrontendId, LoadedKey, NodeId, ReleaseId},
+    job::{End, Expiry, Job, JobSpec, MAX_ACTIVE, MAX_ACTIVE_PER_ENVIRONMENT},
+    plan::placement,
+    reference,
+};
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum JobCommand {
+    /// Returns [`Detail::Placed`] with the id of the job.
+    Run {
+        spec: Box<JobSpec>,
+        /// As typed, for example `active`.
+        release: String,
+    },
+    /// Stops a job, or a frontend, which is then replaced.
+    Stop(FrontendId),
+    /// From the planner.
+    Place(Vec<(FrontendId, NodeId)>),
+    /// From the planner: these jobs have reached a deadline.
+    Expire(Vec<FrontendId>),
+}
+
+pub(super) fn apply(
+    state: &mut State,
+    command: JobCommand,
+    actor: &Arc<str>,
+) -> Result<Detail, Rejection> {
+    match command {
+        JobCommand::Run { spec, release } => {
+            let release = resolve_release(state, &spec.environment, &release)?;
+            Ok(Detail::Placed(vec![create(state, *spec, &release, actor)?]))
+        }
+        JobCommand::Stop(id) => stop_process(state, id, actor),
+        JobCommand::Place(items) => batch(items, |(id, node)| place(state, id, node)),
+        JobCommand::Expire(ids) => batch(ids, |id| expire(state, id)),
+    }
+}
+
+/// `apply` returns `None` for an item that is out of date.
+fn batch<T>(items: Vec<T>, apply: impl FnMut(T) -> Option<()>) -> Result<Detail, Rejection> {
+    let total = items.len() as u32;
+    match items.into_iter().filter_map(apply).count() as u32 {
+        0 => Err(Rejection::stale("every job")),
+        applied => Ok(Detail::Batch {
+            applied,
+            stale: total - applied,
+        }),
+    }
+}
+
+fn resolve_release(
+    state: &State,
+    key: &EnvironmentKey,
+    name: &str,
+) -> Result<ReleaseId, Rejection> {
+    let environment = reference::environment(state, key)?;
+    match reference::loaded(state, environment, name) {
+        Ok(loaded) => Ok(loaded.release),
+        Err(error) if error.code == Code::NotLoaded => reference::release(state, environment, name),
+        Err(error) if error.code == Code::NothingActive => {
+            Err(error.hint("deploy first, or choose a release with --release"))
+        }
+        Err(error) => Err(error),
+    }
+}
+
+/// Adds a pending job. Changes nothing if it fails.
+pub(super) fn create(
+    state: &mut State,
+    mut spec: JobSpec,
+    release: &ReleaseId,
+    actor: &Arc<str>,
+) -> Result<FrontendId, Rejection> {
+    let environment = reference::environment(state, &spec.environment)?;
+    refuse_if_destroying(environment)?;
+    spec.check()?;
+    let key = LoadedKey {
+        environment: spec.environment.clone(),
+        release: release.clone(),
+    };
+    let loaded = match state.loaded.get(&key) {
+        Some(loaded) => loaded,
+        None => &load::first_time(state, environment, release)?,
+    };
+    spec.inherit(loaded, &environment.settings)?;
+    check_count(state, &spec.environment)?;
+    let id = FrontendId(state.next_frontend);
+    let job = Job {
+        id,
+        spec,
+        release: release.clone(),
+        release_name: loaded.name.clone(),
+        user: actor.clone(),
+        created: state.now,
+        node: None,
+        started: None,
+        pid: None,
+        stopping: None,
+        end: None,
+        revision: state.index,
+    };
+    state.next_frontend += 1;
+    if job.timer().is_none() {
+        // Without the command, which can contain secrets.
+        record(
+            state,
+            &job,
+            actor,
+            &format!("created from release {release}"),
+        );
+    }
+    state.jobs.put(job);
+    Ok(id)
+}
+
+fn check_count(state: &State, key: &EnvironmentKey) -> Result<(), Rejection> {
+    let message = if state.jobs.active_in(key).count() >= MAX_ACTIVE_PER_ENVIRONMENT {
+        format!("environment {key} has reached its limit of {MAX_ACTIVE_PER_ENVIRONMENT} jobs")
+    } else if state.jobs.active().count() >= MAX_ACTIVE {
+        format!("the cluster has reached its limit of {MAX_ACTIVE} jobs")
+    } else {
+        return Ok(());
+    };
+    Err(Rejection::new(Code::LimitReached, message).hint("wait, or stop one: fleet ps stop ID"))
+}
+
+fn place(state: &mut State, id: FrontendId, node: NodeId) -> Option<()> {
+    let mut job = active(state, id)?;
+    if !job.needs_node(state) || !placement::jobs::admits(state, &job, node) {
+        return None;
+    }
+    job.node = Some(node);
+    update(state, job);
+    Some(())
+}
+
+fn expire(state: &mut State, id: FrontendId) -> Option<()> {
+    let job = active(state, id)?;
+    match job.deadline(state).filter(|(at, _)| *at <= state.now)?.1 {
+        Expiry::Stop(reason) => stop(state, id, &reason),
+        Expiry::Abandon(reason) => end(state, job, None, reason),
+    }
+    Some(())
+}
+
+fn stop_process(state: &mut State, id: FrontendId, actor: &Arc<str>) -> Result<Detail, Rejection> {
+    let why = format!("requested by {actor}");
+    match state.frontends.get(&id) {
+        Some(frontend) if frontend.desired == Desired::Run => {
+            let step = Step {
+                frontend: id,
+                assumed: frontend.revision,
+                action: Action::Withdraw { why },
+            };
+            frontend::step(state, vec![step])?;
+        }
+        Some(_) => {}
+        None => stop(state, id, &why),
+    }
+    Ok(Detail::Done)
+}
+
+/// A job that has not started ends at once. Any other ends when its worker reports the exit.
+pub(super) fn stop(state: &mut State, id: FrontendId, reason: &str) {
+    let Some(mut job) = active(state, id).filter(|job| job.stopping.is_none()) else {
+        return;
+    };
+    job.stopping = Some(reason.to_owned());
+    match job.started {
+        Some(_) => update(state, job),
+        None => end(state, job, None, format!("was cancelled: {reason}")),
+    }
+}
+
+pub(super) fn stop_all(state: &mut State, key: &EnvironmentKey, reason: &str) {
+    for job in state.jobs.clone().active_in(key) {
+        stop(state, job.id, reason);
+    }
+}
+
+pub(super) fn forget_node(state: &mut State, node: NodeId) {
+    for mut job in state.jobs.clone().active_on(node).cloned() {
+        job.node = None;
+        match job.started {
+            Some(_) => end(
+                state,
+                job,
+                None,
+                "was lost when its node was removed".into(),
+            ),
+            None => update(state, job),
+        }
+    }
+}
+
+/// After a restore or a recovery, a pending job may have run in the part of the log that is lost.
+pub(super) fn cancel_pending(state: &mut State) {
+    for job in state.jobs.clone().active() {
+        if job.started.is_none() {
+            stop(state, job.id, "the cluster returned to an earlier state");
+        }
+    }
+}
+
+/// Refuses to delete something that one of `jobs` needs.
+pub(super) fn refuse_if_any<'a>(
+    mut jobs: impl Iterator<Item = &'a Job>,
+    what: &str,
+) -> Result<(), Rejection> {
+    let Some(job) = jobs.next() else {
+        return Ok(());
+    };
+    let (name, key) = (job.name(), &job.spec.environment);
+    let message = format!("job {name} in {key} is using this {what}");
+    let hint = format!("wait, or stop it: fleet ps stop {name} -a {}", key.app);
+    Err(Rejection::new(Code::InUse, message).hint(hint))
+}
+
+/// The job that `report` changes, if any.
+pub(super) fn changed_by<'a>(state: &'a State, node: NodeId, report: &Report) -> Option<&'a Job> {
+    let job = state.jobs.get(report.frontend)?;
+    let changes = report.phase.over()
+        || match job.started {
+            None => report.phase == Phase::Starting,
+            Some(_) => job.pid.is_none() && report.pid.is_some(),
+        };
+    (changes && job.node == Some(node) && job.end.is_none()).then_some(job)
+}
+
+pub(super) fn observe(state: &mut State, mut job: Job, report: Report) {
+    if !report.phase.over() {
+        job.started.get_or_insert(state.now);
+        job.pid = report.pid;
+        return update(state, job);
+    }
+    let exit = report.exit.map(|exit| Exit {
+        output: Vec::new(),
+        ..exit
+    });
+    // Workers report every exit that they did not cause as `Failed`, whatever its status.
+    let reason = match (report.phase, &exit) {
+        (Phase::Stopped, _) => {
+            format!(
+                "was stopped: {}",
+                job.stopping.as_ref().unwrap_or(&report.reason)
+            )
+        }
+        (_, Some(exit)) if exit.code == Some(0) => String::new(),
+        (_, Some(exit)) if exit.code.is_some() && !exit.out_of_memory => String::new(),
+        _ => report.reason,
+    };
+    end(state, job, exit, reason);
+}
+
+fn active(state: &State, id: FrontendId) -> Option<Job> {
+    state.jobs.get(id).filter(|job| job.end.is_none()).cloned()
+}
+
+fn update(state: &mut State, mut job: Job) {
+    job.revision = state.index;
+    state.jobs.put(job);
+}
+
+fn end(state: &mut State, mut job: Job, exit: Option<Exit>, reason: String) {
+    let at = state.now;
+    let end = End { at, exit, reason };
+    // Routine runs of timers would displace all other events.
+    if job.timer().is_none() || !end.is_success() {
+        record(state, &job, &itself(), &end.to_string());
+    }
+    job.end = Some(end);
+    job.revision = state.index;
+    let node = job.node;
+    state.jobs.archive(job);
+    if let Some(node) = node {
+        frontend::say_if_drained(state, node);
+    }
+}
+
+fn record(state: &mut State, job: &Job, actor: &Arc<str>, what: &str) {
+    let name = job.name();
+    let message = match job.timer() {
+        Some(timer) => format!("job {name} of timer {timer} {what}"),
+        None => format!("job {name} {what}"),
+    };
+    state.record(
+        Kind::Frontend,
+        actor,
+        Some(&job.spec.environment),
+        name,
+        message,
+    );
+}

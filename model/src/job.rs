@@ -1,0 +1,354 @@
+//! Jobs: processes that run one command of a release to its end (docs/jobs.md).
+//!
+//! A job starts at most once. Its worker first fetches the code and reports that it is ready, and
+//! starts the process only after that report is committed. Until then the job can move to another node.
+
+use std::{collections::BTreeMap, fmt, sync::Arc};
+
+use imbl::OrdMap;
+
+use crate::{
+    State, Time,
+    build::Build,
+    frontend::Exit,
+    ids::{EnvironmentKey, FrontendId, LoadedKey, NodeId, ReleaseId, ServiceName},
+    manifest::{Manifest, Resources, Run},
+    node::{LOST_AFTER, Lease},
+    time::Millis,
+};
+
+/// The capability of workers that can run jobs. Others would treat a job as a frontend.
+pub const JOBS: &str = "jobs";
+
+/// Limits on jobs that have not ended.
+pub const MAX_ACTIVE_PER_ENVIRONMENT: usize = 200;
+pub const MAX_ACTIVE: usize = 2_000;
+
+/// Ended jobs that are kept for each timer, and for the one-off commands of each environment.
+pub const KEPT_PER_GROUP: usize = 100;
+/// Ended jobs that are kept in the cluster.
+pub const KEPT: usize = 2_000;
+
+/// Limit on the command, variables and labels of a job together.
+pub const MAX_SPEC_BYTES: usize = 16 * 1024;
+
+/// A job that has not started after this time fails.
+pub const START_DEADLINE: Millis = Millis::seconds(900);
+
+/// A job fails when its node has been lost for this time.
+pub const LOST_DEADLINE: Millis = Millis::seconds(600);
+
+/// What a job runs, and how.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct JobSpec {
+    pub environment: EnvironmentKey,
+    pub service: ServiceName,
+    /// A line is run like the command of a service. For words, see [`JobOptions::expand`].
+    pub command: Run,
+    pub origin: Origin,
+    pub options: JobOptions,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Origin {
+    /// `fleet run`.
+    Command {
+        /// No client is waiting for the output.
+        detached: bool,
+        terminal: Option<Terminal>,
+    },
+    Timer {
+        name: String,
+        /// `None` for `fleet timers run`.
+        scheduled: Option<Time>,
+        /// `TIMER_INDEX`.
+        index: u32,
+    },
+}
+
+/// The initial size of a pseudo-terminal.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Terminal {
+    pub rows: u32,
+    pub columns: u32,
+}
+
+/// How a job differs from a frontend of its service.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct JobOptions {
+    /// Added to the variables of the service.
+    pub variables: BTreeMap<String, String>,
+    /// Unset values are filled in from the service when the job is created.
+    pub requests: Resources,
+    pub limits: Resources,
+    /// Replaces the labels that the service requires of a node.
+    pub node_selector: Option<BTreeMap<String, String>>,
+    /// The only node that may run it.
+    pub node: Option<NodeId>,
+    /// Counts from the start.
+    pub timeout: Option<Millis>,
+    /// `${NAME}` in the words of the command is replaced, as for a service.
+    pub expand: bool,
+    /// ENTRYPOINT of the image does not precede the command.
+    pub skip_entrypoint: bool,
+    /// A worker without contact to control kills it, so it has ended once its node is lost.
+    pub singleton: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Job {
+    pub id: FrontendId,
+    pub spec: JobSpec,
+    /// Kept, with its build, until the job ends. It need not be loaded.
+    pub release: ReleaseId,
+    pub release_name: String,
+    pub user: Arc<str>,
+    pub created: Time,
+    pub node: Option<NodeId>,
+    /// When its worker was allowed to start it. From then on `node` does not change.
+    pub started: Option<Time>,
+    pub pid: Option<u32>,
+    /// Why it is being stopped.
+    pub stopping: Option<String>,
+    pub end: Option<End>,
+    /// Log index of the last change.
+    pub revision: u64,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct End {
+    pub at: Time,
+    /// Without output, which is in the logs.
+    pub exit: Option<Exit>,
+    /// Empty if the command exited by itself.
+    pub reason: String,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Status {
+    Pending,
+    Starting,
+    Running,
+    Stopping,
+    /// Its node is lost; it may still be running there.
+    Lost,
+    /// Exited by itself with status 0.
+    Complete,
+    Failed,
+}
+
+/// What happens to a job at a deadline.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Expiry {
+    /// Its worker stops it.
+    Stop(String),
+    /// It ends without a report from its worker.
+    Abandon(String),
+}
+
+impl Job {
+    /// Its name in `ps` and in the logs.
+    #[must_use]
+    pub fn name(&self) -> String {
+        format!("{}-{}", self.spec.service, self.id)
+    }
+
+    /// The name of the timer that created it.
+    #[must_use]
+    pub fn timer(&self) -> Option<&str> {
+        match &self.spec.origin {
+            Origin::Timer { name, .. } => Some(name),
+            Origin::Command { .. } => None,
+        }
+    }
+
+    #[must_use]
+    pub fn release_key(&self) -> LoadedKey {
+        LoadedKey {
+            environment: self.spec.environment.clone(),
+            release: self.release.clone(),
+        }
+    }
+
+    #[must_use]
+    pub fn build<'a>(&self, state: &'a State) -> Option<&'a Build> {
+        let release = state.releases.get(&self.release)?;
+        state.builds.get(release.build.as_ref()?)
+    }
+
+    /// The manifest with the variables of its release filled in.
+    #[must_use]
+    pub fn manifest(&self, state: &State) -> Option<Arc<Manifest>> {
+        if let Some(loaded) = state.loaded.get(&self.release_key()) {
+            return Some(loaded.manifest.clone());
+        }
+        let variables = &state.releases.get(&self.release)?.variables;
+        let manifest = self.build(state)?.manifest.interpolate(variables);
+        manifest.ok().map(Arc::new)
+    }
+
+    /// Whether it has not started, and has no node that responds.
+    #[must_use]
+    pub fn needs_node(&self, state: &State) -> bool {
+        let node = self.node.and_then(|node| state.nodes.get(&node));
+        self.status(state) == Status::Pending && node.is_none_or(|node| node.lease != Lease::Ready)
+    }
+
+    /// The earliest deadline of a job that has not ended.
+    pub(crate) fn deadline(&self, state: &State) -> Option<(Time, Expiry)> {
+        let mut deadlines = Vec::new();
+        let node = self.node.and_then(|node| state.nodes.get(&node));
+        if self.stopping.is_none() {
+            if self.started.is_none() {
+                let reason = format!("did not start within {START_DEADLINE}");
+                deadlines.push((self.created.plus(START_DEADLINE), Expiry::Abandon(reason)));
+            }
+            if let Some((started, timeout)) = self.started.zip(self.spec.options.timeout) {
+                let reason = format!("timed out after {timeout}");
+                deadlines.push((started.plus(timeout), Expiry::Stop(reason)));
+            }
+            if let Some(until) = node.and_then(|node| node.drain_until) {
+                let reason = "its node reached the deadline of a drain".to_owned();
+                deadlines.push((until, Expiry::Stop(reason)));
+            }
+        }
+        if let (None, Some(id)) = (self.started, self.spec.options.node)
+            && state
+                .nodes
+                .get(&id)
+                .is_none_or(|node| node.lease == Lease::Lost)
+        {
+            let reason = "did not start because its node is lost".to_owned();
+            deadlines.push((self.created, Expiry::Abandon(reason)));
+        }
+        if let Some((node, started)) = node.zip(self.started)
+            && node.lease == Lease::Lost
+        {
+            // A returning worker can report a job before its node is marked as ready.
+            let at = match self.spec.options.singleton {
+                true => node.lease_since.max(started.plus(LOST_AFTER)),
+                false => node.lease_since.max(started).plus(LOST_DEADLINE),
+            };
+            deadlines.push((
+                at,
+                Expiry::Abandon(format!("was lost with node {}", node.name)),
+            ));
+        }
+        deadlines.into_iter().min_by_key(|(at, _)| *at)
+    }
+
+    #[must_use]
+    pub fn status(&self, state: &State) -> Status {
+        let node = self.node.and_then(|node| state.nodes.get(&node));
+        match &self.end {
+            Some(end) if end.is_success() => Status::Complete,
+            Some(_) => Status::Failed,
+            None if self.started.is_none() => Status::Pending,
+            None if node.is_some_and(|node| node.lease == Lease::Lost) => Status::Lost,
+            None if self.stopping.is_some() => Status::Stopping,
+            None if self.pid.is_some() => Status::Running,
+            None => Status::Starting,
+        }
+    }
+
+    /// Jobs of one group share a limit on their history.
+    fn group(&self) -> (&EnvironmentKey, Option<&str>) {
+        (&self.spec.environment, self.timer())
+    }
+}
+
+impl End {
+    #[must_use]
+    pub fn is_success(&self) -> bool {
+        self.reason.is_empty() && self.exit.as_ref().is_some_and(|exit| exit.code == Some(0))
+    }
+}
+
+impl fmt::Display for End {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.exit {
+            Some(exit) if self.reason.is_empty() => exit.fmt(f),
+            _ => f.write_str(&self.reason),
+        }
+    }
+}
+
+/// All jobs. Ended ones are kept apart, so that the history adds no cost to planning.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Jobs {
+    active: OrdMap<FrontendId, Arc<Job>>,
+    ended: OrdMap<FrontendId, Arc<Job>>,
+}
+
+impl Jobs {
+    #[must_use]
+    pub fn get(&self, id: FrontendId) -> Option<&Job> {
+        let found = self.active.get(&id).or_else(|| self.ended.get(&id));
+        found.map(Arc::as_ref)
+    }
+
+    /// Jobs that have not ended, oldest first.
+    pub fn active(&self) -> impl Iterator<Item = &Job> {
+        self.active.values().map(Arc::as_ref)
+    }
+
+    /// Jobs that have ended, oldest first.
+    pub fn ended(&self) -> impl Iterator<Item = &Job> {
+        self.ended.values().map(Arc::as_ref)
+    }
+
+    pub fn all(&self) -> impl Iterator<Item = &Job> {
+        self.ended().chain(self.active())
+    }
+
+    pub fn active_on(&self, node: NodeId) -> impl Iterator<Item = &Job> {
+        self.active().filter(move |job| job.node == Some(node))
+    }
+
+    pub fn active_in<'a>(&'a self, key: &'a EnvironmentKey) -> impl Iterator<Item = &'a Job> {
+        self.active().filter(|job| job.spec.environment == *key)
+    }
+
+    /// Adds or replaces a job.
+    pub fn put(&mut self, job: Job) {
+        if job.end.is_some() {
+            self.active.remove(&job.id);
+            self.ended.insert(job.id, Arc::new(job));
+        } else {
+            self.active.insert(job.id, Arc::new(job));
+        }
+    }
+
+    /// Adds a job that has just ended, and keeps the history within its limits.
+    pub(crate) fn archive(&mut self, job: Job) {
+        if let Some(expired) = self.displaced_by(&job) {
+            self.ended.remove(&expired);
+        }
+        self.put(job);
+    }
+
+    /// In a full history the largest group loses a job, so frequent timers do not displace rare ones.
+    fn displaced_by(&self, job: &Job) -> Option<FrontendId> {
+        let members = |group| self.ended().filter(move |other| other.group() == group);
+        let group = if members(job.group()).count() >= KEPT_PER_GROUP {
+            job.group()
+        } else if self.ended.len() >= KEPT {
+            let mut sizes = BTreeMap::new();
+            for other in self.ended() {
+                *sizes.entry(other.group()).or_insert(0) += 1;
+            }
+            sizes.into_iter().max_by_key(|(_, size)| *size)?.0
+        } else {
+            return None;
+        };
+        Some(members(group).min_by_key(|other| other.revision)?.id)
+    }
+
+    pub(crate) fn remove_history(&mut self, key: &EnvironmentKey) {
+        for job in self.ended.clone().values() {
+            if job.spec.environment == *key {
+                self.ended.remove(&job.id);
+            }
+        }
+    }
+}

@@ -1,0 +1,50 @@
+//! Places pending jobs, oldest first, and enforces deadlines.
+
+use std::collections::BTreeSet;
+
+use super::{BATCH, Draft, placement::Tally};
+use crate::{
+    State,
+    command::{Command, JobCommand},
+    ids::NodeId,
+    report::{Reason, Waiting},
+};
+
+pub(super) fn plan(state: &State, full_disks: &BTreeSet<NodeId>, draft: &mut Draft) {
+    let (mut placed, mut expired) = (Vec::new(), Vec::new());
+    let mut tally = None;
+    for job in state.jobs.active() {
+        match job.deadline(state) {
+            Some((at, _)) if at <= draft.now => {
+                expired.push(job.id);
+                continue;
+            }
+            Some((at, _)) => draft.wake(at),
+            None => {}
+        }
+        if !job.needs_node(state) {
+            continue;
+        }
+        let tally = tally.get_or_insert_with(|| Tally::of(state, draft.now).avoiding(full_disks));
+        match tally.place_job(job) {
+            Ok(node) => placed.push((job.id, node)),
+            Err(refusals) => draft.waiting.push(Waiting {
+                environment: Some(job.spec.environment.clone()),
+                release: Some(job.release.clone()),
+                since: job.created,
+                reason: Reason::NoNodeForJob {
+                    job: job.name(),
+                    refusals,
+                },
+            }),
+        }
+    }
+    let expire = expired
+        .chunks(BATCH)
+        .map(|ids| JobCommand::Expire(ids.to_vec()));
+    let place = placed
+        .chunks(BATCH)
+        .map(|jobs| JobCommand::Place(jobs.to_vec()));
+    let commands = expire.chain(place).map(Box::new).map(Command::Job);
+    draft.commands.extend(commands);
+}

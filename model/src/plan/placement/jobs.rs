@@ -1,0 +1,100 @@
+//! Where a job goes. It passes the filters of its service, and two of its own.
+
+use std::{cmp::Reverse, collections::BTreeMap};
+
+use super::{Candidate, FILTERS, Tally, affinity, capacity::Requested};
+use crate::{
+    State, Time,
+    ids::NodeId,
+    image::Image,
+    job::{JOBS, Job},
+    manifest::Service,
+    node::Node,
+    report::Refusal,
+};
+
+struct Requirements<'a> {
+    job: &'a Job,
+    service: Option<Service>,
+    image: Option<&'a Image>,
+}
+
+impl<'a> Requirements<'a> {
+    fn of(state: &'a State, job: &'a Job) -> Self {
+        let name = &job.spec.service;
+        let manifest = job.manifest(state);
+        let mut service = manifest.and_then(|manifest| manifest.services.get(name).cloned());
+        if let (Some(service), Some(labels)) = (&mut service, &job.spec.options.node_selector) {
+            service.node_selector.clone_from(labels);
+        }
+        let image = job.build(state).and_then(|build| build.image_of(name));
+        Self {
+            job,
+            service,
+            image,
+        }
+    }
+
+    fn refusal(&self, node: &Node, room: (bool, bool), now: Time) -> Option<&'static str> {
+        if self.job.spec.options.node.is_some_and(|id| id != node.id) {
+            return Some("are not the node it must run on");
+        }
+        let candidate = Candidate {
+            node,
+            now,
+            service: self.service.as_ref(),
+            images: self.image.as_slice(),
+            room,
+            there: false,
+        };
+        match FILTERS.iter().find(|(admits, _)| !admits(&candidate)) {
+            Some((_, why)) => Some(why),
+            None => (!node.supports(JOBS)).then_some("need a newer fleetd to run jobs"),
+        }
+    }
+}
+
+/// Checks a planned placement again when it is applied.
+pub(crate) fn admits(state: &State, job: &Job, node: NodeId) -> bool {
+    state.nodes.get(&node).is_some_and(|node| {
+        let room = Requested::on(state, node.id).leaves_room(node, job.spec.options.requests);
+        Requirements::of(state, job)
+            .refusal(node, room, state.now)
+            .is_none()
+    })
+}
+
+impl Tally<'_> {
+    /// Chooses a node for a job and counts it there.
+    ///
+    /// # Errors
+    /// How many nodes each filter rejected, if none is left.
+    pub fn place_job(&mut self, job: &Job) -> Result<NodeId, Vec<Refusal>> {
+        let requirements = Requirements::of(self.state, job);
+        let request = job.spec.options.requests;
+        let mut refused = BTreeMap::new();
+        let mut candidates = Vec::new();
+        for node in &self.nodes {
+            match requirements.refusal(node, self.room(node, request), self.now) {
+                Some(why) => *refused.entry(why).or_insert(0) += 1,
+                None => candidates.push((
+                    self.full_disks.contains(&node.id),
+                    affinity(requirements.service.as_ref(), node),
+                    self.total.get(&node.id).copied(),
+                    node.id,
+                )),
+            }
+        }
+        let Some((.., node)) = candidates.into_iter().min() else {
+            let refusal = |(why, nodes)| Refusal { nodes, why };
+            let mut refusals: Vec<_> = refused.into_iter().map(refusal).collect();
+            refusals.sort_by_key(|refusal| Reverse(refusal.nodes));
+            return Err(refusals);
+        };
+        *self.total.entry(node).or_default() += 1;
+        if let Some(requested) = self.requested.get_mut() {
+            requested.entry(node).or_default().add(request);
+        }
+        Ok(node)
+    }
+}

@@ -1,0 +1,312 @@
+//! Jobs: placement, deadlines, failing nodes, and what is kept for them.
+
+use fleet_model::{
+    Command, Detail, Rejection,
+    command::{
+        Code, JobCommand, KEPT_RELEASES, NodeChange, Recovered, Report, VariableChange, Wishes,
+    },
+    frontend::{Exit, Phase},
+    ids::{FrontendId, NodeId},
+    job::{self, Job, JobOptions, JobSpec, Origin, Status},
+    manifest::Run,
+    node::{Capability, Facts},
+    time::Millis,
+};
+
+use crate::common::{Fleet, app, change, count, drain, environment, prod, removal, service};
+
+/// Nodes with one core each, and a service `task` without frontends.
+fn cluster(nodes: u64) -> Fleet {
+    let mut fleet = Fleet::of(nodes, &[("task", count(0, |_| {}))]);
+    for node in fleet.nodes() {
+        let facts = Facts {
+            cpu_millicores: 1000,
+            capabilities: vec![Capability {
+                name: job::JOBS.into(),
+                enforced: true,
+                detail: String::new(),
+            }],
+            ..Facts::default()
+        };
+        fleet.commit(Command::RecordFacts { node, facts });
+    }
+    fleet
+}
+
+fn submit(
+    fleet: &mut Fleet,
+    release: &str,
+    edit: impl FnOnce(&mut JobSpec),
+) -> Result<FrontendId, Rejection> {
+    let mut spec = Box::new(JobSpec {
+        environment: prod(),
+        service: service("task"),
+        command: Run::Shell("migrate --password s3cret".into()),
+        origin: Origin::Command {
+            detached: true,
+            terminal: None,
+        },
+        options: JobOptions::default(),
+    });
+    edit(&mut spec);
+    let release = release.to_owned();
+    let command = Command::Job(Box::new(JobCommand::Run { spec, release }));
+    let Detail::Placed(ids) = fleet.checked.commit(fleet.now, command)?.detail else {
+        panic!("no id");
+    };
+    fleet.look();
+    Ok(ids[0])
+}
+
+fn start(fleet: &mut Fleet, edit: impl FnOnce(&mut JobSpec)) -> FrontendId {
+    let id = submit(fleet, "active", edit).unwrap();
+    report(fleet, id, Phase::Starting, None);
+    report(fleet, id, Phase::Healthy, None);
+    id
+}
+
+fn report(fleet: &mut Fleet, id: FrontendId, phase: Phase, code: Option<i32>) {
+    fleet.commit(observe(get(fleet, id).node.unwrap(), id, phase, code));
+    fleet.look();
+}
+
+fn observe(node: NodeId, frontend: FrontendId, phase: Phase, code: Option<i32>) -> Command {
+    let reports = vec![Report {
+        frontend,
+        phase,
+        address: None,
+        pid: (phase == Phase::Healthy).then_some(7),
+        reason: String::new(),
+        exit: code.map(|_| Exit {
+            code,
+            signal: None,
+            out_of_memory: false,
+            output: vec!["s3cret".into()],
+        }),
+    }];
+    Command::Observe { node, reports }
+}
+
+fn get(fleet: &Fleet, id: FrontendId) -> &Job {
+    fleet.checked.state.jobs.get(id).unwrap()
+}
+
+fn status(fleet: &Fleet, id: FrontendId) -> Status {
+    get(fleet, id).status(&fleet.checked.state)
+}
+
+fn skip(fleet: &mut Fleet, time: Millis) {
+    fleet.now = fleet.now.plus(time);
+    fleet.look();
+}
+
+fn refusal(fleet: &mut Fleet, command: Command) -> Code {
+    fleet.checked.commit(fleet.now, command).unwrap_err().code
+}
+
+#[test]
+fn jobs_wait_for_capacity_and_record_their_exit_status() {
+    let mut fleet = cluster(1);
+    let large = |spec: &mut JobSpec| spec.options.requests.cpu_millicores = Some(600);
+    let first = start(&mut fleet, large);
+    let second = submit(&mut fleet, "active", large).unwrap();
+    let plan = fleet.checked.settle(&fleet.load, fleet.now);
+    assert_eq!(
+        plan.waiting[0].reason.to_string(),
+        "no node can take job task-2: 1 have not the cpu it requests"
+    );
+    let overbook = Command::Job(Box::new(JobCommand::Place(vec![(second, fleet.node(1))])));
+    assert_eq!(refusal(&mut fleet, overbook), Code::Stale);
+    report(&mut fleet, first, Phase::Failed, Some(0));
+    report(&mut fleet, second, Phase::Starting, None);
+    report(&mut fleet, second, Phase::Failed, Some(3));
+    assert_eq!(status(&fleet, first), Status::Complete);
+    assert_eq!(status(&fleet, second), Status::Failed);
+    assert_eq!(fleet.said("job task-2 exited with status 3"), 1);
+    assert_eq!(fleet.said("s3cret"), 0);
+}
+
+#[test]
+fn an_old_worker_gets_no_jobs() {
+    let mut fleet = Fleet::of(1, &[("task", count(0, |_| {}))]);
+    let id = submit(&mut fleet, "active", |_| {}).unwrap();
+    assert_eq!(get(&fleet, id).node, None);
+    skip(&mut fleet, job::START_DEADLINE);
+    assert_eq!(fleet.said("did not start within 15 min"), 1);
+}
+
+#[test]
+fn a_job_moves_only_before_it_may_start() {
+    let mut fleet = cluster(2);
+    fleet.silence(1);
+    let id = submit(&mut fleet, "active", |_| {}).unwrap();
+    assert_eq!(get(&fleet, id).node, Some(fleet.node(1)));
+    fleet.pass(5);
+    fleet.back(1);
+    fleet.commit(observe(fleet.node(1), id, Phase::Starting, None));
+    assert_eq!(status(&fleet, id), Status::Pending);
+    report(&mut fleet, id, Phase::Starting, None);
+    fleet.silence(2);
+    fleet.pass(30);
+    assert_eq!(status(&fleet, id), Status::Lost);
+    assert_eq!(get(&fleet, id).node, Some(fleet.node(2)));
+    skip(&mut fleet, job::LOST_DEADLINE);
+    assert_eq!(fleet.said("was lost with node n2"), 1);
+}
+
+#[test]
+fn only_a_singleton_ends_when_its_node_is_lost_briefly() {
+    let mut fleet = cluster(1);
+    let plain = start(&mut fleet, |_| {});
+    let singleton = start(&mut fleet, |spec| spec.options.singleton = true);
+    fleet.silence(1);
+    fleet.pass(14);
+    assert_eq!(status(&fleet, singleton), Status::Running);
+    fleet.pass(10);
+    fleet.back(1);
+    fleet.pass(1);
+    assert_eq!(status(&fleet, singleton), Status::Failed);
+    assert_eq!(status(&fleet, plain), Status::Running);
+}
+
+#[test]
+fn a_timeout_ignores_clock_steps_and_is_a_failure() {
+    let mut fleet = cluster(1);
+    let id = start(&mut fleet, |spec| {
+        spec.options.timeout = Some(Millis::seconds(5))
+    });
+    let to = fleet.now.plus(Millis::seconds(86_400));
+    fleet.commit(Command::SetClock { to });
+    fleet.now = to;
+    fleet.pass(4);
+    assert_eq!(status(&fleet, id), Status::Running);
+    fleet.pass(1);
+    assert_eq!(status(&fleet, id), Status::Stopping);
+    report(&mut fleet, id, Phase::Stopped, Some(0));
+    assert_eq!(status(&fleet, id), Status::Failed);
+    assert_eq!(fleet.said("was stopped: timed out after 5 s"), 1);
+}
+
+#[test]
+fn a_drain_waits_for_jobs_until_its_deadline() {
+    let mut fleet = cluster(3);
+    let id = start(&mut fleet, |_| {});
+    let node = fleet.node(1);
+    fleet.commit(drain(node, true));
+    fleet.pass(5);
+    assert_eq!(
+        fleet.left(1),
+        ["task-1 of shop/prod is a job and runs until it ends"]
+    );
+    assert_eq!(refusal(&mut fleet, removal(node)), Code::InUse);
+    let deadline = Some(Millis::seconds(2));
+    fleet.commit(change(node, NodeChange::Drain { deadline }));
+    fleet.pass(2);
+    assert_eq!(status(&fleet, id), Status::Stopping);
+    assert_eq!(fleet.said("n1 is drained"), 0);
+    report(&mut fleet, id, Phase::Stopped, None);
+    assert_eq!(fleet.said("n1 is drained"), 1);
+}
+
+#[test]
+fn a_recovery_starts_no_job_again() {
+    let mut fleet = cluster(3);
+    let (kept, removed) = (start(&mut fleet, |_| {}), start(&mut fleet, |_| {}));
+    let pending = submit(&mut fleet, "active", |_| {}).unwrap();
+    fleet.commit(Command::RecoverCluster(Recovered {
+        generation: 1,
+        survivor: fleet.node(1),
+    }));
+    assert_eq!(
+        [kept, removed, pending].map(|id| status(&fleet, id)),
+        [Status::Running, Status::Failed, Status::Failed]
+    );
+}
+
+#[test]
+fn a_job_keeps_its_release_build_and_environment() {
+    let mut fleet = cluster(1);
+    let qa = environment("shop/qa");
+    fleet.commit(Command::CreateEnvironment {
+        app: app("shop"),
+        name: "qa".into(),
+        wishes: Wishes::default(),
+    });
+    fleet.build("bbbb222", &[("task", count(0, |_| {}))]);
+    let reference = || "bbbb222".to_owned();
+    fleet.commit(Command::Load {
+        environment: qa.clone(),
+        reference: reference(),
+    });
+    fleet.commit(Command::Unload {
+        environment: qa.clone(),
+        reference: reference(),
+    });
+    fleet.look();
+    assert_eq!(fleet.checked.state.loaded_in(&qa).count(), 0);
+    let id = submit(&mut fleet, "bbbb222", |spec| spec.environment = qa.clone()).unwrap();
+    report(&mut fleet, id, Phase::Starting, None);
+    for number in 0..=KEPT_RELEASES {
+        fleet.pass(1);
+        let change = VariableChange {
+            set: [("N".into(), number.to_string().into())].into(),
+            ..VariableChange::default()
+        };
+        fleet.commit(Command::SetVariables {
+            environment: qa.clone(),
+            change,
+        });
+    }
+    assert!(get(&fleet, id).manifest(&fleet.checked.state).is_some());
+    let destroy = Command::DestroyBuild {
+        app: app("shop"),
+        reference: reference(),
+    };
+    assert_eq!(refusal(&mut fleet, destroy), Code::InUse);
+    fleet.commit(Command::DestroyEnvironment {
+        environment: qa.clone(),
+    });
+    fleet.look();
+    assert_eq!(status(&fleet, id), Status::Stopping);
+    report(&mut fleet, id, Phase::Stopped, None);
+    assert!(!fleet.checked.state.environments.contains_key(&qa));
+    assert_eq!(fleet.checked.state.jobs.all().count(), 0);
+}
+
+#[test]
+fn a_frequent_timer_displaces_only_its_own_history() {
+    let mut fleet = cluster(1);
+    let one_off = start(&mut fleet, |_| {});
+    report(&mut fleet, one_off, Phase::Failed, Some(0));
+    let origin = Origin::Timer {
+        name: "often".into(),
+        scheduled: None,
+        index: 0,
+    };
+    for _ in 0..job::KEPT_PER_GROUP + 3 {
+        let id = start(&mut fleet, |spec| spec.origin = origin.clone());
+        report(&mut fleet, id, Phase::Failed, Some(0));
+    }
+    let kept: Vec<_> = fleet.checked.state.jobs.all().map(|job| job.id.0).collect();
+    assert_eq!(kept.len(), job::KEPT_PER_GROUP + 1);
+    assert_eq!(kept[..2], [1, 5]);
+    assert_eq!(fleet.said("often"), 0);
+}
+
+#[test]
+fn invalid_and_surplus_jobs_are_refused() {
+    let mut fleet = cluster(1);
+    for line in [" ", "a\0b", &"x".repeat(job::MAX_SPEC_BYTES)] {
+        let result = submit(&mut fleet, "active", |spec| {
+            spec.command = Run::Shell(line.into())
+        });
+        assert_eq!(result.unwrap_err().code, Code::InvalidValue);
+    }
+    let result = submit(&mut fleet, "active", |spec| spec.service = service("tsak"));
+    assert_eq!(result.unwrap_err().code, Code::UnknownService);
+    for _ in 0..job::MAX_ACTIVE_PER_ENVIRONMENT {
+        submit(&mut fleet, "active", |_| {}).unwrap();
+    }
+    let result = submit(&mut fleet, "active", |_| {});
+    assert_eq!(result.unwrap_err().code, Code::LimitReached);
+}

@@ -1,0 +1,78 @@
+//! The assignment of a job: that of its service, without port, checks and hooks.
+
+use fleet_images::ImageConfig;
+use fleet_model::{
+    State,
+    job::{Job, Origin, Terminal},
+};
+use fleet_proto::{
+    internal::{AssignedJob, Assignment, assignment::Desired},
+    v1::TerminalSize,
+};
+
+use super::{Instruction, command, limits, of_service};
+
+pub(super) fn instruction(job: &Job) -> Instruction {
+    match (&job.stopping, job.started) {
+        (Some(_), _) => Instruction::Stop,
+        (None, Some(_)) => Instruction::Run,
+        (None, None) => Instruction::Prepare,
+    }
+}
+
+pub(super) fn assignment(state: &State, job: &Job) -> Option<Assignment> {
+    let (spec, key) = (&job.spec, job.release_key());
+    let (build, manifest) = (job.build(state)?, job.manifest(state)?);
+    let variables = &state.releases.get(&job.release)?.variables;
+    let mut base = of_service(state, &key, build, &manifest, variables, &spec.service)?;
+    // As in the command of a service, `${NAME}` counts as a declaration.
+    for name in spec.command.names() {
+        if let Some(value) = variables.get(name) {
+            base.variables.insert(name.to_owned(), value.to_string());
+        }
+    }
+    base.variables.extend(spec.options.variables.clone());
+    let (attached, terminal) = match spec.origin {
+        Origin::Command { detached, terminal } => (!detached, terminal),
+        Origin::Timer { index, .. } => {
+            base.variables
+                .insert("TIMER_INDEX".to_owned(), index.to_string());
+            (false, None)
+        }
+    };
+    if spec.options.skip_entrypoint
+        && let Some(image) = &mut base.image
+        && let Ok(mut config) = ImageConfig::parse(image.config.as_bytes())
+    {
+        config.entrypoint.clear();
+        image.config = config.to_json();
+    }
+    let desired = match instruction(job) {
+        Instruction::Prepare | Instruction::Run => Desired::Run,
+        Instruction::Stop => Desired::Stop,
+    };
+    Some(Assignment {
+        frontend_id: job.id.0,
+        release_name: job.release_name.clone(),
+        desired: desired.into(),
+        command: Some(command(&spec.command)),
+        limits: Some(limits(spec.options.limits)),
+        singleton: spec.options.singleton,
+        job: Some(AssignedJob {
+            may_start: job.started.is_some(),
+            literal: !spec.options.expand,
+            attached,
+            terminal: terminal.map(|Terminal { rows, columns }| TerminalSize { rows, columns }),
+        }),
+        wants_port: false,
+        manifest_port: 0,
+        health: None,
+        liveness: None,
+        startup: None,
+        init_step: None,
+        init_image: None,
+        post_start: None,
+        pre_stop: None,
+        ..base
+    })
+}

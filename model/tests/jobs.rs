@@ -211,6 +211,11 @@ fn a_drain_waits_for_jobs_until_its_deadline() {
 #[test]
 fn a_recovery_starts_no_job_again() {
     let mut fleet = cluster(3);
+    fleet.commit(Command::InitCluster {
+        id: "c1".into(),
+        name: "demo".into(),
+        domain: "localhost".into(),
+    });
     let (kept, removed) = (start(&mut fleet, |_| {}), start(&mut fleet, |_| {}));
     let pending = submit(&mut fleet, "active", |_| {}).unwrap();
     fleet.commit(Command::RecoverCluster(Recovered {

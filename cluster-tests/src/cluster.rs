@@ -474,6 +474,12 @@ impl Cluster {
                 from,
                 target.join(format!("{}.log", node.name)),
             ));
+            let mut copy = std::process::Command::new("cp");
+            copy.arg("-rT").arg(node.dir.join("logs/apps"));
+            drop(
+                copy.arg(target.join(format!("{}-apps", node.name)))
+                    .output(),
+            );
             let processes = std::fs::read_dir(node.dir.join("logs"));
             for process in processes.into_iter().flatten().flatten() {
                 let what = process.file_name();

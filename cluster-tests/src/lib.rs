@@ -23,6 +23,7 @@ pub mod images;
 pub mod images_bench;
 pub mod ingress_bench;
 pub mod lives;
+pub mod logs_bench;
 pub mod netns;
 pub mod node;
 pub mod planning;

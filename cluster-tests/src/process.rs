@@ -23,6 +23,7 @@ pub enum Role {
     Holder,
     Control,
     Ingress,
+    LogWriter,
     /// Anything else that runs from or for the node's directory. For a container it is the keeper.
     Frontend,
 }
@@ -265,6 +266,7 @@ fn role_of(argv: &[String]) -> Role {
     }
     let subcommand = argv.iter().skip(1).find_map(|word| match word.as_str() {
         "hold" => Some(Role::Holder),
+        "log-writer" => Some(Role::LogWriter),
         "control" => Some(Role::Control),
         "ingress" => Some(Role::Ingress),
         _ => None,

@@ -49,6 +49,7 @@ pub(crate) use self::spawn::session;
 pub use self::{
     capabilities::{Capabilities, Cgroups, Rung, Verdict},
     client::{Client, Error, Refusal, Version},
+    logs::{LOG_WRITER, read_labels, run_log_writer, write_labels},
     server::RunError,
     spec::{
         EventKind, Exit, ExitStatus, InvalidProcessId, Landlock, Limits, Phase, PortRedirect,

@@ -22,11 +22,21 @@ fn main() -> ExitCode {
     {
         return status;
     }
+    if let [_, command, dir] = &std::env::args_os().collect::<Vec<_>>()[..]
+        && command == holder::LOG_WRITER
+    {
+        telemetry::init();
+        return exit_code(holder::run_log_writer(dir.as_ref()).context("the log writer failed"));
+    }
     version::set(VERSION);
     let matches = Run::command().version(VERSION).get_matches();
     let run = Run::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     telemetry::init();
-    match dispatch(run) {
+    exit_code(dispatch(run))
+}
+
+fn exit_code(result: anyhow::Result<()>) -> ExitCode {
+    match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             tracing::error!("{error:#}");

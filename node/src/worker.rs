@@ -17,6 +17,7 @@ pub mod exec;
 mod hands;
 mod launch;
 mod ledger;
+mod logs;
 mod machine;
 mod order;
 mod probe;
@@ -38,6 +39,7 @@ use tonic::service::Routes;
 use self::artefacts::{Artefacts, Holders, Layers};
 use self::builds::Builds;
 use self::ledger::Ledger;
+use self::logs::Logs;
 use self::machine::Machine;
 use self::runtime::process::ProcessRuntime;
 use self::runtime::workshop::Workshop;
@@ -69,10 +71,15 @@ pub async fn run_processes(
         fleetd,
     };
     let runtime = ProcessRuntime::new(holder.clone(), data_dir, uids, containers.clone()).await?;
+    logs::adopt(node.paths().logs(), &ledger(node), holder).await?;
     let rungs = runtime.capabilities().rungs();
     let scratch = node.paths().worker().join("probe");
     let capabilities = capabilities::watch(rungs, containers, scratch).await;
     run(node, Arc::new(runtime), capabilities, refused).await
+}
+
+fn ledger(node: &config::Node) -> Ledger {
+    Ledger::at(node.paths().worker().join("ledger.pb"))
 }
 
 /// Runs the worker until it is dropped; frontends outlive it.
@@ -96,7 +103,13 @@ pub async fn run<R: Runtime + Workshop>(
     let layers = Layers::cache(root.join("layers"), holders.clone())
         .context("failed opening the image layers of the worker")?;
     let artefacts = Artefacts::open(cache, holders)?;
-    let machine = Arc::new(Machine::new(runtime.clone(), artefacts, layers));
+    let machine = Arc::new(Machine::new(
+        runtime.clone(),
+        artefacts,
+        layers,
+        node.paths().logs(),
+    ));
+    let logs = Logs::new(&node.paths().logs());
 
     let boot_id = std::fs::read_to_string("/proc/sys/kernel/random/boot_id")
         .context("failed reading the boot id of the kernel")?;
@@ -110,15 +123,12 @@ pub async fn run<R: Runtime + Workshop>(
         host: host.clone(),
         ports: node.settings.frontend_ports,
     };
-    let (supervisor, ended) = Supervisor::start(
-        premises,
-        Ledger::at(root.join("ledger.pb")),
-        machine.clone(),
-    )
-    .await?;
+    let (supervisor, ended) = Supervisor::start(premises, ledger(node), machine.clone()).await?;
 
     let exec = exec::service::server(runtime.clone(), machine, supervisor.clone());
-    let routes = Routes::default().add_service(exec);
+    let routes = Routes::default()
+        .add_service(exec)
+        .add_service(wire::node_logs_server::NodeLogsServer::new(logs.clone()));
 
     let session = Session {
         introduction: Introduction {
@@ -146,6 +156,7 @@ pub async fn run<R: Runtime + Workshop>(
     tokio::select! {
         () = session.run() => Ok(()),
         ended = tunnels::serve(node, routes) => ended.context("the worker's server failed"),
+        () = logs.prune_periodically() => Ok(()),
         ended = ended => ended.context("the supervisor of frontends panicked"),
     }
 }

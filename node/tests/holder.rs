@@ -14,6 +14,8 @@ mod harness;
 mod limits;
 #[path = "holder/listeners.rs"]
 mod listeners;
+#[path = "holder/log_store.rs"]
+mod log_store;
 #[path = "holder/output.rs"]
 mod output;
 #[path = "holder/port_redirect.rs"]

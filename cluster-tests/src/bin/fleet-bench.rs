@@ -5,6 +5,7 @@
 //! and `./dev bench ingress [WORD]` what requests of all kinds cost, beside haproxy and nginx; with a
 //! word only the rows whose name contains it. `./dev bench images [WORD]` measures container images.
 //! `./dev bench commits [ROW]` compares the cost of a commit with etcd.
+//! `./dev bench logs [LINES]` compares the cost of storing output with journald and a JSON file.
 //!
 //! Wall time means little on a shared machine, so the figure is processor time of the proxy per
 //! request, all proxies in front of the same frontends, in legs that alternate (A B B A). What has no
@@ -27,8 +28,8 @@ use fleet_cluster_tests::cluster::Cluster;
 use fleet_cluster_tests::process::{self, Process, Role};
 use fleet_cluster_tests::programs::installed;
 use fleet_cluster_tests::{
-    binaries, commits_bench, failover, images, images_bench, ingress_bench, netns, planning, wait,
-    workload,
+    binaries, commits_bench, failover, images, images_bench, ingress_bench, logs_bench, netns,
+    planning, wait, workload,
 };
 use fleet_proto::v1;
 use fleet_sim::campaign::{self, Campaign};
@@ -55,6 +56,7 @@ async fn main() -> Result<()> {
         Some("autoscale") => return autoscale(),
         Some("ingress") => return ingress().await,
         Some("images") => return container_images().await,
+        Some("logs") => return logs().await,
         _ => {}
     }
     let cluster = Cluster::start(3).await?;
@@ -64,6 +66,29 @@ async fn main() -> Result<()> {
     commands(&cluster).await?;
     cluster.end()?;
     plans()
+}
+
+async fn logs() -> Result<()> {
+    let lines = match std::env::args().nth(2) {
+        Some(number) => number.parse().context("the number of lines")?,
+        None => 1_000_000,
+    };
+    println!("logs: {lines} lines of 200 bytes, 50,000 per second; figures per million lines");
+    println!(
+        "  {:<18} {:>14} {:>10} {:>10}",
+        "", "collector CPU", "app CPU", "disk"
+    );
+    let scale = 1e6 / f64::from(lines);
+    logs_bench::run(lines, |name, cost| match cost {
+        Some(cost) => println!(
+            "  {name:<18} {:>12.2} s {:>8.2} s {:>7.0} MB",
+            cost.collector.as_secs_f64() * scale,
+            cost.app.as_secs_f64() * scale,
+            cost.disk_bytes as f64 * scale / 1e6,
+        ),
+        None => println!("  {name:<18} SKIPPED: needs root and the systemd package"),
+    })
+    .await
 }
 
 /// Growth is what matters: ten times the frontends, how many times the instructions?

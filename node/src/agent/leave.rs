@@ -104,6 +104,11 @@ fn forget(paths: &Paths, generation: u64) -> Result<(), ChangeError> {
     for directory in logs.chain([paths.blobs(), paths.worker(), paths.trust()]) {
         remove(&directory, |path| std::fs::remove_dir_all(path))?;
     }
+    // Not fatal: the log writer may still be adding the last lines of the frontends.
+    let store = fleet_logs::Store::new(&paths.logs());
+    if let Err(error) = remove(store.root(), |path| std::fs::remove_dir_all(path)) {
+        tracing::warn!(%error, "logs of apps are left");
+    }
     let files = [
         paths.route_table(),
         paths.first_start(),

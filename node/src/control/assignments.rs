@@ -118,9 +118,11 @@ fn of_service(
     let service = manifest.services.get(name)?;
     let image = build.image_of(name);
     let assigned = |image| assigned_image(state, build, image);
+    let environment = state.environments.get(&key.environment);
     Some(Assignment {
         app: key.environment.app.to_string(),
         environment: key.environment.name.to_string(),
+        environment_created_unix_ms: environment.map_or(0, |environment| environment.created.0),
         release_id: key.release.to_string(),
         service: name.to_string(),
         artefact: Some(artefact(state, &build.digest, build.size, &build.holders)),

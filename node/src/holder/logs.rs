@@ -1,32 +1,29 @@
-//! What processes print: read from their FIFOs, cut into lines, kept in two bounded files.
+//! The output of a process, cut into lines.
 //!
-//! `current` is written; when it is full it becomes `previous`, and what was `previous` is gone.
-//! Every line begins with its time and stream, so that nothing a process prints can pass for a
-//! line of another. The bytes of a line are stored raw; whoever shows them escapes them.
-//!
-//! Nothing here waits for a process, and a full or failing disk loses lines, which is counted and
-//! said, rather than stopping the loop.
+//! Lines of frontends and jobs have [`labels`] and go to the log store through the [`writer`]
+//! process. Those of control, ingress and build steps go to text [`files`]. Both keep the bytes
+//! unchanged, so they must be escaped for display.
 
+mod files;
+mod labels;
+mod sender;
 mod tail;
+mod writer;
 
-use std::{
-    collections::VecDeque,
-    fs::{self, File},
-    io::{self, Write as _},
-    os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _},
-    path::{Path, PathBuf},
-    time::SystemTime,
+use std::{collections::VecDeque, io, path::Path};
+
+use fleet_logs::{Queue, Record, Splitter, micros};
+
+use self::files::Files;
+pub use self::{
+    labels::{read_labels, write_labels},
+    writer::{LOG_WRITER, run_log_writer},
 };
-
-pub(super) use tail::tail;
-
-use super::clock;
+pub(super) use self::{sender::Sender, tail::tail};
+use super::clock::Now;
 
 /// Size at which a log file is rotated.
 pub(super) const FILE_LIMIT: u64 = 4 << 20;
-
-/// A longer line is cut into several, so that one without end takes no memory.
-const LINE_LIMIT: usize = 16 << 10;
 
 /// Lines kept for the report of an exit.
 pub(super) const LAST_LINES: usize = 20;
@@ -40,77 +37,69 @@ pub(super) enum Stream {
     Err,
 }
 
-impl Stream {
-    fn name(self) -> &'static str {
-        match self {
-            Self::Out => "out",
-            Self::Err => "err",
-        }
-    }
-}
-
 /// The log of one process.
 pub(super) struct Log {
-    dir: PathBuf,
-    limit: u64,
-    file: Option<(File, u64)>,
-    /// Beginnings of lines whose end has not come yet.
-    partial: [Vec<u8>; 2],
+    target: Target,
+    splitters: [Splitter; 2],
     last: VecDeque<Vec<u8>>,
-    lost: u64,
+}
+
+enum Target {
+    Store { source: String },
+    Files(Files),
 }
 
 impl Log {
-    /// Continues the log in `dir`, which is created. The last lines are those already there.
+    /// Continues the log in `dir`. The last lines are those in its text files.
     pub(super) fn open(dir: &Path, limit: u64) -> io::Result<Self> {
-        fs::DirBuilder::new()
-            .recursive(true)
-            .mode(0o700)
-            .create(dir)?;
-        let last = tail(dir, LAST_LINES)?
-            .iter()
-            .map(|line| shortened(text_of(line)))
-            .collect();
-        let mut log = Self {
-            dir: dir.to_owned(),
-            limit,
-            file: None,
-            partial: [Vec::new(), Vec::new()],
-            last,
-            lost: 0,
+        let target = match read_labels(dir) {
+            Some(source) => Target::Store { source },
+            None => Target::Files(Files::open(dir, limit)?),
         };
-        log.reopen()?;
-        Ok(log)
+        let last = tail(dir, LAST_LINES)?;
+        Ok(Self {
+            target,
+            splitters: Default::default(),
+            last: last.iter().map(|line| shortened(text_of(line))).collect(),
+        })
+    }
+
+    pub(super) fn is_labelled(&self) -> bool {
+        matches!(self.target, Target::Store { .. })
     }
 
     /// Takes what a process printed.
-    pub(super) fn take(&mut self, stream: Stream, mut bytes: &[u8], now: SystemTime) {
-        let time = clock::rfc3339(now);
-        let mut partial = std::mem::take(&mut self.partial[stream as usize]);
-        let mut lines = Vec::with_capacity(bytes.len() + 256);
-        while !bytes.is_empty() {
-            let room = LINE_LIMIT - partial.len();
-            let end = bytes.iter().take(room).position(|byte| *byte == b'\n');
-            let (piece, rest) = match end {
-                Some(end) => (&bytes[..end], &bytes[end + 1..]),
-                None => bytes.split_at(bytes.len().min(room)),
-            };
-            partial.extend_from_slice(piece);
-            bytes = rest;
-            if end.is_some() || partial.len() == LINE_LIMIT {
-                self.line(stream, &time, &partial, &mut lines);
-                partial.clear();
-            }
+    pub(super) fn take(&mut self, stream: Stream, bytes: &[u8], now: Now, queue: &mut Queue) {
+        if let Target::Files(files) = &self.target
+            && let Some(source) = read_labels(&files.dir)
+        {
+            self.target = Target::Store { source };
         }
-        self.partial[stream as usize] = partial;
-        self.write(&lines);
+        self.splitters[stream as usize].push(bytes, |text| {
+            remember(&mut self.last, text);
+            match &mut self.target {
+                Target::Files(files) => files.push(stream, text, now.wall),
+                Target::Store { source } => {
+                    let record = Record {
+                        time_us: micros(now.wall),
+                        stream: match stream {
+                            Stream::Out => fleet_logs::Stream::Out,
+                            Stream::Err => fleet_logs::Stream::Err,
+                        },
+                        source,
+                        text,
+                    };
+                    queue.push(&record, now.mono);
+                }
+            }
+        });
     }
 
     /// Ends lines that were begun: their process is gone.
-    pub(super) fn end(&mut self, now: SystemTime) {
+    pub(super) fn end(&mut self, now: Now, queue: &mut Queue) {
         for stream in [Stream::Out, Stream::Err] {
-            if !self.partial[stream as usize].is_empty() {
-                self.take(stream, b"\n", now);
+            if self.splitters[stream as usize].has_partial_line() {
+                self.take(stream, b"\n", now, queue);
             }
         }
     }
@@ -122,76 +111,15 @@ impl Log {
             .map(|line| super::convert::text(line))
             .collect()
     }
+}
 
-    fn line(&mut self, stream: Stream, time: &str, text: &[u8], lines: &mut Vec<u8>) {
-        for part in [
-            time.as_bytes(),
-            b" ",
-            stream.name().as_bytes(),
-            b" ",
-            text,
-            b"\n",
-        ] {
-            lines.extend_from_slice(part);
-        }
-        if self.last.len() == LAST_LINES {
-            self.last.pop_front();
-        }
-        self.last.push_back(shortened(text));
-    }
-
-    fn write(&mut self, lines: &[u8]) {
-        if lines.is_empty() {
-            return;
-        }
-        if self.lost > 0 {
-            let note = format!(
-                "{} err fleet: {} lines were lost\n",
-                clock::rfc3339(SystemTime::now()),
-                self.lost
-            );
-            if self.append(note.as_bytes()).is_ok() {
-                self.lost = 0;
-            }
-        }
-        if self.append(lines).is_err() {
-            self.lost += lines.iter().filter(|byte| **byte == b'\n').count() as u64;
-            // The next write tries again with a fresh descriptor.
-            self.file = None;
-        }
-    }
-
-    fn append(&mut self, lines: &[u8]) -> io::Result<()> {
-        if self
-            .file
-            .as_ref()
-            .is_some_and(|(_, size)| *size > 0 && size + lines.len() as u64 > self.limit)
-        {
-            self.file = None;
-            fs::rename(self.dir.join("current"), self.dir.join("previous"))?;
-        }
-        if self.file.is_none() {
-            self.reopen()?;
-        }
-        let Some((file, size)) = &mut self.file else {
-            return Ok(());
-        };
-        file.write_all(lines)?;
-        *size += lines.len() as u64;
-        Ok(())
-    }
-
-    fn reopen(&mut self) -> io::Result<()> {
-        let path = self.dir.join("current");
-        let file = File::options()
-            .create(true)
-            .append(true)
-            .mode(0o600)
-            .open(path)?;
-        let size = file.metadata()?.len();
-        self.file = Some((file, size));
-        Ok(())
-    }
+fn remember(last: &mut VecDeque<Vec<u8>>, text: &[u8]) {
+    let newest: Vec<_> = text
+        .rsplit(|byte| *byte == b'\n')
+        .take(LAST_LINES)
+        .collect();
+    last.extend(newest.into_iter().rev().map(shortened));
+    last.drain(..last.len().saturating_sub(LAST_LINES));
 }
 
 fn shortened(text: &[u8]) -> Vec<u8> {
@@ -208,7 +136,16 @@ mod tests {
     #![allow(clippy::unwrap_used)]
     use std::time::UNIX_EPOCH;
 
+    use fleet_logs::MAX_LINE;
+
     use super::*;
+
+    fn epoch() -> Now {
+        Now {
+            wall: UNIX_EPOCH,
+            ..Now::read()
+        }
+    }
 
     fn texts(dir: &Path, n: usize) -> Vec<String> {
         tail(dir, n)
@@ -222,10 +159,10 @@ mod tests {
     fn lines_are_joined_across_reads_and_marked() {
         let dir = tempfile::tempdir().unwrap();
         let mut log = Log::open(dir.path(), FILE_LIMIT).unwrap();
-        log.take(Stream::Out, b"one\ntw", UNIX_EPOCH);
-        log.take(Stream::Err, b"bad\n", UNIX_EPOCH);
-        log.take(Stream::Out, b"o\n\nend", UNIX_EPOCH);
-        log.end(UNIX_EPOCH);
+        log.take(Stream::Out, b"one\ntw", epoch(), &mut Queue::default());
+        log.take(Stream::Err, b"bad\n", epoch(), &mut Queue::default());
+        log.take(Stream::Out, b"o\n\nend", epoch(), &mut Queue::default());
+        log.end(epoch(), &mut Queue::default());
         let want = ["out one", "err bad", "out two", "out ", "out end"];
         let want: Vec<String> = want
             .iter()
@@ -240,20 +177,20 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let mut log = Log::open(dir.path(), FILE_LIMIT).unwrap();
         for _ in 0..5 {
-            log.take(Stream::Out, &vec![b'x'; 10 << 10], UNIX_EPOCH);
-            assert!(log.partial[0].len() < LINE_LIMIT);
+            log.take(
+                Stream::Out,
+                &vec![b'x'; 10 << 10],
+                epoch(),
+                &mut Queue::default(),
+            );
         }
-        log.end(UNIX_EPOCH);
+        assert_eq!(log.last_lines().len(), 3);
+        log.end(epoch(), &mut Queue::default());
         let lines = tail(dir.path(), 10).unwrap();
         let lengths: Vec<usize> = lines.iter().map(|line| text_of(line).len()).collect();
         assert_eq!(
             lengths,
-            [
-                LINE_LIMIT,
-                LINE_LIMIT,
-                LINE_LIMIT,
-                (50 << 10) - 3 * LINE_LIMIT
-            ]
+            [MAX_LINE, MAX_LINE, MAX_LINE, (50 << 10) - 3 * MAX_LINE]
         );
         assert!(
             log.last_lines()
@@ -267,7 +204,12 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let mut log = Log::open(dir.path(), 1000).unwrap();
         for i in 0..200 {
-            log.take(Stream::Out, format!("line {i}\n").as_bytes(), UNIX_EPOCH);
+            log.take(
+                Stream::Out,
+                format!("line {i}\n").as_bytes(),
+                epoch(),
+                &mut Queue::default(),
+            );
         }
         for name in ["current", "previous"] {
             assert!(
@@ -284,11 +226,14 @@ mod tests {
     #[test]
     fn a_new_holder_continues_with_the_lines_of_the_old_one() {
         let dir = tempfile::tempdir().unwrap();
-        Log::open(dir.path(), FILE_LIMIT)
-            .unwrap()
-            .take(Stream::Out, b"a b c\n", UNIX_EPOCH);
+        Log::open(dir.path(), FILE_LIMIT).unwrap().take(
+            Stream::Out,
+            b"a b c\n",
+            epoch(),
+            &mut Queue::default(),
+        );
         let mut log = Log::open(dir.path(), FILE_LIMIT).unwrap();
-        log.take(Stream::Out, b"d\n", UNIX_EPOCH);
+        log.take(Stream::Out, b"d\n", epoch(), &mut Queue::default());
         assert_eq!(log.last_lines(), ["a b c", "d"]);
     }
 
@@ -299,10 +244,12 @@ mod tests {
         // A directory in the place of the file: opening fails as on a broken disk.
         fs::remove_file(dir.path().join("current")).unwrap();
         fs::create_dir(dir.path().join("current")).unwrap();
-        log.file = None;
-        log.take(Stream::Out, b"1\n2\n", UNIX_EPOCH);
+        if let Target::Files(files) = &mut log.target {
+            files.file = None;
+        }
+        log.take(Stream::Out, b"1\n2\n", epoch(), &mut Queue::default());
         fs::remove_dir(dir.path().join("current")).unwrap();
-        log.take(Stream::Out, b"3\n", UNIX_EPOCH);
+        log.take(Stream::Out, b"3\n", epoch(), &mut Queue::default());
         let lines = texts(dir.path(), 10);
         assert!(
             lines[0].ends_with("err fleet: 2 lines were lost"),

@@ -26,6 +26,8 @@ pub(super) enum Source {
     Exit(ProcessId),
     /// The tenure may be over.
     Tenure,
+    /// The socket to the log writer has space again.
+    LogWriter,
 }
 
 /// Names a watched descriptor; never used twice, so that an event fetched before its descriptor
@@ -82,6 +84,14 @@ impl Poll {
             data,
             epoll::EventFlags::IN | write,
         )?)
+    }
+
+    /// A paused descriptor is reported only when its other end is closed.
+    pub(super) fn set_paused(&mut self, fd: &impl AsFd, token: Token, paused: bool) {
+        let mut flags = epoll::EventFlags::empty();
+        flags.set(epoll::EventFlags::IN, !paused);
+        // Fails only for a descriptor that is not watched.
+        let _ = epoll::modify(&self.epoll, fd, epoll::EventData::new_u64(token.0), flags);
     }
 
     /// Must be called before the descriptor is closed: a child between clone and exec still holds

@@ -5,6 +5,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use fleet_logs::TokenBucket;
 use fleet_proto::internal::{HeldRecord, HeldSpec};
 use prost::Message as _;
 use sha2::{Digest as _, Sha256};
@@ -28,6 +29,11 @@ use super::{
 const FIRST_LOOK: Duration = Duration::from_millis(2);
 const LONGEST_LOOK: Duration = Duration::from_millis(200);
 
+/// Reads of output beyond this rate are followed by a pause. A busy process is then read in large
+/// pieces, and cannot occupy the holder.
+pub(super) const READS_PER_SECOND: u32 = 50;
+const READ_BURST: u32 = 32;
+
 pub(super) struct Process {
     pub(super) spec: ProcessSpec,
     pub(super) hash: Vec<u8>,
@@ -48,6 +54,9 @@ pub(super) struct Process {
     pub(super) fifos: Fifos,
     pub(super) log: Log,
     pub(super) outputs: [Option<(OwnedFd, Token)>; 2],
+    pub(super) reads: TokenBucket,
+    /// Output is not read until then.
+    pub(super) read_at: Option<Instant>,
     pub(super) notify: Option<(OwnedFd, Token)>,
     /// What it said of its readiness so far; a line may come in pieces.
     pub(super) said: Vec<u8>,
@@ -124,6 +133,8 @@ impl Process {
             fifos,
             log,
             outputs: [None, None],
+            reads: TokenBucket::new(READS_PER_SECOND, READ_BURST),
+            read_at: None,
             notify: None,
             said: Vec::new(),
             ended: None,
@@ -157,10 +168,16 @@ impl Process {
     pub(super) fn due(&self) -> Option<Instant> {
         let replacement = self.replaces.as_ref().map(|(_, deadline)| *deadline);
         let look = self.look_again.map(|(at, _)| at);
-        [self.kill_at, look, self.restart_at, replacement]
-            .into_iter()
-            .flatten()
-            .min()
+        [
+            self.kill_at,
+            look,
+            self.restart_at,
+            self.read_at,
+            replacement,
+        ]
+        .into_iter()
+        .flatten()
+        .min()
     }
 
     /// Looks at the rest of the tree again, a little later each time.

@@ -143,6 +143,8 @@ impl Holder {
     }
 
     fn serve(&mut self) -> io::Result<()> {
+        // Adoption may have queued output.
+        self.table.tick(Now::read());
         loop {
             let ready = self.table.poll.wait(self.table.due())?;
             let now = Now::read();
@@ -190,6 +192,8 @@ impl Holder {
             Source::Exec(id) => self.table.exec_outcome(&id, now),
             Source::Exit(id) => self.table.adopted_ended(&id, now),
             Source::Tenure => self.table.tenure_moved(now),
+            // The tick that follows sends more.
+            Source::LogWriter => {}
         }
     }
 }

@@ -30,6 +30,7 @@ use super::{
     convert,
     fifos::Fifos,
     listeners::Listeners,
+    logs,
     poll::Poll,
     poll::Source,
     process::{Caller, Process, Until},
@@ -74,6 +75,7 @@ pub(super) struct Table {
     pub(super) outbox: Vec<Notice>,
     processes: BTreeMap<ProcessId, Process>,
     records: Records,
+    logs: logs::Sender,
     paths: Paths,
     place: Option<Place>,
     /// Name of this node on this machine, for cgroups and marks.
@@ -96,6 +98,7 @@ impl Table {
         let tenure = Tenure::open(paths.tenure.clone(), &boot_id)?;
         poll.watch(tenure.timer(), Source::Tenure)?;
         Ok(Self {
+            logs: logs::Sender::new(paths.logs.clone(), &mut poll)?,
             poll,
             listeners: Listeners::open(paths.listeners.clone()),
             capabilities,
@@ -178,12 +181,12 @@ impl Table {
         }
     }
 
-    /// The last lines of its log.
+    /// The last lines of its text log. A labelled process has none.
     pub(super) fn tail(&self, id: &ProcessId, lines: usize) -> Result<Vec<Vec<u8>>, Refused> {
         if !self.contains(id) {
             return Err(unknown(id));
         }
-        let read = super::logs::tail(&self.paths.logs.join(id.as_str()), lines);
+        let read = logs::tail(&self.paths.logs.join(id.as_str()), lines);
         read.map_err(|error| {
             refuse(
                 Refusal::Internal,
@@ -194,7 +197,8 @@ impl Table {
 
     /// The next moment at which [`tick`](Self::tick) has something to do.
     pub(super) fn due(&self) -> Option<Instant> {
-        self.processes.values().filter_map(Process::due).min()
+        let processes = self.processes.values().filter_map(Process::due);
+        processes.chain(self.logs.due()).min()
     }
 
     /// Does what has become due.
@@ -211,7 +215,9 @@ impl Table {
             self.tick_replacement(&id, now);
             self.tick_clearing(&id, now);
             self.tick_restart(&id, now);
+            self.tick_output(&id, now);
         }
+        self.logs.tick(&mut self.poll, now);
     }
 
     /// Everything has ended after a shutdown; who asked for it has its answer in the outbox.
@@ -222,6 +228,9 @@ impl Table {
                 .values()
                 .all(|process| process.phase == Phase::Exited);
         if over {
+            if let Err(error) = self.logs.close(Now::read()) {
+                tracing::warn!(%error, "the last log lines may not be stored");
+            }
             for caller in self.shutting_down.take().into_iter().flatten() {
                 self.outbox
                     .push(Notice::Reply(caller, answer::Result::Done(answer::Done {})));

@@ -26,6 +26,10 @@ pub(crate) struct Assignment {
     pub(crate) id: FrontendId,
     pub(crate) app: String,
     pub(crate) environment: String,
+    /// 0 if the leader runs version 0.1.0.
+    pub(crate) environment_created_unix_ms: u64,
+    /// Empty: the service.
+    pub(crate) log_group: String,
     pub(crate) release_id: String,
     pub(crate) release_name: String,
     pub(crate) build_id: String,
@@ -230,6 +234,8 @@ impl TryFrom<wire::Assignment> for Assignment {
             id: FrontendId(wire.frontend_id),
             app: wire.app,
             environment: wire.environment,
+            environment_created_unix_ms: wire.environment_created_unix_ms,
+            log_group: wire.log_group,
             release_id: wire.release_id,
             release_name: wire.release_name,
             build_id: wire.build_id,

@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, TcpListener};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -14,9 +15,9 @@ use super::artefacts::{Artefacts, Holders, Layers};
 use super::assignment::{self, Assignment, CheckKind};
 use super::hands::{FetchError, Hands, Sighting, Started};
 use super::launch::Launch;
-use super::probe;
 use super::runtime::{self, FrontendKey, FrontendSpec, Program, Runtime, Step};
 use super::supervisor::{Exit, Found};
+use super::{logs, probe};
 use crate::clock::Boot;
 
 /// Between attempts while the runtime is away: a holder that is started anew is back within tens
@@ -30,6 +31,7 @@ pub(crate) struct Machine<R> {
     runtime: Arc<R>,
     artefacts: Artefacts<Holders>,
     layers: Artefacts<Layers>,
+    logs_dir: PathBuf,
 }
 
 impl<R: Runtime> Machine<R> {
@@ -37,11 +39,13 @@ impl<R: Runtime> Machine<R> {
         runtime: Arc<R>,
         artefacts: Artefacts<Holders>,
         layers: Artefacts<Layers>,
+        logs_dir: PathBuf,
     ) -> Self {
         Self {
             runtime,
             artefacts,
             layers,
+            logs_dir,
         }
     }
 
@@ -120,6 +124,7 @@ impl<R: Runtime> Hands for Machine<R> {
     }
 
     async fn start(&self, launch: Launch) -> Started {
+        logs::label(&self.logs_dir, &launch.assignment);
         let spec = self.spec(launch);
         loop {
             match self.launch(&spec).await {
@@ -140,6 +145,7 @@ impl<R: Runtime> Hands for Machine<R> {
     }
 
     async fn run_step(&self, step: Step, launch: Launch) -> Result<Exit, String> {
+        logs::label(&self.logs_dir, &launch.assignment);
         let spec = self.spec(launch);
         loop {
             match self.runtime.run_step(step, spec.clone()).await {

@@ -54,6 +54,9 @@ pub(super) fn assignment(state: &State, job: &Job) -> Option<Assignment> {
     Some(Assignment {
         frontend_id: job.id.0,
         release_name: job.release_name.clone(),
+        log_group: job
+            .timer()
+            .map_or_else(|| "run".to_owned(), |name| format!("timer-{name}")),
         desired: desired.into(),
         command: Some(command(&spec.command)),
         limits: Some(limits(spec.options.limits)),

@@ -25,6 +25,7 @@ impl Table {
     /// us because we are the subreaper.
     pub(in super::super) fn reap(&mut self, now: Now) {
         while let Some((pid, status)) = sys::reap() {
+            self.logs.child_exited(pid, now);
             let main = self
                 .processes
                 .values()

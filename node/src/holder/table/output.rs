@@ -1,14 +1,26 @@
 //! What processes print, and how they say that they are ready.
 
-use std::io;
+use std::{io, time::Duration};
+
+use rustix::buffer::spare_capacity;
 
 use super::{
-    super::{clock::Now, fifos, logs::Stream, poll::Source, process::Process, spec::ProcessId},
+    super::{
+        clock::Now,
+        fifos,
+        logs::Stream,
+        poll::Source,
+        process::{Process, READS_PER_SECOND},
+        spec::ProcessId,
+    },
     Table,
 };
 
 /// Bytes taken from one stream before the others get their turn.
 const TURN: usize = 64 << 10;
+
+/// The same for the log store, which has no cost per line.
+const LABELLED_TURN: usize = 256 << 10;
 
 /// What a process may say of its readiness before it is no longer listened to.
 const LONGEST_SAYING: usize = 4 << 10;
@@ -49,15 +61,37 @@ impl Table {
         let Some((fd, token)) = &process.outputs[stream as usize] else {
             return;
         };
-        let mut buffer = vec![0; TURN];
-        match rustix::io::read(fd, &mut buffer) {
+        let labelled = process.log.is_labelled();
+        // A pause would slow down a process whose FIFO could not be enlarged.
+        let pause = labelled
+            && !process.reads.take(1, now.mono)
+            && rustix::pipe::fcntl_getpipe_size(fd) == Ok(fifos::CAPACITY);
+        let mut buffer = Vec::with_capacity(if labelled { LABELLED_TURN } else { TURN });
+        match rustix::io::read(fd, spare_capacity(&mut buffer)) {
             Ok(0) => {
                 // Nobody has it open any more, which epoll would report for ever.
                 self.poll.forget(fd, *token);
                 process.outputs[stream as usize] = None;
             }
-            Ok(length) => process.log.take(stream, &buffer[..length], now.wall),
+            Ok(_) => process.log.take(stream, &buffer, now, &mut self.logs.queue),
             Err(_) => {}
+        }
+        if pause {
+            process.read_at = Some(now.mono + Duration::from_secs(1) / READS_PER_SECOND);
+            for (fd, token) in process.outputs.iter().flatten() {
+                self.poll.set_paused(fd, *token, true);
+            }
+        }
+    }
+
+    /// Ends the pause in reading.
+    pub(super) fn tick_output(&mut self, id: &ProcessId, now: Now) {
+        if let Some(process) = self.processes.get_mut(id)
+            && process.read_at.take_if(|at| *at <= now.mono).is_some()
+        {
+            for (fd, token) in process.outputs.iter().flatten() {
+                self.poll.set_paused(fd, *token, false);
+            }
         }
     }
 
@@ -76,10 +110,12 @@ impl Table {
                 let Ok(length @ 1..) = rustix::io::read(fd, &mut buffer) else {
                     break;
                 };
-                process.log.take(stream, &buffer[..length], now.wall);
+                process
+                    .log
+                    .take(stream, &buffer[..length], now, &mut self.logs.queue);
             }
         }
-        process.log.end(now.wall);
+        process.log.end(now, &mut self.logs.queue);
     }
 
     /// Listens to a process that tells of its readiness.

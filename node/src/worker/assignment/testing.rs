@@ -8,6 +8,8 @@ pub(crate) fn assignment(id: u64) -> Assignment {
         id: FrontendId(id),
         app: "shop".into(),
         environment: "prod".into(),
+        environment_created_unix_ms: 1_000,
+        log_group: "www".into(),
         release_id: "RABCDEFGHIJ".into(),
         release_name: "8ef9d2f".into(),
         build_id: "B1".into(),

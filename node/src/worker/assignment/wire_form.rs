@@ -18,6 +18,8 @@ impl From<&Assignment> for wire::Assignment {
             frontend_id: assignment.id.0,
             app: assignment.app.clone(),
             environment: assignment.environment.clone(),
+            environment_created_unix_ms: assignment.environment_created_unix_ms,
+            log_group: assignment.log_group.clone(),
             release_id: assignment.release_id.clone(),
             release_name: assignment.release_name.clone(),
             service: assignment.service.clone(),

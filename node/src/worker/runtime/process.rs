@@ -10,7 +10,7 @@
 //! code lies elsewhere, read-only.
 //!
 //! The holder knows a frontend as `f-17` and its steps as `f-17.init`, `f-17.post-start` and
-//! `f-17.pre-stop`, each with a log of its own.
+//! `f-17.pre-stop`.
 
 mod command;
 mod containers;
@@ -33,11 +33,12 @@ use std::{
 use fleet_container::exec;
 use tokio::sync::mpsc;
 
+pub(crate) use self::names::process_id;
 use self::{
     containers::Containers,
     directories::Directories,
     launcher::Launcher,
-    names::{build_key, frontend_key, owner, process_id, step_id},
+    names::{build_key, frontend_key, owner, step_id},
     rights::{Owner, Uids},
 };
 use super::{

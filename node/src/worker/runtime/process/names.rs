@@ -3,7 +3,7 @@
 use super::super::{FrontendKey, Step, workshop::BuildKey};
 use crate::holder::ProcessId;
 
-pub(super) fn process_id(id: FrontendKey) -> ProcessId {
+pub(crate) fn process_id(id: FrontendKey) -> ProcessId {
     named(&format!("f-{id}"))
 }
 

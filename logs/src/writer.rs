@@ -1,0 +1,158 @@
+//! Appends records to the store. Nothing is buffered, so a killed writer loses at most the record
+//! that it was writing. A store has one writer at a time.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::FileExt as _;
+use std::path::PathBuf;
+
+use crate::drops::Drops;
+use crate::segment::{self, SEGMENT_BYTES, Segment};
+use crate::store::{if_exists, sync_parent};
+use crate::{LogName, Record, Store};
+
+/// Retention deletes whole segments, so one holds at most this fraction of the age and size limits.
+const MIN_SEGMENTS: u64 = 8;
+
+/// Free space on the store's file system.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Space {
+    Enough,
+    /// New segments replace old ones.
+    Low,
+    /// Lines are dropped.
+    Full,
+}
+
+pub struct Writer {
+    store: Store,
+    open: BTreeMap<LogName, OpenSegment>,
+    /// Logs that failed. They drop lines until [`Writer::sync`] can write the notice.
+    failed: BTreeMap<LogName, Drops>,
+}
+
+struct OpenSegment {
+    path: PathBuf,
+    size: u64,
+    synced: u64,
+    max_size: u64,
+    seal_at_us: u64,
+}
+
+impl Writer {
+    #[must_use]
+    pub fn new(store: Store) -> Self {
+        Self {
+            store,
+            open: BTreeMap::new(),
+            failed: BTreeMap::new(),
+        }
+    }
+
+    /// Appends one encoded record, or counts its lines as dropped.
+    pub fn append(&mut self, bytes: &[u8], space: Space) {
+        let Some(record) = Record::decode(bytes) else {
+            return;
+        };
+        let Some(name) = record.log_name() else {
+            return;
+        };
+        if !self.failed.contains_key(&name) {
+            let Err(error) = self.write(&name, bytes, record.time_us, space) else {
+                return;
+            };
+            tracing::warn!(log = name.as_str(), %error, "dropping lines");
+        }
+        let drops = self.failed.entry(name).or_default();
+        drops.add(&record, "the disk of the node was full or not writable");
+    }
+
+    /// Retries failed logs and makes all records durable. Returns false if a log still fails.
+    pub fn sync(&mut self, now_us: u64, space: Space) -> bool {
+        let mut failed = std::mem::take(&mut self.failed);
+        failed.retain(|name, drops| {
+            drops.report(now_us, |notice| {
+                self.write(name, &notice, now_us, space).is_ok()
+            });
+            !drops.is_empty()
+        });
+        self.failed = failed;
+        self.open.retain(|name, open| {
+            let synced = if_exists(open.sync());
+            if let Err(error) = &synced {
+                tracing::warn!(log = name.as_str(), %error, "cannot sync the log");
+            }
+            synced.is_ok() && now_us < open.seal_at_us
+        });
+        self.failed.is_empty()
+    }
+
+    fn write(&mut self, name: &LogName, bytes: &[u8], now_us: u64, space: Space) -> io::Result<()> {
+        if space == Space::Full {
+            return Err(io::ErrorKind::StorageFull.into());
+        }
+        if let Some(open) = self.open.get_mut(name)
+            && open.size + bytes.len() as u64 <= open.max_size
+            && now_us < open.seal_at_us
+            && if_exists(open.append(bytes))?.is_some()
+        {
+            return Ok(());
+        }
+        self.open.remove(name);
+        let open = self.rotate(name, now_us, space)?;
+        self.open.entry(name.clone()).or_insert(open).append(bytes)
+    }
+
+    /// Seals the open segment and creates the next. A segment of an earlier writer is never
+    /// continued: after a power loss, cursors can point beyond its end.
+    fn rotate(&self, name: &LogName, now_us: u64, space: Space) -> io::Result<OpenSegment> {
+        let dir = self.store.create(name)?;
+        let segments = segment::list(&dir)?;
+        let mut added = 0;
+        for open in segments.iter().filter(|segment| segment.sealed.is_none()) {
+            let records = if_exists(open.read(&dir, 0, &mut 0))?.unwrap_or_default();
+            added += segment::write_sealed(&dir, open.number, &records)?;
+            open.remove(&dir)?;
+        }
+        let mut limits = self.store.retention()?.remove(name).unwrap_or_default();
+        let max_size = SEGMENT_BYTES.min(limits.size_bytes / MIN_SEGMENTS);
+        limits.size_bytes -= max_size;
+        self.store.prune(name, limits, now_us)?;
+        if space == Space::Low {
+            self.store.evict(added)?;
+        }
+        // Numbers follow the clock, so they increase even after all segments were deleted.
+        let number = now_us.max(segments.last().map_or(0, |last| last.number + 1));
+        let path = Segment::open(number).path(&dir);
+        File::create_new(&path)?;
+        Ok(OpenSegment {
+            path,
+            size: 0,
+            synced: 0,
+            max_size,
+            seal_at_us: now_us.saturating_add(limits.keep_us() / MIN_SEGMENTS),
+        })
+    }
+}
+
+impl OpenSegment {
+    /// Opens the file each time to notice its deletion, and overwrites the rest of a failed write.
+    fn append(&mut self, bytes: &[u8]) -> io::Result<()> {
+        let file = File::options().write(true).open(&self.path)?;
+        file.write_all_at(bytes, self.size)?;
+        self.size += bytes.len() as u64;
+        Ok(())
+    }
+
+    fn sync(&mut self) -> io::Result<()> {
+        if self.synced < self.size {
+            File::open(&self.path)?.sync_data()?;
+            if self.synced == 0 {
+                sync_parent(&self.path)?;
+            }
+            self.synced = self.size;
+        }
+        Ok(())
+    }
+}

@@ -5,6 +5,7 @@ mod autoscaling;
 mod certificate;
 mod cluster;
 mod environment;
+mod key;
 mod log;
 mod node;
 mod overview;
@@ -19,6 +20,7 @@ pub use autoscaling::{AutoscalingVerb, Policy, Target, TargetOptions};
 pub use certificate::{CertificateAdd, CertificateVerb, Challenge};
 pub use cluster::{BackupArgs, BackupVerb, CaVerb, ClusterVerb, Copy, Every};
 pub use environment::{ChangeOptions, EnvironmentVerb, MaskVerb, OnOff, SetArgs, VariableVerb};
+pub use key::{KeyAdd, KeyVerb};
 pub use log::{LogVerb, ViewArgs};
 pub use node::{LabelsVerb, NodeVerb, Role, TokenVerb};
 pub use overview::{TopArgs, WhyArgs};
@@ -127,6 +129,9 @@ pub enum Noun {
     /// Whitelists: whose clients may reach environments
     #[command(subcommand)]
     Whitelist(WhitelistVerb),
+    /// Public keys for SSH and git push
+    #[command(subcommand)]
+    Key(KeyVerb),
     /// Settings of the cluster
     #[command(subcommand)]
     Config(ConfigVerb),

@@ -9,6 +9,7 @@ mod config;
 mod context;
 mod environment;
 mod events;
+mod key;
 mod log;
 mod node;
 mod overview;
@@ -42,6 +43,7 @@ pub(crate) async fn run(session: &mut Session, noun: Noun) -> Result<(), Failure
         Noun::Deploy(options) => Box::pin(build::deploy(session, options)).await,
         Noun::Releases(verb) => Box::pin(releases::run(session, verb)).await,
         Noun::Registries(verb) => Box::pin(registries::run(session, verb)).await,
+        Noun::Key(verb) => Box::pin(key::run(session, verb)).await,
         Noun::Scale(options) => Box::pin(services::scale(session, options)).await,
         Noun::Restart => Box::pin(services::restart(session, None)).await,
         Noun::Services(verb) => Box::pin(services::run(session, verb)).await,

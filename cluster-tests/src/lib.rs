@@ -35,6 +35,7 @@ pub mod repository;
 pub mod sampler;
 pub mod scaling;
 pub mod sockets;
+pub mod ssh;
 pub mod surge;
 pub mod switches;
 pub mod told;

@@ -112,6 +112,10 @@ impl Node {
         self.at(self.ports.metrics())
     }
 
+    pub fn ssh(&self) -> SocketAddr {
+        self.at(self.ports.ssh())
+    }
+
     fn at(&self, local: SocketAddr) -> SocketAddr {
         match &self.seat {
             Some(seat) => SocketAddr::from((seat.address, local.port())),
@@ -185,6 +189,8 @@ impl Node {
             .args(["--metrics-listen", &self.metrics().to_string()])
             .args(["--frontend-ports", &range(&self.frontend_ports)])
             .args(["--frontend-uids", &range(&self.frontend_uids)])
+            // Not a flag, which the released version would refuse.
+            .env("FLEETD_SSH_LISTEN", self.ssh().to_string())
             .stdin(Stdio::null())
             .stdout(log.try_clone()?)
             .stderr(log)

@@ -74,6 +74,10 @@ impl Block {
         local(self.base + 4)
     }
 
+    pub fn ssh(&self) -> SocketAddr {
+        local(self.base + 6)
+    }
+
     /// A port for something of the test's own.
     pub fn spare(&self) -> SocketAddr {
         local(self.base + 2)

@@ -33,6 +33,7 @@ pub fn violations(state: &State) -> Vec<String> {
     trust_is_of_nodes(state, &mut found);
     certificates_are_there(state, &mut found);
     whitelists_are_there(state, &mut found);
+    crate::ssh::check(state, &mut found);
     orders_are_few_and_known(state, &mut found);
     found
 }

@@ -29,6 +29,7 @@ mod scale;
 mod scaling;
 mod settings;
 mod source;
+mod ssh;
 mod trust;
 mod variables;
 
@@ -52,6 +53,7 @@ pub use release::KEPT_RELEASES;
 pub use scale::Scale;
 pub use scaling::{AutoscalingChange, Rescale, TargetsChange};
 pub use source::{BuildReport, Built};
+pub use ssh::KeyChange;
 pub use trust::{Change as TrustChange, NewAuthority, NewToken, Presented};
 pub use variables::{LONGEST_VALUE, MOST_VARIABLES, SYSTEM};
 
@@ -138,6 +140,7 @@ pub enum Command {
     Certificate(Box<CertificateChange>),
     /// Whitelists, who has which, and limits of requests. Boxed likewise.
     Access(Box<AccessChange>),
+    Key(KeyChange),
     SetRegistry(RegistryChange),
     RemoveRegistry {
         server: String,

@@ -74,6 +74,7 @@ impl Command {
             }
             Self::CreateBuild(_) => FormatLevel::V2,
             Self::Job(_) => FormatLevel::V2,
+            Self::Key(_) => FormatLevel::V2,
             Self::SetClock { .. } => FormatLevel::V2,
             Self::ReportBuild(report)
                 if report.end == Built::Images

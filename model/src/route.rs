@@ -224,6 +224,12 @@ pub fn own_endpoint(
     format!("{service}.{}.{}", loaded.name, suffix(state, key))
 }
 
+/// The host name for SSH.
+#[must_use]
+pub fn ssh_endpoint(state: &State, key: &EnvironmentKey) -> String {
+    format!("{}.{}", crate::ssh::ENDPOINT, suffix(state, key))
+}
+
 fn suffix(state: &State, key: &EnvironmentKey) -> String {
     format!("{}.{}.{}", key.name, key.app, state.cluster.domain)
 }

@@ -30,6 +30,7 @@ use crate::{
     registry::Registry,
     release::Release,
     rollout::Rollout,
+    ssh::SshKey,
     trust::Trust,
 };
 
@@ -61,6 +62,8 @@ pub struct State {
     pub certificates: OrdMap<Arc<str>, Certificate>,
     /// With authorities that give certificates, by their directories.
     pub accounts: OrdMap<Arc<str>, Account>,
+    /// By fingerprint.
+    pub ssh_keys: OrdMap<String, SshKey>,
     /// Image registries, by server.
     pub registries: OrdMap<String, Registry>,
     pub events: OrdMap<u64, Event>,

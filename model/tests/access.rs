@@ -10,7 +10,7 @@ use fleet_model::{
 
 use crate::common::{Checked, app, environment, registration};
 
-fn cluster() -> Checked {
+pub fn cluster() -> Checked {
     let mut checked = Checked::new();
     let init = Command::InitCluster {
         id: "c1".to_owned(),

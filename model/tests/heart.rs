@@ -33,6 +33,7 @@ mod properties;
 mod scaling;
 mod scripts;
 mod singletons;
+mod ssh;
 mod survivors;
 mod trust;
 mod variables;

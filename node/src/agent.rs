@@ -146,6 +146,7 @@ async fn live(agent: &Agent) -> anyhow::Result<()> {
             ended = agent.tenants.keep(&node, &agent.alarms) => ended?,
             () = status::publish(&node, &agent.alarms) => {}
             () = trust::keep(&node, &agent.refused) => {}
+            () = crate::ssh::relay(&node) => {}
             ended = work(agent, &node) => ended?,
         }
     }

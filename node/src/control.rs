@@ -36,6 +36,7 @@ mod routes;
 mod self_renewal;
 mod server;
 mod sessions;
+mod ssh;
 mod start;
 pub mod state_machine;
 mod user;
@@ -91,6 +92,7 @@ pub async fn run(node: &config::Node) -> anyhow::Result<()> {
         tokio::spawn(reconciler::run(context.clone(), stopped.clone())),
         tokio::spawn(membership::run(context.clone(), stopped.clone())),
         tokio::spawn(discovery::run(context.clone())),
+        tokio::spawn(ssh::run(context.clone())),
         tokio::spawn(self_renewal::run(context.clone())),
         tokio::spawn(format::exclude_older_versions(context.clone())),
         tokio::spawn(copies::run(context.clone(), stopped.clone())),

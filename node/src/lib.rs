@@ -11,6 +11,7 @@ pub mod framed;
 pub mod holder;
 mod image;
 pub mod manifest;
+mod ssh;
 mod status;
 pub mod telemetry;
 mod tunnel;

@@ -4,6 +4,7 @@
 use std::fmt;
 
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
+use ring::hmac;
 
 /// Begins every sealed text: a later form begins otherwise.
 const VERSION: u8 = 1;
@@ -76,6 +77,15 @@ impl Seal {
             .map_err(|_| SealError::Closed)
     }
 
+    /// A secret that all control nodes compute alike, and that reveals nothing about this key.
+    #[must_use]
+    pub fn derive(&self, purpose: &str) -> [u8; 32] {
+        let key = hmac::Key::new(hmac::HMAC_SHA256, &self.0);
+        let mut secret = [0; 32];
+        secret.copy_from_slice(hmac::sign(&key, purpose.as_bytes()).as_ref());
+        secret
+    }
+
     /// 32 bytes always make a key.
     fn key(&self) -> Option<LessSafeKey> {
         let key = UnboundKey::new(&CHACHA20_POLY1305, &self.0).ok()?;
@@ -111,6 +121,15 @@ mod tests {
         assert_eq!(
             again.map(|seal| seal.open("a", &sealed)),
             Ok(Ok(b"plain".to_vec()))
+        );
+    }
+
+    /// A different result would change the SSH host key of every cluster.
+    #[test]
+    fn derived_secrets_are_stable() {
+        assert_eq!(
+            Seal(Seal([1; 32]).derive("a")).reveal(),
+            "8fed454e4af2e38d7a0c4f0345a12d8ca418554236df19d57b6a239c212bd8ea"
         );
     }
 

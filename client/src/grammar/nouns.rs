@@ -69,6 +69,13 @@ const NOUNS: &[Noun] = &[
         later: &[],
     },
     Noun {
+        word: "key",
+        canonical: &["key"],
+        default: "list",
+        now: &["list", "add", "describe", "show", "remove", "host"],
+        later: &[],
+    },
+    Noun {
         word: "whitelist",
         canonical: &["whitelist"],
         default: "list",
@@ -186,7 +193,6 @@ const LATER: &[&str] = &[
     "deploy-debug",
     "exec",
     "instances",
-    "key",
     "limits",
     "login",
     "logs",

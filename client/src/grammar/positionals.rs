@@ -16,6 +16,8 @@ const VALUE_OPTIONS: &[&str] = &[
     "--source-environment",
     "--size",
     "--sql-scripts",
+    "--environments",
+    "--ssh-allow-environments",
     "--newrelic-licence",
     "--release",
     "--limit",

@@ -167,7 +167,6 @@ fn documented_forms_of_later_versions_are_refused_as_such() {
         "snapshot list",
         "snapshot create prod --name N",
         "database dump prod",
-        "key add N",
         "log delete --environment prod",
         "report usage",
         "notifications list",
@@ -239,6 +238,8 @@ fn other_nouns() {
         release destroy 8ef9d2f    => release destroy 8ef9d2f
         build . -d -w              => build . -d -w
         deploy -m convox.yml src   => deploy -m convox.yml src
+        key                        => key list
+        key add N                  => key add N
         registries                 => registries list
         registry add host -u me    => registries add host -u me
         builds                     => builds list

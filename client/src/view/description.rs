@@ -72,6 +72,8 @@ struct ServiceView {
 struct EndpointView {
     name: String,
     host: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    port: Option<u32>,
 }
 
 #[derive(Debug, Serialize)]
@@ -117,8 +119,11 @@ impl DescriptionView {
                 .for_each(|line| out.push_str(&format!("  {line}\n")));
         }
         let mut endpoints = Block::default();
-        for endpoint in &self.endpoints {
-            endpoints.row(&endpoint.name, &*endpoint.host);
+        for EndpointView { name, host, port } in &self.endpoints {
+            match port {
+                None | Some(22) => endpoints.row(name, host),
+                Some(port) => endpoints.row(name, format!("{host} (port {port})")),
+            }
         }
         if !endpoints.is_empty() {
             out.push_str(&format!("\nEndpoints:\n{}", endpoints.render()));
@@ -299,6 +304,7 @@ impl From<&Endpoint> for EndpointView {
         Self {
             name: endpoint.name.clone(),
             host: endpoint.host.clone(),
+            port: endpoint.port,
         }
     }
 }

@@ -33,6 +33,7 @@ fn loaded(name: &str, status: LoadedStatus, loaded: &str, updated: &str) -> Load
 
 fn prod() -> EnvironmentDescription {
     let endpoint = |name: &str| Endpoint {
+        port: None,
         name: name.to_owned(),
         host: format!("{name}.prod.ancora.f.nchr.io"),
     };

@@ -117,6 +117,15 @@ pub struct Flags {
     /// The port at which clients find that, if not its own: where plain HTTP is redirected to
     #[arg(long, global = true, env = "FLEETD_HTTPS_PORT", value_name = "PORT")]
     pub https_port: Option<NonZeroU16>,
+    /// Where control and ingress nodes accept SSH, or "off" [default: port 2222 at the address of
+    /// --http-listen]
+    #[arg(
+        long,
+        global = true,
+        env = "FLEETD_SSH_LISTEN",
+        value_name = "ADDRESS:PORT"
+    )]
+    pub ssh_listen: Option<String>,
     /// Where the ingress shows its metrics to whoever asks, and control at the next port, or "off"
     /// [default: off]
     #[arg(

@@ -34,6 +34,8 @@ pub struct Settings {
     pub https_listen: Option<SocketAddr>,
     /// At which port clients find that; `None`: at its own.
     pub https_port: Option<NonZeroU16>,
+    /// `None`: this node has no SSH port.
+    pub ssh_listen: Option<SocketAddr>,
     /// `None`: no metrics are shown. The ingress shows them here, control at the next port.
     pub metrics_listen: Option<SocketAddr>,
     pub access_log: AccessLines,
@@ -83,7 +85,7 @@ pub enum SettingsError {
         setting: &'static str,
         value: String,
     },
-    #[error("{setting} needs a fixed port, for other nodes remember it")]
+    #[error("{setting} needs a fixed port, because its clients must know it")]
     PortZero { setting: &'static str },
     #[error(
         "the advertised address is not usable (set `advertise` when the API listens on every address)"
@@ -119,7 +121,7 @@ pub enum SettingsError {
     Timers,
 }
 
-/// Of `https_listen` and `metrics_listen`.
+/// Of `https_listen`, `ssh_listen` and `metrics_listen`.
 const OFF: &str = "off";
 
 /// Default range of frontend ports: below the ephemeral range of Linux (32768-60999), so that
@@ -167,6 +169,12 @@ impl Settings {
                     .map_or_else(|| OFF.to_owned(), |address| address.to_string()),
             ),
             https_port: self.https_port,
+            // During an upgrade, processes of version 0.1.0 read this file and refuse unknown names.
+            ssh_listen: match self.ssh_listen {
+                Some(address) if address == default_ssh(self.http_listen) => None,
+                Some(address) => Some(address.to_string()),
+                None => Some(OFF.to_owned()),
+            },
             metrics_listen: self.metrics_listen.map(|address| address.to_string()),
             access_log: Some(self.access_log.to_string()),
             access_log_file: Some(self.access_log_file.clone()),
@@ -215,12 +223,8 @@ impl Settings {
         let api = text(&flags.api_listen, file.api_listen, "127.0.0.1:7400");
         let http = text(&flags.http_listen, file.http_listen, http_default);
         let https = text(&flags.https_listen, file.https_listen, https_default);
-        let api_listen = address("api_listen", &api)?;
-        if api_listen.port() == 0 {
-            return Err(SettingsError::PortZero {
-                setting: "api_listen",
-            });
-        }
+        let api_listen = fixed_address("api_listen", &api)?;
+        let http_listen = address("http_listen", &http)?;
         let advertise = text(&flags.advertise, file.advertise, &api_listen.to_string());
         let roles = match flags
             .roles
@@ -236,7 +240,8 @@ impl Settings {
             name: name(text(&flags.name, file.name, &host_name()))?,
             api_listen,
             advertise: advertise.parse().map_err(SettingsError::Advertise)?,
-            http_listen: address("http_listen", &http)?,
+            http_listen,
+            ssh_listen: ssh_address(flags.ssh_listen.clone().or(file.ssh_listen), http_listen)?,
             proxy_protocol_from: networks(
                 "proxy_protocol_from",
                 flags.proxy_protocol_from.as_deref(),
@@ -300,6 +305,30 @@ fn address(setting: &'static str, value: &str) -> Result<SocketAddr, SettingsErr
         setting,
         value: value.to_owned(),
     })
+}
+
+fn fixed_address(setting: &'static str, value: &str) -> Result<SocketAddr, SettingsError> {
+    let address = address(setting, value)?;
+    match address.port() {
+        0 => Err(SettingsError::PortZero { setting }),
+        _ => Ok(address),
+    }
+}
+
+fn ssh_address(
+    value: Option<String>,
+    http: SocketAddr,
+) -> Result<Option<SocketAddr>, SettingsError> {
+    match value.as_deref() {
+        None => Ok(Some(default_ssh(http))),
+        Some(OFF) => Ok(None),
+        Some(value) => fixed_address("ssh_listen", value).map(Some),
+    }
+}
+
+/// The SSH endpoint has the same DNS record as the HTTP endpoints.
+fn default_ssh(http: SocketAddr) -> SocketAddr {
+    SocketAddr::new(http.ip(), 2222)
 }
 
 fn metrics_address(value: &str) -> Result<SocketAddr, SettingsError> {

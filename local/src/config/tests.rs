@@ -23,6 +23,7 @@ fn defaults_bind_the_api_to_loopback() {
     assert_eq!(settings.advertise.to_string(), "127.0.0.1:7400");
     assert_eq!(settings.http_listen.to_string(), "0.0.0.0:80");
     assert_eq!(settings.https_listen, "0.0.0.0:443".parse().ok());
+    assert_eq!(settings.ssh_listen, "0.0.0.0:2222".parse().ok());
     assert!(!settings.api_is_exposed());
     assert_eq!(settings.metrics_listen, None);
     assert_eq!(settings.access_log, AccessLines::Off);
@@ -62,9 +63,10 @@ fn what_the_agent_hands_on_means_the_same() {
         dev: true,
         ..Flags::default()
     };
-    let text = "https_listen = 'off'\n[raft]\nheartbeat_ms = 250\nelection_min_ms = 1000\nelection_max_ms = 2000\n";
+    let text = "https_listen = 'off'\nssh_listen = 'off'\n[raft]\nheartbeat_ms = 250\nelection_min_ms = 1000\nelection_max_ms = 2000\n";
     let agent = settings(text, flags).unwrap();
     assert_eq!(agent.https_listen, None);
+    assert_eq!(agent.ssh_listen, None);
     let tenant = settings(&agent.to_toml(), Flags::default()).unwrap();
     assert_eq!(tenant, agent);
 }

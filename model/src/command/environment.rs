@@ -156,6 +156,7 @@ pub(super) fn forget(state: &mut State, key: &EnvironmentKey) {
     state.jobs.remove_history(key);
     state.rollouts.remove(key);
     state.environments.remove(key);
+    super::ssh::forget_environment(state, key);
     state.reroute(key);
 }
 

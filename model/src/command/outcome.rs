@@ -141,6 +141,7 @@ pub enum Code {
     UnknownVariable,
     UnknownService,
     UnknownToken,
+    UnknownKey,
     UnknownCertificate,
     UnknownWhitelist,
     UnknownRegistry,
@@ -190,6 +191,7 @@ impl Code {
             | Self::UnknownVariable
             | Self::UnknownService
             | Self::UnknownToken
+            | Self::UnknownKey
             | Self::UnknownCertificate
             | Self::UnknownWhitelist
             | Self::UnknownRegistry
@@ -211,6 +213,7 @@ impl Code {
             Self::UnknownVariable => "UNKNOWN_VARIABLE",
             Self::UnknownService => "UNKNOWN_SERVICE",
             Self::UnknownToken => "UNKNOWN_TOKEN",
+            Self::UnknownKey => "UNKNOWN_KEY",
             Self::UnknownCertificate => "UNKNOWN_CERTIFICATE",
             Self::UnknownWhitelist => "UNKNOWN_WHITELIST",
             Self::UnknownRegistry => "UNKNOWN_REGISTRY",
@@ -239,7 +242,7 @@ impl Code {
         }
     }
 
-    pub const ALL: [Self; 34] = [
+    pub const ALL: [Self; 35] = [
         Self::InvalidName,
         Self::InvalidValue,
         Self::UnknownApp,
@@ -249,6 +252,7 @@ impl Code {
         Self::UnknownVariable,
         Self::UnknownService,
         Self::UnknownToken,
+        Self::UnknownKey,
         Self::UnknownCertificate,
         Self::UnknownWhitelist,
         Self::UnknownRegistry,

@@ -13,6 +13,7 @@ mod cluster;
 mod describe;
 mod environments;
 mod events;
+mod keys;
 mod logs;
 mod membership;
 mod nodes;
@@ -80,6 +81,7 @@ pub(super) fn routes(context: &Arc<Context>) -> Routes {
         .add_service(v1::registries_server::RegistriesServer::new(
             registries::Api(of()),
         ))
+        .add_service(v1::keys_server::KeysServer::new(keys::Api(of())))
         .add_service(v1::trust_server::TrustServer::new(trust::Api(of())))
         .add_service(v1::services_server::ServicesServer::new(
             services::Api(of()),

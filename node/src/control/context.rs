@@ -38,6 +38,7 @@ pub(crate) struct Context {
     /// What the leader's last plan waits for; empty elsewhere.
     pub(crate) waiting: watch::Sender<Arc<Vec<Waiting>>>,
     pub(crate) blobs: blobs::Store,
+    pub(super) ssh: super::ssh::Ssh,
     pub(crate) clock: clock::Steady,
 }
 
@@ -84,6 +85,7 @@ impl Context {
             alarms: Alarms::default(),
             waiting,
             blobs,
+            ssh: super::ssh::Ssh::default(),
             clock,
         }
     }

@@ -25,6 +25,7 @@ mod registry;
 mod release;
 mod rollout;
 mod scaling;
+mod ssh;
 mod trust;
 
 use fleet_model::Time;

@@ -168,6 +168,10 @@ const RULES: &[Rule] = &[
         admitted: Admitted::Nodes(&[Role::Ingress]),
     },
     Rule {
+        path: "/fleet.internal.SshRelay/",
+        admitted: Admitted::Nodes(&[Role::Ingress]),
+    },
+    Rule {
         path: "/fleet.internal.Blobs/",
         admitted: Admitted::Nodes(&[Role::Control, Role::Worker]),
     },

@@ -24,7 +24,7 @@ use tonic::{Code, Request, Status};
 /// Long enough for a daemon that shares its processor with a compiler.
 const WITHIN: Duration = Duration::from_secs(20);
 
-/// Whatever a node listens on, but for the public entry, HTTP and HTTPS, which is for everybody, and for
+/// Whatever a node listens on, but for the public entry, HTTP, HTTPS and SSH, which is for everybody, and for
 /// metrics, which are shown only where an operator wants them read by whoever reaches them.
 pub(super) async fn only_those_who_are_who_they_say(
     cluster: &Cluster,
@@ -36,6 +36,7 @@ pub(super) async fn only_those_who_are_who_they_say(
         let mut of_node = super::ports::listening(node)?;
         of_node.remove(&node.http().port());
         of_node.remove(&node.https().port());
+        of_node.remove(&node.ssh().port());
         let metrics = node.metrics().port();
         of_node.retain(|port| ![metrics, metrics + 1].contains(port));
         ports.extend(of_node);

@@ -52,6 +52,7 @@ pub(super) fn description(
     state: &State,
     found: &Environment,
     waiting: Vec<v1::Waiting>,
+    ssh_port: Option<u16>,
 ) -> v1::EnvironmentDescription {
     let key = &found.key;
     let mut releases: Vec<_> = state.loaded_in(key).collect();
@@ -78,7 +79,7 @@ pub(super) fn description(
             .into_iter()
             .map(|(key, l)| loaded(state, found, key, l))
             .collect(),
-        endpoints: endpoints(state, found),
+        endpoints: endpoints(state, found, ssh_port),
         waiting,
         rollout: rollout.map(|rollout| self::rollout(state, rollout)),
         autoscaling: Some(autoscaling::settings(&found.settings.autoscaling)),
@@ -153,6 +154,7 @@ fn loaded(
             .map(|(service, _)| v1::Endpoint {
                 name: service.to_string(),
                 host: route::own_endpoint(state, &key.environment, loaded, service),
+                port: None,
             })
             .collect(),
         services,
@@ -178,7 +180,7 @@ fn service(
     }
 }
 
-fn endpoints(state: &State, environment: &Environment) -> Vec<v1::Endpoint> {
+fn endpoints(state: &State, environment: &Environment, ssh_port: Option<u16>) -> Vec<v1::Endpoint> {
     let Some(active) = &environment.active else {
         return Vec::new();
     };
@@ -190,15 +192,28 @@ fn endpoints(state: &State, environment: &Environment) -> Vec<v1::Endpoint> {
         .loaded
         .get(&key)
         .map(|loaded| &loaded.manifest.services);
-    services
+    let has_key = state
+        .ssh_keys
+        .values()
+        .any(|key| key.may_enter(&environment.key));
+    let ssh = ssh_port.filter(|_| has_key).map(|port| v1::Endpoint {
+        name: fleet_model::ssh::ENDPOINT.to_owned(),
+        host: route::ssh_endpoint(state, &environment.key),
+        port: Some(port.into()),
+    });
+    let mut endpoints: Vec<_> = services
         .into_iter()
         .flatten()
         .filter(|(_, service)| service.public())
         .map(|(name, _)| v1::Endpoint {
             name: name.to_string(),
             host: route::endpoint(state, environment, name),
+            port: None,
         })
-        .collect()
+        .chain(ssh)
+        .collect();
+    endpoints.sort_by(|a, b| a.name.cmp(&b.name));
+    endpoints
 }
 
 fn rollout(state: &State, rollout: &Rollout) -> v1::Rollout {

@@ -72,8 +72,9 @@ impl Environments for Api {
         let key = resolve::environment(&state, &asked.app, &asked.environment)?;
         let found = reference::environment(&state, &key).map_err(|r| rejected(&r))?;
         let waiting = describe::waiting_of(&self.0, &key, asked.stale).await;
+        let ssh_port = self.0.ssh.port.get().copied();
         Ok(Response::new(v1::DescribeEnvironmentResponse {
-            description: Some(describe::description(&state, found, waiting)),
+            description: Some(describe::description(&state, found, waiting, ssh_port)),
             log_index: state.index,
         }))
     }

@@ -39,6 +39,7 @@ plain_enum!(
         Stale,
         UnknownService,
         UnknownToken,
+        UnknownKey,
         TokenRefused,
         NoRollout,
         Locked,

@@ -189,6 +189,7 @@ fn a_certificate_opens_what_its_roles_need() {
         (VOTE, true, false),
         (WORK, false, true),
         (ROUTE, false, false),
+        ("/fleet.internal.SshRelay/Relay", false, false),
         (FETCH, true, true),
         (RENEW, true, true),
         (APPS, true, false),

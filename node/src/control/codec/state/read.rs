@@ -23,6 +23,7 @@ use fleet_model::{
     registry::Registry,
     release::Release,
     rollout::Rollout,
+    ssh::SshKey,
     state::{Answered, Cluster},
     trust::Trust,
 };
@@ -228,6 +229,7 @@ fn from_header(header: StateHeader) -> Result<State, DecodeError> {
         balance,
         tls,
         accounts,
+        ssh_keys,
         registries,
     } = header;
     let format = format_level("a state", version)?;
@@ -252,6 +254,10 @@ fn from_header(header: StateHeader) -> Result<State, DecodeError> {
         .transpose()?
         .unwrap_or_default();
     state.tls = tls.map(Tls::from_stored).transpose()?.unwrap_or_default();
+    for key in ssh_keys {
+        let key = SshKey::from_stored(key)?;
+        state.ssh_keys.insert(key.fingerprint.clone(), key);
+    }
     for registry in registries {
         let registry = Registry::from_stored(registry)?;
         state.registries.insert(registry.server.clone(), registry);

@@ -93,6 +93,7 @@ fn header(state: &State) -> StateHeader {
             moving: state.balance.moving.map(|id| id.0),
         }),
         tls: (state.tls != Tls::default()).then(|| state.tls.to_stored()),
+        ssh_keys: state.ssh_keys.values().map(Stored::to_stored).collect(),
         registries: state.registries.values().map(Stored::to_stored).collect(),
         accounts: state.accounts.values().map(Stored::to_stored).collect(),
     }

@@ -1,12 +1,13 @@
-//! Changes of whitelists, and of what environments let through.
+//! Changes of whitelists, of SSH keys, and of what environments let through.
 
 use std::sync::Arc;
 
 use fleet_model::{
     Command,
     access::Rate,
-    command::{AccessChange, LimitChange, Wishes},
+    command::{AccessChange, KeyChange, LimitChange, Wishes},
     network::Network,
+    ssh::SshKey,
 };
 use proptest::{option, prelude::*, sample::select};
 
@@ -29,7 +30,26 @@ pub(super) fn command() -> impl Strategy<Value = Command> {
             }
         ),
     ];
-    change.prop_map(|change| Command::Access(Box::new(change)))
+    prop_oneof![
+        3 => change.prop_map(|change| Command::Access(Box::new(change))),
+        1 => ssh_key().prop_map(|key| Command::Key(KeyChange::Add(key))),
+        1 => "[ab]".prop_map(|name| Command::Key(KeyChange::Remove { name })),
+    ]
+}
+
+fn ssh_key() -> impl Strategy<Value = SshKey> {
+    let environments = option::of(proptest::collection::btree_set(key(), 0..2));
+    ("[ab]", text(), text(), any::<[bool; 2]>(), environments).prop_map(
+        |(name, public_key, fingerprint, [shell, push], environments)| SshKey {
+            name,
+            public_key,
+            fingerprint,
+            shell,
+            push,
+            environments,
+            ..SshKey::default()
+        },
+    )
 }
 
 /// An environment that begins with somebody's whitelist.

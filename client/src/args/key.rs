@@ -1,0 +1,48 @@
+//! Verbs of SSH keys.
+
+use clap::{Args, Subcommand};
+
+#[derive(Debug, Subcommand)]
+pub enum KeyVerb {
+    /// List the keys
+    List,
+    /// Add the public key on standard input
+    #[command(after_help = "Example: fleet key add alice < ~/.ssh/id_ed25519.pub\n\
+                            Without -e or --environments, the key is valid for all environments of all apps.")]
+    Add(KeyAdd),
+    /// Show a key and its restrictions
+    #[command(alias = "show")]
+    Describe {
+        /// Name of the key
+        name: String,
+    },
+    /// Remove a key and close its connections
+    Remove {
+        /// Name of the key
+        name: String,
+    },
+    /// Show the host key of the nodes
+    Host,
+}
+
+#[derive(Debug, Args)]
+pub struct KeyAdd {
+    /// Name of the key; events show it as the user
+    #[arg(required_unless_present = "ssh_allow_environments")]
+    pub name: Option<String>,
+    /// Restrict the key to these environments, comma-separated
+    #[arg(long, value_name = "[APP/]ENV", value_delimiter = ',')]
+    pub environments: Vec<String>,
+    /// Do not allow commands, file transfers and port forwarding
+    #[arg(long)]
+    pub no_shell: bool,
+    /// Do not allow git push
+    #[arg(long, alias = "restrict-fleet")]
+    pub no_push: bool,
+    /// The predecessor's form: no shell, except in --ssh-allow-environments
+    #[arg(long, hide = true)]
+    pub restrict_ssh: bool,
+    /// The predecessor's form, in which the name of the key can follow the list
+    #[arg(long, hide = true, num_args = 1..)]
+    pub ssh_allow_environments: Vec<String>,
+}

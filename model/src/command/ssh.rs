@@ -1,0 +1,97 @@
+//! Adds and removes SSH keys.
+
+use std::sync::Arc;
+
+use super::{Code, Detail, Rejection};
+use crate::{
+    State,
+    event::Kind,
+    ids::EnvironmentKey,
+    reference,
+    ssh::{MAX_ENVIRONMENTS, MAX_KEYS, SshKey},
+};
+
+const MAX_NAME_BYTES: usize = 64;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum KeyChange {
+    /// `created` is set when the command is applied.
+    Add(SshKey),
+    Remove {
+        name: String,
+    },
+}
+
+pub(super) fn apply(
+    state: &mut State,
+    change: KeyChange,
+    actor: &Arc<str>,
+) -> Result<Detail, Rejection> {
+    let (key, verb) = match change {
+        KeyChange::Add(mut key) => {
+            validate(state, &key)?;
+            key.created = state.now;
+            state.ssh_keys.insert(key.fingerprint.clone(), key.clone());
+            (key, "added")
+        }
+        KeyChange::Remove { name } => {
+            let key = state.ssh_key_named(&name)?.clone();
+            state.ssh_keys.remove(&key.fingerprint);
+            (key, "removed")
+        }
+    };
+    let message = format!("key {} {verb} ({})", key.name, key.fingerprint);
+    state.record(Kind::Cluster, actor, None, key.name, message);
+    Ok(Detail::Done)
+}
+
+fn validate(state: &State, key: &SshKey) -> Result<(), Rejection> {
+    let name = &key.name;
+    if name.len() > MAX_NAME_BYTES
+        || !name.starts_with(|c: char| c.is_ascii_alphanumeric())
+        || !name
+            .chars()
+            .all(|c| c.is_ascii_alphanumeric() || "._@+-".contains(c))
+    {
+        let hint = format!(
+            "use up to {MAX_NAME_BYTES} letters, digits and . _ @ + -, starting with a letter or digit"
+        );
+        return Err(Rejection::new(Code::InvalidName, "invalid key name").hint(hint));
+    }
+    let conflicts = |other: &&SshKey| other.name == *name || other.fingerprint == key.fingerprint;
+    if let Some(other) = state.ssh_keys.values().find(conflicts) {
+        let message = if other.name == *name {
+            format!("key {name} already exists")
+        } else {
+            format!("this key already exists as {}", other.name)
+        };
+        let hint = format!("to replace it, first run: fleet key remove {}", other.name);
+        return Err(Rejection::new(Code::AlreadyExists, message).hint(hint));
+    }
+    let limit = |message: String| Err(Rejection::new(Code::LimitReached, message));
+    if state.ssh_keys.len() >= MAX_KEYS {
+        return limit(format!("a cluster has at most {MAX_KEYS} keys"));
+    }
+    if key.environments.iter().flatten().count() > MAX_ENVIRONMENTS {
+        return limit(format!(
+            "a key lists at most {MAX_ENVIRONMENTS} environments"
+        ));
+    }
+    for environment in key.environments.iter().flatten() {
+        reference::environment(state, environment)?;
+    }
+    Ok(())
+}
+
+/// A later environment with the same name must not inherit the access.
+pub(super) fn forget_environment(state: &mut State, environment: &EnvironmentKey) {
+    for (fingerprint, mut key) in state.ssh_keys.clone() {
+        if key
+            .environments
+            .as_mut()
+            .is_some_and(|allowed| allowed.remove(environment))
+        {
+            state.ssh_keys.insert(fingerprint, key);
+        }
+    }
+}

@@ -1,0 +1,152 @@
+//! Public keys for SSH and `git push`, and what each may access.
+
+use std::{collections::BTreeSet, net::IpAddr};
+
+use crate::{
+    Rejection, State, Time,
+    command::Code,
+    ids::{AppName, EnvironmentKey, EnvironmentName},
+};
+
+pub const MAX_KEYS: usize = 1_000;
+pub const MAX_ENVIRONMENTS: usize = 100;
+
+/// The name of an environment's SSH endpoint, and the first label of its host name.
+pub const ENDPOINT: &str = "adminssh";
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct SshKey {
+    pub name: String,
+    /// In OpenSSH's format. The API validates it and computes the fingerprint.
+    pub public_key: String,
+    pub fingerprint: String,
+    /// May run commands, copy files and forward ports.
+    pub shell: bool,
+    pub push: bool,
+    /// `None`: all. A destroyed environment is removed, so the set can become empty.
+    pub environments: Option<BTreeSet<EnvironmentKey>>,
+    pub created: Time,
+}
+
+impl SshKey {
+    #[must_use]
+    pub fn allows(&self, environment: &EnvironmentKey) -> bool {
+        self.environments
+            .as_ref()
+            .is_none_or(|allowed| allowed.contains(environment))
+    }
+
+    #[must_use]
+    pub fn may_push(&self, app: &AppName) -> bool {
+        let allowed = self.environments.as_ref();
+        self.push && allowed.is_none_or(|allowed| allowed.iter().any(|key| key.app == *app))
+    }
+
+    #[must_use]
+    pub fn may_enter(&self, environment: &EnvironmentKey) -> bool {
+        self.shell && self.allows(environment)
+    }
+}
+
+/// Where a session runs. SSH does not transmit the host name, so the user name selects it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Destination {
+    pub environment: EnvironmentKey,
+    /// A service, frontend or job. Empty: the default service.
+    pub target: String,
+}
+
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Denied {
+    #[error("this key has been removed")]
+    UnknownKey,
+    #[error("the user name must be ENV.APP or SERVICE.ENV.APP, for example: ssh prod.shop@HOST")]
+    UserName,
+    #[error("key {key} has no shell access to {environment}; see: fleet key describe {key}")]
+    Restricted {
+        key: String,
+        environment: EnvironmentKey,
+    },
+    #[error("there is no environment {0}; the user name is ENV.APP")]
+    UnknownEnvironment(EnvironmentKey),
+    #[error(
+        "the whitelist of {environment} does not allow {client}; see: fleet whitelist allow --help"
+    )]
+    Whitelist {
+        environment: EnvironmentKey,
+        client: IpAddr,
+    },
+}
+
+impl Destination {
+    fn parse(user: &str) -> Option<Self> {
+        let mut labels = user.rsplitn(3, '.');
+        let app = AppName::parse(labels.next()?).ok()?;
+        let name = EnvironmentName::parse(labels.next()?).ok()?;
+        Some(Self {
+            environment: EnvironmentKey { app, name },
+            target: labels.next().unwrap_or_default().to_owned(),
+        })
+    }
+}
+
+impl State {
+    /// # Errors
+    /// If no key has this name.
+    pub fn ssh_key_named(&self, name: &str) -> Result<&SshKey, Rejection> {
+        self.ssh_keys
+            .values()
+            .find(|key| key.name == name)
+            .ok_or_else(|| {
+                let names = self.ssh_keys.values().map(|key| key.name.as_str());
+                Rejection::unknown(Code::UnknownKey, "key", name, names)
+            })
+    }
+
+    /// Decides whether a client may start or continue a session as `user`.
+    ///
+    /// # Errors
+    /// If not. A restricted key does not learn which other environments exist.
+    pub fn authorize_ssh(
+        &self,
+        fingerprint: &str,
+        user: &str,
+        client: IpAddr,
+    ) -> Result<Destination, Denied> {
+        let key = self.ssh_keys.get(fingerprint).ok_or(Denied::UnknownKey)?;
+        let destination = Destination::parse(user).ok_or(Denied::UserName)?;
+        let environment = destination.environment.clone();
+        if !key.may_enter(&environment) {
+            let key = key.name.clone();
+            return Err(Denied::Restricted { key, environment });
+        }
+        let Some(found) = self.environments.get(&environment) else {
+            return Err(Denied::UnknownEnvironment(environment));
+        };
+        if self
+            .admitted_to(found)
+            .is_some_and(|rules| !rules.iter().any(|rule| rule.contains(client)))
+        {
+            return Err(Denied::Whitelist {
+                environment,
+                client,
+            });
+        }
+        Ok(destination)
+    }
+}
+
+/// Names are unique, and restrictions refer to environments that exist.
+pub(crate) fn check(state: &State, found: &mut Vec<String>) {
+    let mut names = BTreeSet::new();
+    for key in state.ssh_keys.values() {
+        if !names.insert(&key.name) {
+            found.push(format!("two keys are named {}", key.name));
+        }
+        for environment in key.environments.iter().flatten() {
+            if !state.environments.contains_key(environment) {
+                found.push(format!("key {} allows the unknown {environment}", key.name));
+            }
+        }
+    }
+}

@@ -1,0 +1,91 @@
+//! SSH keys and their restrictions.
+
+use fleet_model::{
+    Command, Time,
+    command::{Code, KeyChange},
+    ssh::{Denied, Destination, SshKey},
+};
+
+use crate::{
+    access::cluster,
+    common::{Checked, app, environment},
+};
+
+fn key(name: &str, fingerprint: &str, only: Option<&str>) -> SshKey {
+    SshKey {
+        name: name.into(),
+        fingerprint: fingerprint.into(),
+        shell: true,
+        push: true,
+        environments: only.map(|name| [environment(name)].into()),
+        ..SshKey::default()
+    }
+}
+
+fn add(checked: &mut Checked, key: SshKey) -> Result<(), Code> {
+    let outcome = checked.commit(Time(0), Command::Key(KeyChange::Add(key)));
+    outcome.map(drop).map_err(|rejection| rejection.code)
+}
+
+fn log_in(checked: &Checked, user: &str) -> Result<Destination, Denied> {
+    checked
+        .state
+        .authorize_ssh("a", user, [192, 0, 2, 1].into())
+}
+
+#[test]
+fn names_and_keys_are_unique_and_valid() {
+    let mut checked = cluster();
+    add(&mut checked, key("alice", "a", None)).unwrap();
+    for (key, code) in [
+        (key("alice", "b", None), Code::AlreadyExists),
+        (key("bob", "a", None), Code::AlreadyExists),
+        (key("", "b", None), Code::InvalidName),
+        (key("bob\x1b[2J", "b", None), Code::InvalidName),
+        (key(&"b".repeat(65), "b", None), Code::InvalidName),
+        (key("bob", "b", Some("shop/qa")), Code::UnknownEnvironment),
+    ] {
+        assert_eq!(add(&mut checked, key), Err(code));
+    }
+}
+
+#[test]
+fn a_key_without_shell_access_can_only_push() {
+    let mut checked = cluster();
+    let key = SshKey {
+        shell: false,
+        ..key("ci", "a", Some("shop/prod"))
+    };
+    assert!(key.may_push(&app("shop")) && !key.may_push(&app("blog")));
+    add(&mut checked, key).unwrap();
+    assert!(matches!(
+        log_in(&checked, "prod.shop"),
+        Err(Denied::Restricted { .. })
+    ));
+}
+
+#[test]
+fn a_restricted_key_does_not_open_a_later_app_with_the_same_name() {
+    let mut checked = cluster();
+    add(&mut checked, key("alice", "a", Some("shop/prod"))).unwrap();
+    assert_eq!(log_in(&checked, "www.prod.shop").unwrap().target, "www");
+    for user in ["staging.shop", "missing.shop"] {
+        assert!(matches!(
+            log_in(&checked, user),
+            Err(Denied::Restricted { .. })
+        ));
+    }
+    for command in [
+        Command::DeleteApp { app: app("shop") },
+        Command::CreateApp {
+            name: "shop".into(),
+        },
+    ] {
+        checked.commit(Time(0), command).unwrap();
+    }
+    assert!(matches!(
+        log_in(&checked, "prod.shop"),
+        Err(Denied::Restricted { .. })
+    ));
+    assert!(!checked.state.ssh_keys["a"].may_push(&app("shop")));
+}

@@ -1,0 +1,383 @@
+//! Handles the messages of one connection. Each started channel has a task that runs its program.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use russh::{
+    ChannelId, ChannelOpenFailure, ChannelWriteHalf, Error, Pty, Sig,
+    keys::{Algorithm, PublicKey},
+    server::{self, Auth, ChannelOpenHandle, Msg, PublicKeyOffer, VerifiedPublicKey},
+};
+use rustix::process::Signal;
+use tokio::sync::{mpsc, oneshot};
+use tokio_util::task::AbortOnDropHandle;
+
+use super::{Backend, Event, Login, Program, Session, Size, Stdio, input};
+use crate::key::fingerprint;
+
+const MAX_CHANNELS: usize = 64;
+const MAX_VARIABLES: usize = 32;
+/// Of a user name, a host name, and a variable with its value.
+const MAX_NAME_BYTES: usize = 255;
+/// The type of extended data (RFC 4254, section 5.2).
+const STDERR: u32 = 1;
+/// The exit status that ssh uses for its own errors.
+const FAILED: u32 = 255;
+
+pub(super) struct Handler<B> {
+    backend: Arc<B>,
+    login: Option<Login>,
+    logged_in: Option<oneshot::Sender<Login>>,
+    channels: BTreeMap<ChannelId, Channel>,
+    budget: input::Budget,
+}
+
+struct Channel {
+    /// Moves to the task when the program starts.
+    setup: Option<(Session, ChannelWriteHalf<Msg>)>,
+    task: Option<AbortOnDropHandle<()>>,
+    stdin: Option<input::Sender>,
+    events: mpsc::Sender<Event>,
+}
+
+impl<B: Backend> Handler<B> {
+    pub(super) fn new(backend: Arc<B>, logged_in: oneshot::Sender<Login>) -> Self {
+        Self {
+            backend,
+            login: None,
+            logged_in: Some(logged_in),
+            channels: BTreeMap::new(),
+            budget: input::Budget::new(),
+        }
+    }
+
+    async fn authenticate(
+        &mut self,
+        user: &str,
+        key: &PublicKey,
+        algorithm: &Algorithm,
+    ) -> Option<Login> {
+        let fingerprint = fingerprint(key);
+        let is_sha1 = matches!(algorithm, Algorithm::Rsa { hash: None });
+        let accepted = !is_sha1 && is_name(user) && self.backend.accepts(&fingerprint).await;
+        accepted.then(|| Login {
+            user: user.to_owned(),
+            fingerprint,
+        })
+    }
+
+    async fn open(&mut self, channel: russh::Channel<Msg>, reply: ChannelOpenHandle) {
+        // russh does not report the end of a channel that the server closed first.
+        self.channels
+            .retain(|_, channel| channel.task.as_ref().is_none_or(|task| !task.is_finished()));
+        if self.channels.len() >= MAX_CHANNELS {
+            return reply.reject(ChannelOpenFailure::ResourceShortage).await;
+        }
+        // The read half would get a copy of each message and block the connection when full.
+        let (_, writer) = channel.split();
+        let (stdin, reader) = input::channel();
+        let (events, receiver) = mpsc::channel(64);
+        let session = Session {
+            terminal: None,
+            variables: BTreeMap::new(),
+            stdio: Stdio {
+                stdin: Box::new(reader),
+                stdout: Box::new(writer.make_writer()),
+                stderr: Box::new(writer.make_writer_ext(Some(STDERR))),
+            },
+            events: receiver,
+        };
+        let id = writer.id();
+        let channel = Channel {
+            setup: Some((session, writer)),
+            task: None,
+            stdin: Some(stdin),
+            events,
+        };
+        self.channels.insert(id, channel);
+        reply.accept().await;
+    }
+
+    fn setup(&mut self, id: ChannelId) -> Option<&mut Session> {
+        Some(&mut self.channels.get_mut(&id)?.setup.as_mut()?.0)
+    }
+
+    fn set_variable(&mut self, id: ChannelId, name: &str, value: &str) -> Option<()> {
+        let variables = &mut self.setup(id)?.variables;
+        let allowed = matches!(name, "TERM" | "COLORTERM" | "LANG") || name.starts_with("LC_");
+        let valid = !name.contains('=') && is_name(&format!("{name}={value}"));
+        (allowed && valid && variables.len() < MAX_VARIABLES).then(|| {
+            variables.insert(name.to_owned(), value.to_owned());
+        })
+    }
+
+    fn start(&mut self, id: ChannelId, program: Program) -> Option<()> {
+        let channel = self.channels.get_mut(&id)?;
+        let (session, writer) = channel.setup.take()?;
+        let task = run(
+            self.backend.clone(),
+            self.login.clone()?,
+            program,
+            session,
+            writer,
+        );
+        channel.task = Some(AbortOnDropHandle::new(tokio::spawn(task)));
+        Some(())
+    }
+
+    fn notify(&self, id: ChannelId, event: Event) -> Option<()> {
+        self.channels.get(&id)?.events.try_send(event).ok()
+    }
+}
+
+async fn run(
+    backend: Arc<impl Backend>,
+    login: Login,
+    program: Program,
+    session: Session,
+    writer: ChannelWriteHalf<Msg>,
+) {
+    let is_forward = matches!(program, Program::Forward { .. });
+    let newline = if session.terminal.is_some() {
+        "\r\n"
+    } else {
+        "\n"
+    };
+    let result = backend.run(&login, program, session).await;
+    // Sending fails only if the connection has ended.
+    if !is_forward {
+        if let Err(message) = &result {
+            let text = format!("fleet: {message}\n").replace('\n', newline);
+            let _ = writer.extended_data_bytes(STDERR, text).await;
+        }
+        let _ = writer.exit_status(result.unwrap_or(FAILED)).await;
+    }
+    let _ = writer.eof().await;
+    let _ = writer.close().await;
+}
+
+impl<B: Backend> server::Handler for Handler<B> {
+    type Error = Error;
+
+    async fn auth_publickey_offered(
+        &mut self,
+        user: &str,
+        offer: PublicKeyOffer<'_>,
+    ) -> Result<Auth, Error> {
+        let login = self
+            .authenticate(user, offer.public_key, offer.algorithm)
+            .await;
+        Ok(login.map_or_else(Auth::reject, |_| Auth::Accept))
+    }
+
+    async fn auth_publickey(
+        &mut self,
+        user: &str,
+        key: VerifiedPublicKey<'_>,
+    ) -> Result<Auth, Error> {
+        self.login = self.authenticate(user, key.public_key, key.algorithm).await;
+        let Some(login) = self.login.clone() else {
+            return Ok(Auth::reject());
+        };
+        if let Some(logged_in) = self.logged_in.take() {
+            let _ = logged_in.send(login);
+        }
+        Ok(Auth::Accept)
+    }
+
+    async fn channel_open_session(
+        &mut self,
+        channel: russh::Channel<Msg>,
+        reply: ChannelOpenHandle,
+        _: &mut server::Session,
+    ) -> Result<(), Error> {
+        self.open(channel, reply).await;
+        Ok(())
+    }
+
+    async fn channel_open_direct_tcpip(
+        &mut self,
+        channel: russh::Channel<Msg>,
+        host: &str,
+        port: u32,
+        _: &str,
+        _: u32,
+        reply: ChannelOpenHandle,
+        _: &mut server::Session,
+    ) -> Result<(), Error> {
+        // Dropping `reply` refuses the channel.
+        let (Some(login), Ok(port), true) = (&self.login, u16::try_from(port), is_name(host))
+        else {
+            return Ok(());
+        };
+        if let Err(reason) = self.backend.may_forward(login) {
+            let code = ChannelOpenFailure::AdministrativelyProhibited.code();
+            reply
+                .reject(ChannelOpenFailure::Other { code, reason })
+                .await;
+            return Ok(());
+        }
+        let (id, host) = (channel.id(), host.to_owned());
+        self.open(channel, reply).await;
+        self.start(id, Program::Forward { host, port });
+        Ok(())
+    }
+
+    async fn pty_request(
+        &mut self,
+        id: ChannelId,
+        term: &str,
+        columns: u32,
+        rows: u32,
+        _: u32,
+        _: u32,
+        _: &[(Pty, u32)],
+        session: &mut server::Session,
+    ) -> Result<(), Error> {
+        self.set_variable(id, "TERM", term);
+        let done = self
+            .setup(id)
+            .map(|setup| setup.terminal = Some(size(rows, columns)));
+        respond(session, id, done)
+    }
+
+    async fn env_request(
+        &mut self,
+        id: ChannelId,
+        name: &str,
+        value: &str,
+        session: &mut server::Session,
+    ) -> Result<(), Error> {
+        respond(session, id, self.set_variable(id, name, value))
+    }
+
+    async fn x11_request(
+        &mut self,
+        id: ChannelId,
+        _: bool,
+        _: &str,
+        _: &str,
+        _: u32,
+        session: &mut server::Session,
+    ) -> Result<(), Error> {
+        session.channel_failure(id)
+    }
+
+    async fn shell_request(
+        &mut self,
+        id: ChannelId,
+        session: &mut server::Session,
+    ) -> Result<(), Error> {
+        respond(session, id, self.start(id, Program::Shell))
+    }
+
+    async fn exec_request(
+        &mut self,
+        id: ChannelId,
+        line: &[u8],
+        session: &mut server::Session,
+    ) -> Result<(), Error> {
+        let program = str::from_utf8(line).ok().map(Program::from_command);
+        respond(
+            session,
+            id,
+            program.and_then(|program| self.start(id, program)),
+        )
+    }
+
+    async fn subsystem_request(
+        &mut self,
+        id: ChannelId,
+        name: &str,
+        session: &mut server::Session,
+    ) -> Result<(), Error> {
+        match name {
+            "sftp" => respond(session, id, self.start(id, Program::Sftp)),
+            _ => session.channel_failure(id),
+        }
+    }
+
+    async fn window_change_request(
+        &mut self,
+        id: ChannelId,
+        columns: u32,
+        rows: u32,
+        _: u32,
+        _: u32,
+        session: &mut server::Session,
+    ) -> Result<(), Error> {
+        respond(
+            session,
+            id,
+            self.notify(id, Event::Resize(size(rows, columns))),
+        )
+    }
+
+    async fn signal(
+        &mut self,
+        id: ChannelId,
+        signal: Sig,
+        session: &mut server::Session,
+    ) -> Result<(), Error> {
+        let signal = match signal {
+            Sig::HUP => Signal::HUP,
+            Sig::INT => Signal::INT,
+            Sig::KILL => Signal::KILL,
+            Sig::QUIT => Signal::QUIT,
+            Sig::TERM => Signal::TERM,
+            Sig::USR1 => Signal::USR1,
+            Sig::Custom(name) if name == "USR2" => Signal::USR2,
+            _ => return session.channel_failure(id),
+        };
+        respond(session, id, self.notify(id, Event::Signal(signal.as_raw())))
+    }
+
+    async fn data(
+        &mut self,
+        id: ChannelId,
+        data: &[u8],
+        _: &mut server::Session,
+    ) -> Result<(), Error> {
+        let stdin = self
+            .channels
+            .get(&id)
+            .and_then(|channel| channel.stdin.as_ref());
+        if let Some(stdin) = stdin {
+            self.budget.send(stdin, data).await;
+        }
+        Ok(())
+    }
+
+    fn adjust_window(&mut self, _: ChannelId, _: u32) -> u32 {
+        self.budget.window()
+    }
+
+    async fn channel_eof(&mut self, id: ChannelId, _: &mut server::Session) -> Result<(), Error> {
+        if let Some(channel) = self.channels.get_mut(&id) {
+            channel.stdin = None;
+        }
+        Ok(())
+    }
+
+    async fn channel_close(&mut self, id: ChannelId, _: &mut server::Session) -> Result<(), Error> {
+        self.channels.remove(&id);
+        Ok(())
+    }
+}
+
+fn respond(session: &mut server::Session, id: ChannelId, done: Option<()>) -> Result<(), Error> {
+    match done {
+        Some(()) => session.channel_success(id),
+        None => session.channel_failure(id),
+    }
+}
+
+fn is_name(text: &str) -> bool {
+    text.len() <= MAX_NAME_BYTES && !text.contains(char::is_control)
+}
+
+fn size(rows: u32, columns: u32) -> Size {
+    Size {
+        rows: rows.try_into().unwrap_or(u16::MAX),
+        columns: columns.try_into().unwrap_or(u16::MAX),
+    }
+}

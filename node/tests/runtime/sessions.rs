@@ -19,7 +19,7 @@ use tokio::{
     net::UnixStream,
 };
 
-use crate::harness::{DEADLINE, Node, eventually, is_alive, kill, shell};
+use crate::harness::{DEADLINE, Node, eventually, is_alive, kill, settings, shell};
 
 const SIZE: TerminalSize = TerminalSize {
     rows: 30,
@@ -309,6 +309,59 @@ async fn sessions_of_plain_processes() {
 }
 
 #[tokio::test]
+async fn running_and_ended_sessions_are_limited() {
+    if std::env::var_os("FLEET_LONG").is_none() {
+        return eprintln!("SKIPPED: 256 sessions need FLEET_LONG=1");
+    }
+    let node = crate::Node::start().await;
+    let mut spec = crate::spec(1, crate::line("sleep 600"), node.code(&[]));
+    spec.limits = Default::default();
+    let frontend = Frontend(&node.runtime, &spec);
+    frontend.launch().await;
+    let mut clients = Vec::new();
+    for _ in 0..256 {
+        clients.push(frontend.start(command(&["true"])).await);
+    }
+    let extra = new_session(Mode::Start(command(&["true"])));
+    assert!(matches!(frontend.open(&extra).await, Err(Error::TooMany)));
+    for client in clients {
+        client.finish(0, "").await;
+    }
+    eventually("only the frontend runs", async || {
+        let all = node.holder.list().await.unwrap();
+        (all.iter().filter(|process| process.is_alive()).count() == 1).then_some(())
+    })
+    .await;
+    frontend.open(&extra).await.unwrap().finish(0, "").await;
+    let directories = fs::read_dir(node.dir.path().join("node/worker/sessions"));
+    assert_eq!(directories.unwrap().count(), 64 + 1);
+    assert_eq!(node.holder.list().await.unwrap().len(), 64 + 2);
+    node.finish().await;
+}
+
+#[tokio::test]
+async fn a_new_agent_does_not_reuse_the_uid_of_a_job() {
+    let node = crate::Node::start().await;
+    if !node.runtime.capabilities().own_uids {
+        return eprintln!("SKIPPED: separate uids need root");
+    }
+    let agent = async || {
+        let (holder, data_dir) = (node.holder.clone(), node.dir.path().join("node"));
+        ProcessRuntime::new(holder, data_dir, 799_999..800_000, settings())
+            .await
+            .unwrap()
+    };
+    let job = |id| FrontendSpec {
+        job: Some(JobSession::default()),
+        ..crate::spec(id, crate::line("sleep 600"), node.code(&[]))
+    };
+    Frontend(&agent().await, &job(1)).launch().await;
+    let error = agent().await.prepare(job(2)).await.unwrap_err();
+    assert!(error.to_string().contains("are in use"), "{error}");
+    node.finish().await;
+}
+
+#[tokio::test]
 async fn sessions_of_containers() {
     let Some(node) = Node::start().await else {
         return;
@@ -363,6 +416,44 @@ async fn a_tool_has_the_view_and_the_rights_of_its_container() {
         proxy.write("GET /group HTTP/1.0\r\n\r\n", true).await;
         proxy.finish(0, "web:x:33").await;
     }
+}
+
+#[tokio::test]
+async fn a_tool_loads_no_library_of_the_image() {
+    let Some(node) = Node::start().await else {
+        return;
+    };
+    let module = "libnss_compat.so.2";
+    let Ok(code) = fs::read(format!(
+        "/lib/{}-linux-gnu/{module}",
+        std::env::consts::ARCH
+    )) else {
+        return eprintln!("SKIPPED: {module} is not installed");
+    };
+    let layer = node.layer("nss", &[("etc/nsswitch.conf", "hosts: compat files\n")]);
+    fs::create_dir(layer.join("lib")).unwrap();
+    fs::write(layer.join("lib").join(module), code).unwrap();
+    let main = "nc -l -p 8000 -e cat &
+        until netstat -ltn | grep -q 8000; do sleep 0.05; done; echo ready; exec sleep 600";
+    let spec = node.spec(main, |c| c.layers.push(layer));
+    let keeper = node.launch(spec.clone()).await.pid.unwrap();
+    node.printed(spec.id, "ready").await;
+    let connect = tool(&["connect", "localhost", "8000"]);
+    let mut proxy = Frontend(&node.runtime, &spec).start(connect).await;
+    proxy.write("echo\n", false).await;
+    proxy.expect("echo\n").await;
+
+    let cgroup = fs::read_to_string(format!("/proc/{keeper}/cgroup")).unwrap();
+    let maps = fs::read_dir("/proc").unwrap().flatten().find_map(|entry| {
+        let read = |name| fs::read_to_string(entry.path().join(name)).unwrap_or_default();
+        (read("cgroup") == cgroup && read("cmdline").contains("\0connect\0")).then(|| read("maps"))
+    });
+    let maps = maps.expect("the tool is in the frontend's cgroup");
+    let is_loaded = |name| {
+        maps.lines()
+            .any(|line| line.contains(" r-xp ") && line.contains(name))
+    };
+    assert!(is_loaded("libc.so") && !is_loaded(module), "{maps}");
 }
 
 #[tokio::test]

@@ -12,6 +12,7 @@ mod overview;
 mod registry;
 mod release;
 mod service;
+mod timer;
 mod whitelist;
 
 use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
@@ -30,6 +31,7 @@ pub use release::{
     ReleaseVerb, ReleasesVerb,
 };
 pub use service::{ProcessArgs, ProcessVerb, ScaleArgs, ServiceVerb};
+pub use timer::TimerVerb;
 pub use whitelist::{LimitOptions, Rate, WhitelistVerb};
 
 /// Release software on your own machines.
@@ -139,6 +141,9 @@ pub enum Noun {
     Scale(ScaleArgs),
     /// Replace the frontends of all services gradually
     Restart,
+    /// Commands that run on a schedule
+    #[command(subcommand)]
+    Timers(TimerVerb),
     /// Services: the entries of the manifest, as they run
     #[command(subcommand)]
     Services(ServiceVerb),

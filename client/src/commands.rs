@@ -21,6 +21,7 @@ mod release;
 mod releases;
 mod services;
 mod source;
+mod timers;
 mod upload;
 mod variables;
 mod whitelist;
@@ -46,6 +47,7 @@ pub(crate) async fn run(session: &mut Session, noun: Noun) -> Result<(), Failure
         Noun::Key(verb) => Box::pin(key::run(session, verb)).await,
         Noun::Scale(options) => Box::pin(services::scale(session, options)).await,
         Noun::Restart => Box::pin(services::restart(session, None)).await,
+        Noun::Timers(verb) => Box::pin(timers::run(session, verb)).await,
         Noun::Services(verb) => Box::pin(services::run(session, verb)).await,
         Noun::Envs(verb) => Box::pin(environment::run(session, verb)).await,
         Noun::Vars(verb) => Box::pin(variables::run(session, verb)).await,

@@ -14,6 +14,7 @@ use crate::{
     ids::{FrontendId, LoadedKey, NodeId},
     job,
     rollout::Phase,
+    timer,
 };
 
 /// Everything that is wrong with a state, in words; empty when nothing is.
@@ -30,6 +31,7 @@ pub fn violations(state: &State) -> Vec<String> {
     indexes_are_true(state, &mut found);
     memory_is_bounded(state, &mut found);
     build_steps_are_due(state, &mut found);
+    timers_have_state(state, &mut found);
     trust_is_of_nodes(state, &mut found);
     certificates_are_there(state, &mut found);
     whitelists_are_there(state, &mut found);
@@ -76,6 +78,27 @@ fn trust_is_of_nodes(state: &State, found: &mut Vec<String>) {
         .keys()
         .filter(|node| !state.nodes.contains_key(*node));
     found.extend(strangers.map(|node| format!("{node} is no node and has a certificate")));
+}
+
+/// A timer without a cursor would never run.
+fn timers_have_state(state: &State, found: &mut Vec<String>) {
+    for key in state.environments.keys() {
+        let defined = timer::active_release(state, key).map_or(0, |l| l.manifest.timers.len());
+        if timer::active(state, key).count() != defined {
+            found.push(format!("a timer of {key} has no cursor"));
+        }
+    }
+    for (key, timers) in &state.timers {
+        if !state.environments.contains_key(key) {
+            found.push(format!("{key} has timers and does not exist"));
+        }
+        if timers
+            .values()
+            .any(|t| t.skipped.len() > timer::KEPT_SKIPPED)
+        {
+            found.push(format!("a timer of {key} keeps too many skipped runs"));
+        }
+    }
 }
 
 /// Environments name certificates that exist, the cluster's own among them, and no ingress can miss a

@@ -30,6 +30,7 @@ mod scaling;
 mod settings;
 mod source;
 mod ssh;
+mod timer;
 mod trust;
 mod variables;
 
@@ -54,6 +55,7 @@ pub use scale::Scale;
 pub use scaling::{AutoscalingChange, Rescale, TargetsChange};
 pub use source::{BuildReport, Built};
 pub use ssh::KeyChange;
+pub use timer::TimerCommand;
 pub use trust::{Change as TrustChange, NewAuthority, NewToken, Presented};
 pub use variables::{LONGEST_VALUE, MOST_VARIABLES, SYSTEM};
 
@@ -242,6 +244,7 @@ pub enum Command {
         environment: EnvironmentKey,
         service: Option<String>,
     },
+    Timer(TimerCommand),
 
     // Releases in environments.
     Load {
@@ -310,7 +313,7 @@ pub enum Command {
         frontend: FrontendId,
         assumed: u64,
     },
-    /// Steps cluster time. Running timers keep their remaining time.
+    /// Steps cluster time. Running timeouts keep their remaining time.
     SetClock {
         to: Time,
     },

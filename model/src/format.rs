@@ -75,6 +75,7 @@ impl Command {
             Self::CreateBuild(_) => FormatLevel::V2,
             Self::Job(_) => FormatLevel::V2,
             Self::Key(_) => FormatLevel::V2,
+            Self::Timer(_) => FormatLevel::V2,
             Self::SetClock { .. } => FormatLevel::V2,
             Self::ReportBuild(report)
                 if report.end == Built::Images
@@ -141,7 +142,7 @@ impl Manifest {
             service.runtime != RuntimeOptions::default()
                 || build.any(|build| build.target.is_some() || !build.secrets.is_empty())
         };
-        if self.services.values().any(needs_v2) {
+        if !self.timers.is_empty() || self.services.values().any(needs_v2) {
             FormatLevel::V2
         } else {
             FormatLevel::V1

@@ -59,6 +59,10 @@ name!(
     /// A service of a manifest.
     ServiceName, "service", 31
 );
+name!(
+    /// A timer of a manifest or a crontab.
+    TimerName, "timer", 63
+);
 
 fn problem(name: &str, longest: usize) -> Option<&'static str> {
     let tail = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-';

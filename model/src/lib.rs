@@ -43,6 +43,7 @@ pub mod ssh;
 pub mod state;
 pub mod status;
 pub mod time;
+pub mod timer;
 pub mod trust;
 
 pub use command::{Command, Detail, Entry, Outcome, Rejection};

@@ -11,6 +11,7 @@ mod later;
 mod scale;
 mod security;
 mod service;
+mod timer;
 mod variables;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,9 +26,10 @@ pub use self::{
         Affinity, Build, DEFAULT_TERMINATION_GRACE, Deployment, Lifecycle, Port, Run,
         RuntimeOptions, Scheme, Service, SourceStep,
     },
+    timer::{Concurrency, MAX_TIMERS, Parallelism, Timer},
     variables::{Declared, Variable},
 };
-use crate::ids::ServiceName;
+use crate::ids::{ServiceName, TimerName};
 
 /// The manifest of a build: its text as written, and what of it this version understands.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -36,8 +38,9 @@ pub struct Manifest {
     /// Variables declared for every service.
     pub environment: Declared,
     pub services: BTreeMap<ServiceName, Service>,
-    /// Names of the timers; see [`Manifest::unsupported`].
-    pub timers: BTreeSet<String>,
+    pub timers: BTreeMap<TimerName, Timer>,
+    /// Version 0.1.0 stored only the names of timers, so such a build cannot be loaded.
+    pub v1_timers: BTreeSet<String>,
     /// Names of the resources; see [`Manifest::unsupported`].
     pub resources: BTreeSet<String>,
     /// Names of the balancers; see [`Manifest::unsupported`].

@@ -38,6 +38,7 @@ pub mod rollout;
 mod scaling;
 pub mod slots;
 pub mod storm;
+mod timers;
 mod trust;
 pub mod warmth;
 pub mod withdrawal;
@@ -116,6 +117,8 @@ pub fn plan(state: &State, load: &Load, now: Time) -> Plan {
     jobs::plan(state, &load.full_disks, &mut draft);
     withdrawal::plan(state, &ingresses, &mut draft);
     loading::plan(state, &mut draft);
+    // Before rollouts: a time that is due belongs to the release that is active now.
+    timers::plan(state, load, &mut draft);
     rollout::plan(state, load, &ingresses, &mut draft);
     builds::plan(state, &load.full_disks, &mut draft);
     copies::plan(state, &mut draft);

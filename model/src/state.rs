@@ -31,6 +31,7 @@ use crate::{
     release::Release,
     rollout::Rollout,
     ssh::SshKey,
+    timer::Timers,
     trust::Trust,
 };
 
@@ -55,6 +56,7 @@ pub struct State {
     pub releases: OrdMap<ReleaseId, Release>,
     pub environments: OrdMap<EnvironmentKey, Environment>,
     pub loaded: OrdMap<LoadedKey, Loaded>,
+    pub timers: OrdMap<EnvironmentKey, Timers>,
     pub rollouts: OrdMap<EnvironmentKey, Rollout>,
     pub frontends: OrdMap<FrontendId, Frontend>,
     pub jobs: Jobs,

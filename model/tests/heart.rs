@@ -35,6 +35,7 @@ mod scripts;
 mod singletons;
 mod ssh;
 mod survivors;
+mod timers;
 mod trust;
 mod variables;
 mod world;

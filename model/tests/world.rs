@@ -11,6 +11,7 @@ mod ingress;
 mod leader;
 mod life;
 mod mail;
+mod timers;
 mod users;
 mod weather;
 mod worker;

@@ -12,6 +12,7 @@
 //! checked without them, and filled in by the model when a release is loaded.
 
 mod check;
+mod crontab;
 mod error;
 mod fields;
 mod keys;
@@ -24,7 +25,7 @@ mod values;
 use fleet_model::manifest::Manifest;
 
 use self::node::Node;
-pub use self::{error::ManifestError, reference::reference, schema::schema};
+pub use self::{crontab::add_crontab, error::ManifestError, reference::reference, schema::schema};
 
 /// Bytes of a manifest; depth of its nesting; nodes that its aliases may add to it
 /// (reliability.md 5.3 row 5).

@@ -62,6 +62,13 @@ const NOUNS: &[Noun] = &[
         later: &["update", "triggers"],
     },
     Noun {
+        word: "timers",
+        canonical: &["timers"],
+        default: "list",
+        now: &["list", "run", "history"],
+        later: &[],
+    },
+    Noun {
         word: "cert",
         canonical: &["cert"],
         default: "list",

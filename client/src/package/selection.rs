@@ -9,6 +9,8 @@ use super::manifest::Build;
 use super::tree::{Entries, Entry, Tree, ensure_file, normalize};
 
 const IGNORE_FILE: &str = ".dockerignore";
+/// The cluster reads these, even if no image needs them.
+const CRONTABS: [&str; 2] = [".crontab-admin", ".crontab-fe"];
 
 #[derive(Default)]
 pub(super) struct Selection {
@@ -64,7 +66,8 @@ impl Selection {
     }
 
     pub(super) fn includes(&self, path: &Path) -> bool {
-        !self.excluded_everywhere(path, |rules| rules.excludes(path))
+        CRONTABS.map(Path::new).contains(&path)
+            || !self.excluded_everywhere(path, |rules| rules.excludes(path))
     }
 
     /// Whether anything below a directory may be included.

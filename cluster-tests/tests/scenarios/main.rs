@@ -53,6 +53,7 @@ mod rollback;
 mod routing;
 mod stopped;
 mod systemd_unit;
+mod timers;
 mod told_to_frontends;
 mod transcripts;
 mod trust;

@@ -61,6 +61,7 @@ pub(super) fn restore(state: &mut State, restored: Restored) -> Result<Detail, R
         taken,
     };
     state.cluster.generation = generation;
+    super::timer::skip_to_now(state);
     state.record(
         Kind::Cluster,
         &itself(),
@@ -117,6 +118,7 @@ pub(super) fn recover(
         .map(|node| node.name.clone())
         .collect();
     state.cluster.generation = generation;
+    super::timer::skip_to_now(state);
     skip_numbers(state);
     state.record(
         Kind::Cluster,

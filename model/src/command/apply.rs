@@ -140,6 +140,7 @@ impl State {
                 set,
                 unset,
             } => variables::mask(self, &environment, &set, &unset),
+            Command::Timer(command) => super::timer::apply(self, command, actor),
             Command::Scale(scale) => scale::scale(self, scale, actor),
             Command::Restart {
                 environment,

@@ -19,6 +19,7 @@ pub(super) fn set(state: &mut State, to: Time) -> Detail {
     let direction = if to < from {
         shift_schedules(state, shift);
         keep_order(state);
+        super::timer::rewind(state);
         "back"
     } else {
         shift_build_deadlines(state, shift);
@@ -155,7 +156,7 @@ fn keep_order(state: &mut State) {
 }
 
 /// `OrdMap` has no `values_mut`.
-fn update<K: Ord + Clone, V: Clone>(map: &mut OrdMap<K, V>, change: impl Fn(&mut V)) {
+pub(super) fn update<K: Ord + Clone, V: Clone>(map: &mut OrdMap<K, V>, change: impl Fn(&mut V)) {
     for key in map.clone().keys() {
         if let Some(value) = map.get_mut(key) {
             change(value);
@@ -163,7 +164,7 @@ fn update<K: Ord + Clone, V: Clone>(map: &mut OrdMap<K, V>, change: impl Fn(&mut
     }
 }
 
-fn rounded(span: Millis) -> String {
+pub(super) fn rounded(span: Millis) -> String {
     let (unit, name) = match span.0 / 1_000 {
         0..120 => (1_000, "s"),
         120..7_200 => (60_000, "min"),

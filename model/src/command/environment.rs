@@ -154,6 +154,7 @@ pub(super) fn forget(state: &mut State, key: &EnvironmentKey) {
         state.releases.remove(&release);
     }
     state.jobs.remove_history(key);
+    state.timers.remove(key);
     state.rollouts.remove(key);
     state.environments.remove(key);
     super::ssh::forget_environment(state, key);

@@ -163,6 +163,13 @@ fn manifest_of(
             );
         }
     }
+    if level > FormatLevel::V1 && !build.manifest.v1_timers.is_empty() {
+        let message = format!(
+            "build {} has timers, but was made by fleet 0.1.0",
+            build.name
+        );
+        return Err(Rejection::new(Code::Unsupported, message).hint("build it again: fleet build"));
+    }
     if let Some(sentence) = build.manifest.unsupported() {
         return Err(Rejection::new(Code::Unsupported, sentence));
     }

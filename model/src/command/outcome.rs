@@ -140,6 +140,7 @@ pub enum Code {
     UnknownNode,
     UnknownVariable,
     UnknownService,
+    UnknownTimer,
     UnknownToken,
     UnknownKey,
     UnknownCertificate,
@@ -190,6 +191,7 @@ impl Code {
             | Self::UnknownNode
             | Self::UnknownVariable
             | Self::UnknownService
+            | Self::UnknownTimer
             | Self::UnknownToken
             | Self::UnknownKey
             | Self::UnknownCertificate
@@ -212,6 +214,7 @@ impl Code {
             Self::UnknownNode => "UNKNOWN_NODE",
             Self::UnknownVariable => "UNKNOWN_VARIABLE",
             Self::UnknownService => "UNKNOWN_SERVICE",
+            Self::UnknownTimer => "UNKNOWN_TIMER",
             Self::UnknownToken => "UNKNOWN_TOKEN",
             Self::UnknownKey => "UNKNOWN_KEY",
             Self::UnknownCertificate => "UNKNOWN_CERTIFICATE",
@@ -242,7 +245,7 @@ impl Code {
         }
     }
 
-    pub const ALL: [Self; 35] = [
+    pub const ALL: [Self; 36] = [
         Self::InvalidName,
         Self::InvalidValue,
         Self::UnknownApp,
@@ -251,6 +254,7 @@ impl Code {
         Self::UnknownNode,
         Self::UnknownVariable,
         Self::UnknownService,
+        Self::UnknownTimer,
         Self::UnknownToken,
         Self::UnknownKey,
         Self::UnknownCertificate,

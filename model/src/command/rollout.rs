@@ -203,6 +203,7 @@ pub(super) fn move_pointer(
 ) -> Result<(), Rejection> {
     if let Some(incoming) = rollout.incoming_key() {
         change_status(state, &incoming, LoadedStatus::Active)?;
+        super::timer::activate(state, &incoming);
     }
     if let Some(outgoing) = rollout.outgoing_key() {
         change_status(state, &outgoing, LoadedStatus::Deactivating)?;

@@ -6,7 +6,7 @@
 //! a command reaches the service as if it were declared.
 
 use super::{Declared, Doubt, Lifecycle, Manifest, Run, Service, check};
-use crate::release::Variables;
+use crate::{release::Variables, timer::Schedule};
 
 impl Manifest {
     /// The manifest as it is for a release with these variables; a variable that is not set stands
@@ -21,6 +21,17 @@ impl Manifest {
         for (name, service) in &mut manifest.services {
             interpolate(service, variables)
                 .map_err(|problem| format!("{problem} (service {name})"))?;
+        }
+        for (name, timer) in &mut manifest.timers {
+            let written = timer.schedule.as_str();
+            if names_in(written).next().is_some() {
+                timer.schedule = Schedule::parse(&with(written, variables)).map_err(|error| {
+                    format!(
+                        "with the variables of this release, schedule {written:?} of timer {name} \
+                         {error}"
+                    )
+                })?;
+            }
         }
         Ok(manifest)
     }

@@ -5,8 +5,8 @@ use crate::ids::ServiceName;
 
 impl Manifest {
     /// The first thing the manifest asks for that does not exist yet, as a sentence that names it.
-    /// A release with such a manifest is refused before anything starts: an app whose timer never
-    /// runs is worse than one that is told so. `None`: everything can be done.
+    /// A release with such a manifest is refused before anything starts.
+    /// `None`: everything can be done.
     #[must_use]
     pub fn unsupported(&self) -> Option<String> {
         let mut services = self.services.iter();
@@ -19,7 +19,7 @@ impl Manifest {
             .find_map(|(name, service)| unsupported(name, service))
             .or_else(|| {
                 let says = "timer NAME cannot run yet: timers come with a later version";
-                first(&self.timers, says)
+                first(&self.v1_timers, says)
             })
             .or_else(|| {
                 let says = "resource NAME cannot run yet: resources come with a later version";
@@ -106,7 +106,7 @@ mod tests {
     fn what_cannot_run_is_named() {
         assert_eq!(manifest(|_| ()).unsupported(), None);
         let mut timers = manifest(|_| ());
-        timers.timers = ["cleanup".to_owned(), "nightly".to_owned()].into();
+        timers.v1_timers = ["cleanup".to_owned(), "nightly".to_owned()].into();
         let mut resources = manifest(|_| ());
         resources.resources = ["main".to_owned()].into();
         let mut balancers = manifest(|_| ());

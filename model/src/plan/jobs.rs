@@ -8,6 +8,7 @@ use crate::{
     command::{Command, JobCommand},
     ids::NodeId,
     report::{Reason, Waiting},
+    timer,
 };
 
 pub(super) fn plan(state: &State, full_disks: &BTreeSet<NodeId>, draft: &mut Draft) {
@@ -22,7 +23,7 @@ pub(super) fn plan(state: &State, full_disks: &BTreeSet<NodeId>, draft: &mut Dra
             Some((at, _)) => draft.wake(at),
             None => {}
         }
-        if !job.needs_node(state) {
+        if !job.needs_node(state) || timer::waits_for_replaced(state, job) {
             continue;
         }
         let tally = tally.get_or_insert_with(|| Tally::of(state, draft.now).avoiding(full_disks));

@@ -1,13 +1,13 @@
 //! Nodes whose workers do what they are told, second by second, unless they are silent.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, sync::Arc};
 
 use fleet_model::{
     Command, Time,
     command::{NewBuild, Report},
     frontend::{Desired, Frontend, Phase},
     ids::{EnvironmentKey, FrontendId, NodeId},
-    manifest::{Scale, Service},
+    manifest::{Manifest, Scale, Service},
     node::Lease,
     plan::{IngressFacts, Load, drain as drained},
     rollout,
@@ -55,6 +55,10 @@ impl Fleet {
     }
 
     pub fn build(&mut self, name: &str, services: &[(&str, Service)]) {
+        self.build_manifest(name, manifest(services));
+    }
+
+    pub fn build_manifest(&mut self, name: &str, manifest: Arc<Manifest>) {
         self.builds += 1;
         let digest = digest(self.builds);
         self.commit(Command::CreateBuild(NewBuild {
@@ -63,7 +67,7 @@ impl Fleet {
             message: "a change".to_owned(),
             digest: digest.clone(),
             size: 10,
-            manifest: manifest(services),
+            manifest,
             holder: NodeId(1),
             environment: None,
             description: None,

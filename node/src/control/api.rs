@@ -26,6 +26,7 @@ mod registries;
 mod releases;
 mod resolve;
 mod services;
+mod timers;
 mod trust;
 mod variables;
 mod whitelists;
@@ -82,6 +83,7 @@ pub(super) fn routes(context: &Arc<Context>) -> Routes {
             registries::Api(of()),
         ))
         .add_service(v1::keys_server::KeysServer::new(keys::Api(of())))
+        .add_service(v1::timers_server::TimersServer::new(timers::Api(of())))
         .add_service(v1::trust_server::TrustServer::new(trust::Api(of())))
         .add_service(v1::services_server::ServicesServer::new(
             services::Api(of()),

@@ -26,6 +26,7 @@ mod release;
 mod rollout;
 mod scaling;
 mod ssh;
+mod timer;
 mod trust;
 
 use fleet_model::Time;

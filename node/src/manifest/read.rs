@@ -5,6 +5,7 @@ mod later;
 mod scale;
 mod security;
 mod service;
+mod timers;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -30,8 +31,9 @@ pub(super) fn manifest(text: &str, root: &Node) -> Result<Manifest, ManifestErro
     Ok(Manifest {
         text: text.to_owned(),
         environment: declared(&top)?,
+        timers: timers::read(&top, &services)?,
+        v1_timers: BTreeSet::new(),
         services,
-        timers: names("timers"),
         resources: names("resources"),
         balancers: names("balancers"),
     })

@@ -140,6 +140,7 @@ pub(super) fn revert(
     if matches!(rollout.phase, Phase::Guarding { .. }) {
         if let Some(outgoing) = rollout.outgoing_key() {
             change_status(state, &outgoing, LoadedStatus::Active)?;
+            crate::command::timer::activate(state, &outgoing);
         }
         if let Some(environment) = state.environments.get_mut(key) {
             environment.active = rollout.outgoing.clone();

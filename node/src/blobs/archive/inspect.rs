@@ -1,6 +1,6 @@
 //! Looks at an archive without unpacking it.
 
-use std::io::Read;
+use std::{collections::BTreeMap, io::Read};
 
 use super::{
     Error, Limits, Listing, Totals,
@@ -12,6 +12,9 @@ use super::{
 /// Names a manifest may have, the first one found in this order being the app's.
 pub const MANIFESTS: [&str; 2] = ["fleet.yml", "convox.yml"];
 
+/// Files at the root that define timers.
+const CRONTABS: [&str; 2] = [".crontab-admin", ".crontab-fe"];
+
 /// An archive that may be unpacked, and its manifest.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Inspection {
@@ -20,6 +23,8 @@ pub struct Inspection {
     pub manifest_name: String,
     /// As written; [`crate::manifest`] reads it.
     pub manifest: String,
+    /// Content by file name.
+    pub crontabs: BTreeMap<&'static str, Vec<u8>>,
     pub listing: Listing,
 }
 
@@ -28,26 +33,27 @@ pub struct Inspection {
 pub fn inspect(reader: impl Read, limits: &Limits) -> Result<Inspection, Error> {
     let mut look = Look {
         limits: *limits,
-        manifests: [None, None],
+        files: BTreeMap::new(),
         top: Top::default(),
         listing: Listing::default(),
     };
     let totals = walk(reader, limits, &mut look)?;
     let found = MANIFESTS
         .iter()
-        .zip(look.manifests)
-        .find_map(|(name, text)| Some((name, text?)));
+        .find_map(|name| look.files.remove_entry(name));
+    look.files.retain(|name, _| CRONTABS.contains(name));
     let Some((name, text)) = found else {
         return Err(Error::NoManifest {
             below: look.top.manifest(),
         });
     };
-    let name = (*name).to_owned();
+    let name = name.to_owned();
     match String::from_utf8(text) {
         Ok(manifest) => Ok(Inspection {
             totals,
             manifest_name: name,
             manifest,
+            crontabs: look.files,
             listing: look.listing,
         }),
         Err(_) => Err(Error::ManifestNotText { name }),
@@ -56,17 +62,16 @@ pub fn inspect(reader: impl Read, limits: &Limits) -> Result<Inspection, Error> 
 
 struct Look {
     limits: Limits,
-    /// Bytes of those of [`MANIFESTS`] seen at the root.
-    manifests: [Option<Vec<u8>>; 2],
+    /// The manifests and crontabs at the root.
+    files: BTreeMap<&'static str, Vec<u8>>,
     top: Top,
     listing: Listing,
 }
 
-/// Which of [`MANIFESTS`] `name` is.
-fn position(name: &[u8]) -> Option<usize> {
-    MANIFESTS
-        .iter()
-        .position(|manifest| manifest.as_bytes() == name)
+/// Which of [`MANIFESTS`] and [`CRONTABS`] `name` is.
+fn known(name: &[u8]) -> Option<&'static str> {
+    let mut all = MANIFESTS.into_iter().chain(CRONTABS);
+    all.find(|known| known.as_bytes() == name)
 }
 
 impl Look {
@@ -74,9 +79,9 @@ impl Look {
     /// mean something else later.
     fn not_a_manifest(&mut self, name: &Name) -> Result<(), Error> {
         self.top.see(name);
-        match position(name.bytes()) {
+        match known(name.bytes()) {
             Some(found) => Err(Error::ManifestNotAFile {
-                name: MANIFESTS[found].to_owned(),
+                name: found.to_owned(),
             }),
             None => Ok(()),
         }
@@ -92,7 +97,7 @@ impl Sink for Look {
     fn file(&mut self, name: &Name, _: Mode, body: &mut Body<'_, '_>) -> Result<(), Error> {
         self.top.see(name);
         self.listing.add_file(name.bytes());
-        let Some(found) = position(name.bytes()) else {
+        let Some(found) = known(name.bytes()) else {
             return Ok(());
         };
         let mut text = Vec::new();
@@ -103,14 +108,14 @@ impl Sink for Look {
                 read => text.extend_from_slice(&buffer[..read]),
             }
             if text.len() as u64 > self.limits.manifest {
-                let name = MANIFESTS[found].to_owned();
+                let name = found.to_owned();
                 return Err(Error::ManifestTooLarge {
                     name,
                     limit: self.limits.manifest,
                 });
             }
         }
-        self.manifests[found] = Some(text);
+        self.files.insert(found, text);
         Ok(())
     }
 
@@ -139,7 +144,7 @@ impl Top {
         let top = bytes.split(|byte| *byte == b'/').next().unwrap_or(bytes);
         self.several |= self.first.get_or_insert_with(|| top.to_vec()) != top;
         let (parent, file) = name.split();
-        if parent == top && position(file).is_some() {
+        if parent == top && MANIFESTS.map(str::as_bytes).contains(&file) {
             self.manifest.get_or_insert_with(|| name.printable());
         }
     }

@@ -261,8 +261,12 @@ fn inspect(
         let hint = "it is fleet.yml at the top of the archive, or convox.yml where there is none";
         return Err(invalid(text, hint));
     }
-    let manifest = manifest::parse(&inspection.manifest)
+    let mut manifest = manifest::parse(&inspection.manifest)
         .map_err(|error| invalid(format!("{name}: {error}"), MANIFEST_HINT))?;
+    for (file, bytes) in &inspection.crontabs {
+        manifest::add_crontab(&mut manifest, file, bytes)
+            .map_err(|error| invalid(format!("{file}: {error}"), "see docs/timers.md"))?;
+    }
     Ok((manifest, inspection.listing))
 }
 

@@ -129,6 +129,27 @@ fn lived_states_hold_something_of_everything() {
 }
 
 #[test]
+fn the_state_of_timers_survives_a_snapshot() {
+    use fleet_model::{
+        ids::TimerName,
+        timer::{Skipped, TimerState, Timers},
+    };
+    let timer = TimerState {
+        cursor: Time(2),
+        skipped: vec![Skipped {
+            scheduled: Time(1),
+            reason: "missed".to_owned(),
+        }],
+    };
+    let timers = Timers::unit(TimerName::parse("tick").unwrap(), timer);
+    let mut state = lived(Vec::new());
+    state
+        .timers
+        .insert(arbitrary::environment("shop", "prod"), timers);
+    assert_eq!(read_state(&mut written(&state).as_slice()).unwrap(), state);
+}
+
+#[test]
 fn a_stream_that_was_cut_off_is_no_state() {
     let bytes = written(&lived(Vec::new()));
     for length in 0..bytes.len() {

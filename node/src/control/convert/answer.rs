@@ -38,6 +38,7 @@ plain_enum!(
         LimitReached,
         Stale,
         UnknownService,
+        UnknownTimer,
         UnknownToken,
         UnknownKey,
         TokenRefused,

@@ -54,6 +54,7 @@ impl Stored for Command {
             Self::SetRegistry(change) => Wire::SetRegistry(change.to_stored()),
             Self::RemoveRegistry { server } => Wire::RemoveRegistry(server.clone()),
             Self::RecordFacts { node, facts } => node::facts_to_stored(*node, facts),
+            Self::Timer(command) => Wire::Timer(command.to_stored()),
             Self::CreateApp { name } => Wire::CreateApp(stored::CreateApp { name: name.clone() }),
             Self::DeleteApp { app } => Wire::DeleteApp(stored::DeleteApp {
                 app: app.to_stored(),
@@ -278,6 +279,7 @@ impl Stored for Command {
             Wire::SetRegistry(wire) => Self::SetRegistry(Stored::from_stored(wire)?),
             Wire::RemoveRegistry(server) => Self::RemoveRegistry { server },
             Wire::RecordFacts(wire) => node::facts_from_stored(wire)?,
+            Wire::Timer(wire) => Self::Timer(Stored::from_stored(wire)?),
             Wire::CreateApp(stored::CreateApp { name }) => Self::CreateApp { name },
             Wire::DeleteApp(stored::DeleteApp { app }) => Self::DeleteApp {
                 app: AppName::from_stored(app)?,

@@ -8,7 +8,7 @@ use fleet_model::manifest::{Declared, Manifest, Variable};
 use fleet_proto::stored;
 
 use self::service::{service_from_stored, service_to_stored};
-use super::{DecodeError, Stored, all, all_stored};
+use super::{DecodeError, Stored, all, all_stored, timer};
 
 impl Stored for Manifest {
     type Wire = stored::Manifest;
@@ -19,6 +19,7 @@ impl Stored for Manifest {
             environment,
             services,
             timers,
+            v1_timers,
             resources,
             balancers,
         } = self;
@@ -29,7 +30,8 @@ impl Stored for Manifest {
                 .map(|(name, service)| service_to_stored(name, service))
                 .collect(),
             environment: declared_to_stored(environment),
-            timers: timers.iter().cloned().collect(),
+            timers: timer::map_to_stored(timers),
+            v1_timers: v1_timers.iter().cloned().collect(),
             resources: resources.iter().cloned().collect(),
             balancers: balancers.iter().cloned().collect(),
         }
@@ -41,6 +43,7 @@ impl Stored for Manifest {
             services,
             environment,
             timers,
+            v1_timers,
             resources,
             balancers,
         } = wire;
@@ -51,7 +54,8 @@ impl Stored for Manifest {
                 .into_iter()
                 .map(service_from_stored)
                 .collect::<Result<_, _>>()?,
-            timers: timers.into_iter().collect(),
+            timers: timer::map_from_stored(timers)?,
+            v1_timers: v1_timers.into_iter().collect(),
             resources: resources.into_iter().collect(),
             balancers: balancers.into_iter().collect(),
         })

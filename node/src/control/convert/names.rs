@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use fleet_model::ids::{
     AppName, BuildId, Digest, EnvironmentKey, EnvironmentName, FrontendId, InvalidName, LoadedKey,
-    NodeId, ReleaseId, RequestId, RolloutId, ServiceName,
+    NodeId, ReleaseId, RequestId, RolloutId, ServiceName, TimerName,
 };
 use fleet_proto::stored;
 
@@ -35,6 +35,7 @@ text! {
     AppName, "app", |text| valid(Self::parse(text));
     EnvironmentName, "environment", |text| valid(Self::parse(text));
     ServiceName, "service", |text| valid(Self::parse(text));
+    TimerName, "timer", |text| valid(Self::parse(text));
     ReleaseId, "release", Self::parse;
     BuildId, "build", Self::parse;
     Digest, "digest", Self::parse;

@@ -1,5 +1,4 @@
-//! The keys of timers, resources and balancers: read so that a manifest can be checked before they
-//! exist.
+//! The keys of timers, resources and balancers.
 
 use super::{Key, Kind, key};
 
@@ -9,7 +8,8 @@ pub(super) const TIMER: &[Key] = &[
         Kind::Anything,
         "[a=b]",
         "notes for the platform",
-    ),
+    )
+    .ignored(),
     key("command", Kind::Run, "./clean", "what runs").required(),
     key(
         "concurrency",
@@ -20,7 +20,7 @@ pub(super) const TIMER: &[Key] = &[
     .or("Allow"),
     key(
         "parallelCount",
-        Kind::Whole(1, 1000),
+        Kind::Whole(1, 100),
         "2",
         "how many run at once, told apart by `TIMER_INDEX`",
     )
@@ -32,7 +32,13 @@ pub(super) const TIMER: &[Key] = &[
         "minute, hour, day, month and weekday, in UTC",
     )
     .required(),
-    key("service", Kind::Text, "www", "the service it runs beside").required(),
+    key(
+        "service",
+        Kind::Text,
+        "www",
+        "the service whose code, variables and limits it uses",
+    )
+    .required(),
 ];
 
 pub(super) const RESOURCE: &[Key] = &[

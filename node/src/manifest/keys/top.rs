@@ -75,7 +75,6 @@ pub(crate) const TOP: &[Key] = &[
         "timers",
         Kind::Each(TIMER),
         "{nightly: {command: ./clean, schedule: '0 3 * * *', service: www}}",
-        "commands that run by the clock",
-    )
-    .refused(),
+        "commands that run on a schedule; see [timers.md](timers.md)",
+    ),
 ];

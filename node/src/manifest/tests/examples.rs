@@ -181,7 +181,11 @@ fn agents_and_singletons_change_one_at_a_time() {
 fn what_comes_later_is_kept_and_named() {
     let manifest = read("convox.yml");
     assert_eq!(
-        manifest.timers.iter().collect::<Vec<_>>(),
+        manifest
+            .timers
+            .keys()
+            .map(|name| name.as_str())
+            .collect::<Vec<_>>(),
         ["cleanup", "report"]
     );
     assert_eq!(

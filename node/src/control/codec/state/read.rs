@@ -25,6 +25,7 @@ use fleet_model::{
     rollout::Rollout,
     ssh::SshKey,
     state::{Answered, Cluster},
+    timer::Timers,
     trust::Trust,
 };
 use fleet_proto::stored::{RouteChange, StateHeader, StateRecord, state_record::Record};
@@ -227,6 +228,7 @@ fn from_header(header: StateHeader) -> Result<State, DecodeError> {
         trust,
         backups,
         balance,
+        timers,
         tls,
         accounts,
         ssh_keys,
@@ -257,6 +259,10 @@ fn from_header(header: StateHeader) -> Result<State, DecodeError> {
     for key in ssh_keys {
         let key = SshKey::from_stored(key)?;
         state.ssh_keys.insert(key.fingerprint.clone(), key);
+    }
+    for timers in timers {
+        let (key, timers) = <(EnvironmentKey, Timers)>::from_stored(timers)?;
+        state.timers.insert(key, timers);
     }
     for registry in registries {
         let registry = Registry::from_stored(registry)?;

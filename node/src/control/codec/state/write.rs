@@ -92,6 +92,12 @@ fn header(state: &State) -> StateHeader {
             not_before_ms: state.balance.not_before.0,
             moving: state.balance.moving.map(|id| id.0),
         }),
+        timers: state
+            .timers
+            .clone()
+            .into_iter()
+            .map(|t| t.to_stored())
+            .collect(),
         tls: (state.tls != Tls::default()).then(|| state.tls.to_stored()),
         ssh_keys: state.ssh_keys.values().map(Stored::to_stored).collect(),
         registries: state.registries.values().map(Stored::to_stored).collect(),

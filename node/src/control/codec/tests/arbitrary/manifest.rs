@@ -1,11 +1,14 @@
 //! Manifests in which every field takes more than one value.
 
 use fleet_model::{
+    ids::TimerName,
     manifest::{
-        Affinity, Build, Declared, Deployment, Health, Lifecycle, Liveness, Manifest, Port,
-        Resources, Run, Scale, Scheme, Service, Startup, Targets, Timings, Variable,
+        Affinity, Build, Concurrency, Declared, Deployment, Health, Lifecycle, Liveness, Manifest,
+        Parallelism, Port, Resources, Run, Scale, Scheme, Service, Startup, Targets, Timer,
+        Timings, Variable,
     },
     time::Millis,
+    timer::Schedule,
 };
 use proptest::{
     collection::{btree_map, btree_set, vec},
@@ -22,16 +25,43 @@ pub(super) fn manifest() -> impl Strategy<Value = Manifest> {
         text(),
         declared(),
         btree_map(service_name(), service(), 0..3),
+        btree_map(timer_name(), timer(), 0..2),
         (names(), names(), names()),
     )
         .prop_map(
-            |(text, environment, services, (timers, resources, balancers))| Manifest {
+            |(text, environment, services, timers, (v1_timers, resources, balancers))| Manifest {
                 text,
                 environment,
                 services,
                 timers,
+                v1_timers,
                 resources,
                 balancers,
+            },
+        )
+}
+
+fn timer_name() -> impl Strategy<Value = TimerName> {
+    "[a-z]{1,3}".prop_map(|name| TimerName::parse(&name).unwrap())
+}
+
+fn timer() -> impl Strategy<Value = Timer> {
+    (
+        select(vec!["* * * * *", "0 3 * * ?", "${AT}"]),
+        (run(), service_name(), btree_map(text(), text(), 0..2)),
+        select(Concurrency::ALL.to_vec()),
+        option::of(1..4_u32),
+        any::<bool>(),
+    )
+        .prop_map(
+            |(schedule, (command, service, variables), concurrency, count, expand)| Timer {
+                schedule: Schedule::unchecked(schedule.to_owned()),
+                expand,
+                command,
+                service,
+                concurrency,
+                parallelism: count.map_or(Parallelism::EachNode, Parallelism::Count),
+                variables,
             },
         )
 }

@@ -1,0 +1,22 @@
+//! Verbs of timers.
+
+use clap::Subcommand;
+
+#[derive(Debug, Subcommand)]
+pub enum TimerVerb {
+    /// List the timers of the active release
+    List,
+    /// Run a timer now; with --wait, fail unless all its jobs succeed
+    Run {
+        /// As shown by fleet timers
+        name: String,
+    },
+    /// Show runs, newest first; fleet logs JOB prints the output of one
+    History {
+        /// Only this timer
+        name: Option<String>,
+        /// Maximum number of rows
+        #[arg(long, default_value_t = 50, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+        limit: u32,
+    },
+}

@@ -1,0 +1,245 @@
+//! Starts the runs of timers and moves their cursors.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use super::{Code, Detail, Rejection, clock::update, itself, job};
+use crate::{
+    State, Time,
+    event::Kind,
+    ids::{EnvironmentKey, FrontendId, LoadedKey, NodeId, TimerName},
+    job::{JobOptions, JobSpec, Origin},
+    manifest::{Concurrency, Parallelism},
+    time::Millis,
+    timer::{self, ActiveTimer, KEPT_SKIPPED, Skipped, Timers},
+};
+
+/// The longest that a timer pauses after the clock was set back. cron has the same limit.
+const MAX_PAUSE: Millis = Millis::seconds(3 * 3600);
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum TimerCommand {
+    /// From the planner: the scheduled times from `first` to `last` are due. Only `last` runs.
+    Fire {
+        environment: EnvironmentKey,
+        name: TimerName,
+        first: Time,
+        last: Time,
+    },
+    /// An additional run, which does not affect the schedule.
+    Run {
+        environment: EnvironmentKey,
+        name: TimerName,
+    },
+}
+
+pub(super) fn apply(
+    state: &mut State,
+    command: TimerCommand,
+    actor: &Arc<str>,
+) -> Result<Detail, Rejection> {
+    match command {
+        TimerCommand::Fire {
+            environment,
+            name,
+            first,
+            last,
+        } => fire(state, &environment, &name, first, last),
+        TimerCommand::Run { environment, name } => {
+            let jobs = start(state, &environment, &name, None, actor)?;
+            record(state, &environment, &name, "started manually", actor);
+            Ok(Detail::Placed(jobs))
+        }
+    }
+}
+
+fn fire(
+    state: &mut State,
+    key: &EnvironmentKey,
+    name: &TimerName,
+    first: Time,
+    last: Time,
+) -> Result<Detail, Rejection> {
+    let mut timer = match timer::find(state, key, name.as_str()) {
+        Ok(timer) if timer.state.cursor < first && last <= state.now => timer.state.clone(),
+        _ => return Err(Rejection::stale(format_args!("timer {name}"))),
+    };
+    if first < last {
+        let span = super::clock::rounded(last.since(first));
+        let reason = format!("missed its runs for {span} (outage or clock step)");
+        record(state, key, name, &reason, &itself());
+        timer.skipped.push(Skipped {
+            scheduled: first,
+            reason,
+        });
+    }
+    if !has_run(state, key, name, last)
+        && let Err(rejection) = start(state, key, name, Some(last), &itself())
+    {
+        let reason = rejection.message;
+        // Skipping is routine with Forbid, and would displace other events.
+        if rejection.code != Code::InUse {
+            record(
+                state,
+                key,
+                name,
+                &format!("did not run: {reason}"),
+                &itself(),
+            );
+        }
+        timer.skipped.push(Skipped {
+            scheduled: last,
+            reason,
+        });
+    }
+    timer.cursor = last;
+    let excess = timer.skipped.len().saturating_sub(KEPT_SKIPPED);
+    timer.skipped.drain(..excess);
+    let timers = state.timers.entry(key.clone()).or_default();
+    timers.insert(name.clone(), timer);
+    Ok(Detail::Done)
+}
+
+/// A time can be due again after [`rewind`].
+fn has_run(state: &State, key: &EnvironmentKey, name: &TimerName, time: Time) -> bool {
+    state.jobs.all().any(|job| {
+        matches!(job.spec.origin, Origin::Timer { scheduled, .. } if scheduled == Some(time))
+            && job.timer() == Some(name.as_str())
+            && job.spec.environment == *key
+    })
+}
+
+/// Creates all jobs of a run, or changes nothing.
+fn start(
+    state: &mut State,
+    key: &EnvironmentKey,
+    name: &TimerName,
+    scheduled: Option<Time>,
+    actor: &Arc<str>,
+) -> Result<Vec<FrontendId>, Rejection> {
+    let timer = timer::find(state, key, name.as_str())?;
+    let mut changed = state.clone();
+    for earlier in timer::running(state, key, name.as_str()) {
+        match timer.spec.concurrency {
+            Concurrency::Allow => break,
+            Concurrency::Replace => job::stop(&mut changed, earlier.id, "replaced by the next run"),
+            Concurrency::Forbid => {
+                let job = earlier.name();
+                let message = format!("{job} has not ended, and concurrency is Forbid");
+                let hint = format!("wait, or stop it: fleet ps stop {job}");
+                return Err(Rejection::new(Code::InUse, message).hint(hint));
+            }
+        }
+    }
+    let mut jobs = Vec::new();
+    for (index, node) in (0..).zip(nodes(state, key, timer)?) {
+        let spec = JobSpec {
+            environment: key.clone(),
+            service: timer.spec.service.clone(),
+            command: timer.spec.command.clone(),
+            origin: Origin::Timer {
+                name: name.to_string(),
+                scheduled,
+                index,
+            },
+            options: JobOptions {
+                variables: timer.spec.variables.clone(),
+                expand: timer.spec.expand,
+                singleton: timer.spec.concurrency != Concurrency::Allow,
+                node,
+                ..JobOptions::default()
+            },
+        };
+        jobs.push(job::create(
+            &mut changed,
+            spec,
+            &timer.loaded.release,
+            actor,
+        )?);
+    }
+    *state = changed;
+    Ok(jobs)
+}
+
+/// The node for each job of a run; `None` means any.
+fn nodes(
+    state: &State,
+    key: &EnvironmentKey,
+    timer: ActiveTimer<'_>,
+) -> Result<Vec<Option<NodeId>>, Rejection> {
+    if let Parallelism::Count(count) = timer.spec.parallelism {
+        return Ok((0..count).map(|_| None).collect());
+    }
+    let service = &timer.spec.service;
+    // Of any release: during a deploy, the active one may have no frontend left.
+    let nodes: BTreeSet<NodeId> = state
+        .loaded_in(key)
+        .flat_map(|(loaded, _)| state.frontends_of(loaded))
+        .filter(|frontend| frontend.service == *service && frontend.is_there())
+        .map(|frontend| frontend.node)
+        .collect();
+    if nodes.is_empty() {
+        let message = format!("service {service} has no frontends");
+        return Err(Rejection::new(Code::NotReady, message));
+    }
+    Ok(nodes.into_iter().map(Some).collect())
+}
+
+fn record(state: &mut State, key: &EnvironmentKey, name: &TimerName, what: &str, actor: &Arc<str>) {
+    let message = format!("timer {name} {what}");
+    state.record(
+        Kind::Environment,
+        actor,
+        Some(key),
+        name.to_string(),
+        message,
+    );
+}
+
+/// Call just before `incoming` becomes the active release. A timer with the same name and schedule
+/// continues, so a deploy neither repeats nor drops a run. The others start now.
+pub(super) fn activate(state: &mut State, incoming: &LoadedKey) {
+    let key = &incoming.environment;
+    let Some(loaded) = state.loaded.get(incoming) else {
+        return;
+    };
+    // Outgoing timers keep their history, for a rollback.
+    let mut timers: Timers = timer::active(state, key)
+        .map(|timer| (timer.name.clone(), timer.state.clone()))
+        .collect();
+    let outgoing = timer::active_release(state, key);
+    for (name, spec) in &loaded.manifest.timers {
+        let known = state.timers.get(key).and_then(|timers| timers.get(name));
+        let mut timer = known.cloned().unwrap_or_default();
+        let before = outgoing.and_then(|outgoing| outgoing.manifest.timers.get(name));
+        if before.is_none_or(|before| before.schedule != spec.schedule) {
+            timer.cursor = timer.cursor.max(state.now);
+        }
+        timers.insert(name.clone(), timer);
+    }
+    if timers.is_empty() {
+        state.timers.remove(key);
+    } else {
+        state.timers.insert(key.clone(), timers);
+    }
+}
+
+/// After the clock was set back: a clock that was a month ahead must not stop timers for a month.
+pub(super) fn rewind(state: &mut State) {
+    reset_cursors(state, |cursor, now| cursor.since(now) > MAX_PAUSE);
+}
+
+/// After a restore or recovery: the lost part of the log may have run the times up to now.
+pub(super) fn skip_to_now(state: &mut State) {
+    reset_cursors(state, |cursor, now| cursor < now);
+}
+
+fn reset_cursors(state: &mut State, applies: fn(Time, Time) -> bool) {
+    let now = state.now;
+    update(&mut state.timers, |timers| {
+        update(timers, |timer| {
+            if applies(timer.cursor, now) {
+                timer.cursor = now;
+            }
+        });
+    });
+}

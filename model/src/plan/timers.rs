@@ -1,0 +1,33 @@
+//! Which timers are due.
+
+use super::{Draft, Load};
+use crate::{
+    Command, State, command::TimerCommand, manifest::Concurrency, node::LOST_AFTER, timer,
+};
+
+pub(super) fn plan(state: &State, load: &Load, draft: &mut Draft) {
+    // Until then, a job may have ended without a new leader knowing it.
+    let informed = load.since.plus(LOST_AFTER);
+    for key in state.timers.keys() {
+        for timer in timer::active(state, key) {
+            let Some(first) = timer.next() else { continue };
+            if draft.now < first {
+                draft.wake(first);
+            } else if draft.now < informed
+                && timer.spec.concurrency == Concurrency::Forbid
+                && timer::running(state, key, timer.name.as_str())
+                    .next()
+                    .is_some()
+            {
+                draft.wake(informed);
+            } else {
+                draft.commands.push(Command::Timer(TimerCommand::Fire {
+                    environment: key.clone(),
+                    name: timer.name.clone(),
+                    first,
+                    last: timer.spec.schedule.latest(draft.now).unwrap_or(first),
+                }));
+            }
+        }
+    }
+}

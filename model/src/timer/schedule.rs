@@ -1,0 +1,117 @@
+//! Cron schedules, in UTC.
+
+use std::sync::Arc;
+
+use croner::{Cron, parser::CronParser};
+use jiff::{
+    SignedDuration,
+    civil::{DateTime, datetime},
+};
+
+use crate::Time;
+
+const MAX_LENGTH: usize = 512;
+const EPOCH: DateTime = datetime(1970, 1, 1, 0, 0, 0, 0);
+/// croner searches up to the year 5000. From here, it quickly finds out that a date does not exist.
+const LAST_CENTURY: DateTime = datetime(4900, 1, 1, 0, 0, 0, 0);
+const FIELDS: [&str; 5] = [
+    "minute (0-59)",
+    "hour (0-23)",
+    "day (1-31)",
+    "month (1-12 or JAN-DEC)",
+    "weekday (0-7 or SUN-SAT)",
+];
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Schedule {
+    text: String,
+    /// `None` if it is never due.
+    cron: Option<Arc<Cron>>,
+}
+
+/// It does not quote the schedule, which may contain the value of a variable.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum InvalidSchedule {
+    #[error("is longer than {MAX_LENGTH} bytes")]
+    TooLong,
+    #[error("must have five fields (minute, hour, day, month, weekday), as in \"0 3 * * *\"")]
+    FieldCount,
+    #[error("has an invalid {0}")]
+    Field(&'static str),
+    #[error("is not supported; use five fields, @hourly, @daily, @weekly, @monthly or @yearly")]
+    Shortcut,
+}
+
+impl Schedule {
+    pub fn parse(text: &str) -> Result<Self, InvalidSchedule> {
+        if text.len() > MAX_LENGTH {
+            return Err(InvalidSchedule::TooLong);
+        }
+        let fields: Vec<&str> = text.split_whitespace().collect();
+        let cron = match fields[..] {
+            [word] if word.starts_with('@') => compile(&fields).ok_or(InvalidSchedule::Shortcut),
+            // The sixth field is the year of Amazon's syntax. Without its mandatory `?`, the author
+            // probably means seconds in the first field.
+            [_, _, _, _, _] | [_, _, "?", _, _, "*"] | [_, _, _, _, "?", "*"] => {
+                compile(&fields[..5]).ok_or_else(|| invalid_field(&fields))
+            }
+            _ => Err(InvalidSchedule::FieldCount),
+        }?;
+        let occurs = cron.find_next_occurrence(&LAST_CENTURY, true).is_ok();
+        Ok(Self {
+            text: text.to_owned(),
+            cron: occurs.then(|| Arc::new(cron)),
+        })
+    }
+
+    /// Accepts any text, such as one with `${NAME}`. It is never due unless it is valid.
+    #[must_use]
+    pub fn unchecked(text: String) -> Self {
+        Self::parse(&text).unwrap_or(Self { text, cron: None })
+    }
+
+    #[must_use]
+    pub fn as_str(&self) -> &str {
+        &self.text
+    }
+
+    /// The first scheduled time after `time`.
+    #[must_use]
+    pub fn after(&self, time: Time) -> Option<Time> {
+        let cron = self.cron.as_ref()?;
+        from_civil(cron.find_next_occurrence(&to_civil(time)?, false).ok()?)
+    }
+
+    /// The last scheduled time up to and including `time`.
+    #[must_use]
+    pub fn latest(&self, time: Time) -> Option<Time> {
+        let cron = self.cron.as_ref()?;
+        from_civil(cron.find_previous_occurrence(&to_civil(time)?, true).ok()?)
+    }
+}
+
+fn compile(fields: &[&str]) -> Option<Cron> {
+    // Kubernetes and Amazon accept `5/15` for `5-59/15`.
+    let parser = CronParser::builder().sloppy_ranges(true).build();
+    parser.parse(&fields.join(" ")).ok()
+}
+
+/// The errors of croner do not name the field.
+fn invalid_field(fields: &[&str]) -> InvalidSchedule {
+    let invalid = (0..FIELDS.len()).find(|&index| {
+        let mut alone = ["*"; FIELDS.len()];
+        alone[index] = fields[index];
+        compile(&alone).is_none()
+    });
+    InvalidSchedule::Field(invalid.map_or("field", |index| FIELDS[index]))
+}
+
+fn to_civil(time: Time) -> Option<DateTime> {
+    let seconds = i64::try_from(time.0 / 1000).ok()?;
+    EPOCH.checked_add(SignedDuration::from_secs(seconds)).ok()
+}
+
+fn from_civil(civil: DateTime) -> Option<Time> {
+    let millis = civil.duration_since(EPOCH).as_millis();
+    u64::try_from(millis).ok().map(Time)
+}

@@ -1,0 +1,200 @@
+//! Turns `.crontab-admin` and `.crontab-fe` into timers (docs/timers.md).
+
+use std::collections::BTreeMap;
+
+use fleet_model::{
+    ids::{ServiceName, TimerName},
+    manifest::{Concurrency, MAX_TIMERS, Manifest, Parallelism, Run, Timer},
+    timer::Schedule,
+};
+
+use super::{ManifestError, error::Position};
+
+/// Always true here, because only the timers of the active release run.
+const ACTIVE_CHECKS: [&str; 2] = [
+    "/usr/local/bin/is-fleet-node-active",
+    "is-fleet-node-active",
+];
+/// Where the predecessor installed the code.
+const CODE_PATHS: [&str; 2] = ["/home/deploy/app/public", "/home/deploy/.fleet-webroot"];
+/// Each timer stores a copy of the assignments before it.
+const MAX_VARIABLE_BYTES: usize = 4096;
+
+/// Adds a timer for each entry of the crontab `file`.
+///
+/// # Errors
+/// The first invalid line.
+pub fn add_crontab(manifest: &mut Manifest, file: &str, bytes: &[u8]) -> Result<(), ManifestError> {
+    let mut reader = Reader {
+        manifest,
+        name: file.trim_start_matches('.'),
+        entries: 0,
+        variables: BTreeMap::new(),
+    };
+    // Comments may be in any encoding.
+    let text = String::from_utf8_lossy(bytes);
+    for (line, text) in (1..).zip(text.trim_start_matches('\u{feff}').lines()) {
+        let read = reader.line(text.trim());
+        read.map_err(|problem| ManifestError::at(Position { line, column: 1 }, problem))?;
+    }
+    Ok(())
+}
+
+struct Reader<'a> {
+    manifest: &'a mut Manifest,
+    name: &'a str,
+    entries: usize,
+    variables: BTreeMap<String, String>,
+}
+
+impl Reader<'_> {
+    fn line(&mut self, line: &str) -> Result<(), String> {
+        if line.is_empty() || line.starts_with('#') {
+            Ok(())
+        } else if line.contains(['\0', char::REPLACEMENT_CHARACTER]) {
+            Err("the line is not UTF-8 text".to_owned())
+        } else if let Some((name, value)) = assignment(line) {
+            self.set(name, value)
+        } else {
+            self.entry(line)
+        }
+    }
+
+    fn set(&mut self, name: &str, value: &str) -> Result<(), String> {
+        if name == "CRON_TZ" && !matches!(value, "UTC" | "Etc/UTC") {
+            return Err("CRON_TZ is not supported; write the schedules in UTC".to_owned());
+        }
+        self.variables.insert(name.to_owned(), value.to_owned());
+        let sizes = self.variables.iter().map(|(k, v)| k.len() + v.len());
+        if sizes.sum::<usize>() > MAX_VARIABLE_BYTES {
+            return Err(format!(
+                "the variables exceed {MAX_VARIABLE_BYTES} bytes; use fleet env set"
+            ));
+        }
+        Ok(())
+    }
+
+    fn entry(&mut self, line: &str) -> Result<(), String> {
+        let (schedule, rest) = schedule(line)?;
+        // Some of the predecessor's examples have the user column of /etc/cron.d.
+        let command = match first_word(rest) {
+            ("", _) => return Err("the entry has no command".to_owned()),
+            ("deploy", command) if !command.is_empty() => command,
+            _ => rest,
+        };
+        let (preferred, parallelism) = match self.name {
+            "crontab-fe" => ("fe", Parallelism::EachNode),
+            _ => ("admin", Parallelism::Count(1)),
+        };
+        let shell = self
+            .variables
+            .get("SHELL")
+            .map_or("/bin/sh", String::as_str);
+        let timer = Timer {
+            schedule,
+            command: shell_command(command, shell),
+            expand: false,
+            service: service(self.manifest, preferred).ok_or("the manifest has no service")?,
+            concurrency: Concurrency::Allow,
+            parallelism,
+            variables: self.variables.clone(),
+        };
+        self.entries += 1;
+        let name = TimerName::parse(&format!("{}-{}", self.name, self.entries))
+            .map_err(|error| error.to_string())?;
+        if self.manifest.timers.len() == MAX_TIMERS {
+            return Err(format!("an app can have at most {MAX_TIMERS} timers"));
+        }
+        match self.manifest.timers.insert(name.clone(), timer) {
+            Some(_) => Err(format!("the manifest also has a timer {name}; rename it")),
+            None => Ok(()),
+        }
+    }
+}
+
+fn assignment(line: &str) -> Option<(&str, &str)> {
+    let (name, value) = line.split_once('=')?;
+    let (name, value) = (name.trim_end(), value.trim_start());
+    let valid = name.starts_with(|c: char| !c.is_ascii_digit())
+        && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
+    let unquoted = |quote| value.strip_prefix(quote)?.strip_suffix(quote);
+    valid.then(|| (name, unquoted('"').or(unquoted('\'')).unwrap_or(value)))
+}
+
+fn first_word(text: &str) -> (&str, &str) {
+    let (word, rest) = text.split_once([' ', '\t']).unwrap_or((text, ""));
+    (word, rest.trim_start())
+}
+
+/// Returns the schedule of an entry and the rest of the line.
+fn schedule(mut line: &str) -> Result<(Schedule, &str), String> {
+    let mut fields = Vec::new();
+    for _ in 0..if line.starts_with('@') { 1 } else { 5 } {
+        let (field, rest) = first_word(line);
+        fields.push(field.to_owned());
+        line = rest;
+    }
+    // Unlike Kubernetes, cron requires both day fields to match if one starts with `*`.
+    if let [_, _, day, _, weekday] = &mut fields[..]
+        && (day != "*" && weekday != "*")
+        && (day.starts_with('*') || weekday.starts_with('*'))
+    {
+        weekday.insert(0, '+');
+    }
+    match Schedule::parse(&fields.join(" ")) {
+        Ok(schedule) => Ok((schedule, line)),
+        Err(error) => Err(format!("schedule {error}")),
+    }
+}
+
+fn service(manifest: &Manifest, preferred: &str) -> Option<ServiceName> {
+    let best = manifest.services.iter().min_by_key(|(name, service)| {
+        let differs = [preferred, "www", "web"].map(|known| name.as_str() != known);
+        (differs, service.port.is_none())
+    });
+    best.map(|(name, _)| name.clone())
+}
+
+/// Does what cron would do with `command`.
+fn shell_command(command: &str, shell: &str) -> Run {
+    // `%` separates the command and the lines of its input. An entry cannot contain NUL.
+    let command = command.replace("\\%", "\0");
+    let mut parts = command.split('%').map(|part| part.replace('\0', "%"));
+    let mut line = parts.next().unwrap_or_default();
+    let input: Vec<String> = parts.collect();
+
+    for check in ACTIVE_CHECKS {
+        line = replace_path(&line, check, "true");
+    }
+    let moved = CODE_PATHS.iter().fold(line.clone(), |line, path| {
+        replace_path(&line, path, "$CODE_DIR")
+    });
+    if moved != line {
+        // Exported for nested shells, as in `flock -c '...'`.
+        line = format!("export CODE_DIR=\"$PWD\"; {moved}");
+    }
+    if !input.is_empty() {
+        let input = input.join("\n");
+        let input = quote(input.strip_suffix('\n').unwrap_or(&input));
+        line = format!("printf '%s\\n' {input} | eval {}", quote(&line));
+    }
+    Run::Argv(vec![shell.to_owned(), "-c".to_owned(), line])
+}
+
+/// Replaces `path` where it is a whole path or its leading directories.
+fn replace_path(line: &str, path: &str, replacement: &str) -> String {
+    let in_name = |c: char| c.is_alphanumeric() || "._-".contains(c);
+    let mut result = line.to_owned();
+    for (start, _) in line.rmatch_indices(path) {
+        let end = start + path.len();
+        if !line[..start].ends_with(|c| in_name(c) || c == '/') && !line[end..].starts_with(in_name)
+        {
+            result.replace_range(start..end, replacement);
+        }
+    }
+    result
+}
+
+fn quote(text: &str) -> String {
+    format!("'{}'", text.replace('\'', r"'\''"))
+}

@@ -1,0 +1,75 @@
+//! The section `timers`.
+
+use std::collections::BTreeMap;
+
+use fleet_model::{
+    ids::{ServiceName, TimerName},
+    manifest::{Concurrency, MAX_TIMERS, Parallelism, Service, Timer, names_in},
+    timer::Schedule,
+};
+
+use super::super::{
+    ManifestError,
+    fields::Fields,
+    node::{Key, Node},
+    values,
+};
+
+type Services = BTreeMap<ServiceName, Service>;
+
+pub(super) fn read(
+    top: &Fields<'_>,
+    services: &Services,
+) -> Result<BTreeMap<TimerName, Timer>, ManifestError> {
+    let mut timers = BTreeMap::new();
+    let entries = top.get("timers").map(|node| node.entries("timers"));
+    for (key, node) in entries.transpose()?.unwrap_or_default() {
+        if timers.len() == MAX_TIMERS {
+            let problem = format!("an app can have at most {MAX_TIMERS} timers");
+            return Err(ManifestError::at(key.at, problem));
+        }
+        let name = TimerName::parse(&key.name)
+            .map_err(|error| ManifestError::at(key.at, error.to_string()))?;
+        timers.insert(name, timer(key, &Fields::of(node), services)?);
+    }
+    Ok(timers)
+}
+
+fn timer(key: &Key, fields: &Fields<'_>, services: &Services) -> Result<Timer, ManifestError> {
+    let required = |name: &str| {
+        let missing = || ManifestError::at(key.at, format!("timer {} has no {name}", key.name));
+        fields.get(name).ok_or_else(missing)
+    };
+    let concurrency = fields.text("concurrency").unwrap_or_default();
+    Ok(Timer {
+        schedule: schedule(required("schedule")?)?,
+        command: values::run(required("command")?, "command")?,
+        expand: true,
+        service: service(required("service")?, services)?,
+        concurrency: Concurrency::ALL
+            .into_iter()
+            .find(|known| known.as_str().eq_ignore_ascii_case(&concurrency))
+            .unwrap_or_default(),
+        parallelism: Parallelism::Count(fields.number("parallelCount").unwrap_or(1)),
+        variables: BTreeMap::new(),
+    })
+}
+
+fn schedule(node: &Node) -> Result<Schedule, ManifestError> {
+    let text = values::text(node, "schedule")?;
+    // It is checked when a release supplies the variables.
+    if names_in(&text).next().is_some() {
+        return Ok(Schedule::unchecked(text));
+    }
+    Schedule::parse(&text).map_err(|error| node.error(format!("schedule {error}")))
+}
+
+fn service(node: &Node, services: &Services) -> Result<ServiceName, ManifestError> {
+    let name = values::text(node, "service")?;
+    let found = services.keys().find(|known| known.as_str() == name);
+    found.cloned().ok_or_else(|| {
+        let known: Vec<_> = services.keys().map(ServiceName::as_str).collect();
+        let known = known.join(", ");
+        node.error(format!("there is no service {name:?}; use one of: {known}"))
+    })
+}

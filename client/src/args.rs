@@ -5,6 +5,7 @@ mod autoscaling;
 mod certificate;
 mod cluster;
 mod environment;
+mod exec;
 mod key;
 mod log;
 mod node;
@@ -21,6 +22,7 @@ pub use autoscaling::{AutoscalingVerb, Policy, Target, TargetOptions};
 pub use certificate::{CertificateAdd, CertificateVerb, Challenge};
 pub use cluster::{BackupArgs, BackupVerb, CaVerb, ClusterVerb, Copy, Every};
 pub use environment::{ChangeOptions, EnvironmentVerb, MaskVerb, OnOff, SetArgs, VariableVerb};
+pub use exec::{CopyArgs, ExecArgs, Forward, ProxyArgs};
 pub use key::{KeyAdd, KeyVerb};
 pub use log::{LogVerb, ViewArgs};
 pub use node::{LabelsVerb, NodeVerb, Role, TokenVerb};
@@ -147,6 +149,12 @@ pub enum Noun {
     /// Services: the entries of the manifest, as they run
     #[command(subcommand)]
     Services(ServiceVerb),
+    /// Run a command or a shell in a running frontend
+    Exec(ExecArgs),
+    /// Copy a file or directory from or to a frontend
+    Cp(CopyArgs),
+    /// Forward local ports to a service, a frontend, or an address that they can reach
+    Proxy(ProxyArgs),
     /// Processes: frontends and jobs
     Ps(ProcessArgs),
     /// The history

@@ -9,6 +9,7 @@ mod config;
 mod context;
 mod environment;
 mod events;
+mod exec;
 mod key;
 mod log;
 mod node;
@@ -49,6 +50,9 @@ pub(crate) async fn run(session: &mut Session, noun: Noun) -> Result<(), Failure
         Noun::Restart => Box::pin(services::restart(session, None)).await,
         Noun::Timers(verb) => Box::pin(timers::run(session, verb)).await,
         Noun::Services(verb) => Box::pin(services::run(session, verb)).await,
+        Noun::Exec(options) => Box::pin(exec::run(session, options)).await,
+        Noun::Cp(options) => Box::pin(exec::copy::run(session, options)).await,
+        Noun::Proxy(options) => Box::pin(exec::proxy::run(session, options)).await,
         Noun::Envs(verb) => Box::pin(environment::run(session, verb)).await,
         Noun::Vars(verb) => Box::pin(variables::run(session, verb)).await,
         Noun::Cert(verb) => Box::pin(certificate::run(session, verb)).await,

@@ -7,6 +7,7 @@
 
 mod attempt;
 mod dial;
+mod exec;
 mod stream;
 mod upload;
 
@@ -26,6 +27,7 @@ use crate::failure::Failure;
 use attempt::{Outcome, judge};
 
 pub(crate) use dial::unix;
+pub(crate) use exec::ExecTransport;
 pub(crate) use stream::Next;
 pub(crate) use upload::Artefact;
 
@@ -109,6 +111,11 @@ impl Connection {
     /// A fresh request id: 128 random bits.
     pub(crate) fn request_id() -> String {
         format!("{:032x}", rand::random::<u128>())
+    }
+
+    /// Connects to a node without making a call.
+    pub(crate) async fn establish(&self) -> Result<(), Failure> {
+        self.read((), |_, _| async { Ok(Response::new(())) }).await
     }
 
     /// Asks; may be asked of several nodes.

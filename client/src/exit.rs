@@ -3,23 +3,34 @@
 /// How a command ended. The numbers are part of the interface (docs/cli.md).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Exit {
-    Done = 0,
-    Failed = 1,
+    Done,
+    Failed,
     /// The line cannot be understood; nothing was asked of any cluster.
-    Usage = 2,
+    Usage,
     /// A rule or the present state refuses it.
-    Refused = 3,
-    NotFound = 4,
+    Refused,
+    NotFound,
     /// No node could be reached; certainly nothing was done.
-    Unreachable = 5,
+    Unreachable,
     /// No answer in time; it may have been done or may still happen.
-    TimedOut = 6,
+    TimedOut,
+    /// The exit code of a remote command.
+    Command(u8),
 }
 
 impl Exit {
     /// The number the process exits with.
     #[must_use]
     pub fn code(self) -> u8 {
-        self as u8
+        match self {
+            Self::Done => 0,
+            Self::Failed => 1,
+            Self::Usage => 2,
+            Self::Refused => 3,
+            Self::NotFound => 4,
+            Self::Unreachable => 5,
+            Self::TimedOut => 6,
+            Self::Command(code) => code,
+        }
     }
 }

@@ -8,6 +8,7 @@
 //! Invariants: [`canonical`] never panics; it never invents an environment for a verb that needs
 //! one; a word it does not know is an error, never an action.
 
+mod command;
 mod environment;
 mod flags;
 mod misuse;
@@ -37,7 +38,7 @@ use positionals::Line;
 /// # Errors
 /// A [`Misuse`] that says what is wrong and, where it can, what was meant.
 pub fn canonical(argv: &[String]) -> Result<Vec<String>, Misuse> {
-    let (mut flags, rest) = Lifted::from(argv)?;
+    let (mut flags, rest) = Lifted::from(&command::separate(argv))?;
     let line = Line::new(rest);
     let words = match line.first() {
         None => line.into_tokens(),

@@ -123,11 +123,14 @@ impl Session {
                 Err(failure) => return Err(failure),
             }
         }
-        let of_context = self
-            .connected
-            .as_ref()
-            .and_then(|(_, target)| target.app.clone());
-        Ok(of_context.unwrap_or_default())
+        Ok(self.context_app())
+    }
+
+    /// The app of the connected context; empty if it has none.
+    pub(crate) fn context_app(&self) -> String {
+        let target = self.connected.as_ref();
+        let app = target.and_then(|(_, target)| target.app.clone());
+        app.unwrap_or_default()
     }
 
     /// The app that was named outright.

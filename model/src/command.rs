@@ -27,6 +27,7 @@ mod release;
 mod rollout;
 mod scale;
 mod scaling;
+mod session;
 mod settings;
 mod source;
 mod ssh;
@@ -53,6 +54,7 @@ pub use registry::RegistryChange;
 pub use release::KEPT_RELEASES;
 pub use scale::Scale;
 pub use scaling::{AutoscalingChange, Rescale, TargetsChange};
+pub use session::NewSession;
 pub use source::{BuildReport, Built};
 pub use ssh::KeyChange;
 pub use timer::TimerCommand;
@@ -239,6 +241,7 @@ pub enum Command {
     },
     /// Counts and sizes of a service, by hand.
     Scale(Scale),
+    RecordSession(NewSession),
     /// Replaces every frontend of the active release, or of one service of it.
     Restart {
         environment: EnvironmentKey,

@@ -76,6 +76,7 @@ impl Command {
             Self::Job(_) => FormatLevel::V2,
             Self::Key(_) => FormatLevel::V2,
             Self::Timer(_) => FormatLevel::V2,
+            Self::RecordSession(_) => FormatLevel::V2,
             Self::SetClock { .. } => FormatLevel::V2,
             Self::ReportBuild(report)
                 if report.end == Built::Images

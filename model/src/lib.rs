@@ -39,6 +39,7 @@ pub mod retention;
 pub mod rollout;
 pub mod route;
 pub mod scaling;
+pub mod session;
 pub mod ssh;
 pub mod state;
 pub mod status;

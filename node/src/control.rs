@@ -20,6 +20,7 @@ mod context;
 mod convert;
 mod copies;
 mod discovery;
+mod exec;
 mod format;
 mod forward;
 mod guard;

@@ -102,6 +102,11 @@ impl Lifted {
     }
 }
 
+/// Whether the next word is the value of this option, global or not.
+pub(super) fn needs_next_word(token: &str) -> bool {
+    takes_value(token) || matches!(with_value(token), Some((_, None)))
+}
+
 fn bare(token: &str) -> Option<&'static str> {
     BARE.iter()
         .find(|(short, long)| token == *long || (!short.is_empty() && token == *short))

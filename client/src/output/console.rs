@@ -172,6 +172,21 @@ impl Console {
         }
     }
 
+    /// Takes input, output and errors, for a remote command.
+    pub(crate) fn take_streams(
+        &mut self,
+    ) -> (impl Read + use<>, impl Write + use<>, impl Write + use<>) {
+        (
+            std::mem::replace(&mut self.input, Box::new(io::empty())),
+            std::mem::replace(&mut self.output, Box::new(io::sink())),
+            std::mem::replace(&mut self.errors, Box::new(io::sink())),
+        )
+    }
+
+    pub(crate) fn restore_errors(&mut self, errors: impl Write + Send + 'static) {
+        self.errors = Box::new(errors);
+    }
+
     /// Reads one line of the input, without its end.
     pub(crate) fn read_line(&mut self) -> Result<String, Failure> {
         let mut bytes = Vec::new();

@@ -142,6 +142,7 @@ impl State {
             } => variables::mask(self, &environment, &set, &unset),
             Command::Timer(command) => super::timer::apply(self, command, actor),
             Command::Scale(scale) => scale::scale(self, scale, actor),
+            Command::RecordSession(new) => super::session::record(self, &new, actor),
             Command::Restart {
                 environment,
                 service,

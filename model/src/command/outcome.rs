@@ -55,6 +55,8 @@ pub enum Detail {
         forked_inactive: Option<ReleaseId>,
     },
     Placed(Vec<FrontendId>),
+    /// The frontend or job of a session.
+    Session(FrontendId),
     /// Of a batch, how many items still fitted the state and how many had become stale.
     Batch {
         applied: u32,

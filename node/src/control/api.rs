@@ -13,6 +13,7 @@ mod cluster;
 mod describe;
 mod environments;
 mod events;
+mod exec;
 mod keys;
 mod logs;
 mod membership;
@@ -61,6 +62,7 @@ pub(super) fn routes(context: &Arc<Context>) -> Routes {
             certificates::Api(of()),
         ))
         .add_service(v1::cluster_server::ClusterServer::new(cluster::Api(of())))
+        .add_service(v1::exec_server::ExecServer::new(exec::Api(of())))
         .add_service(v1::environments_server::EnvironmentsServer::new(
             environments::Api(of()),
         ))

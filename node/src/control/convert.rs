@@ -25,6 +25,7 @@ mod registry;
 mod release;
 mod rollout;
 mod scaling;
+mod session;
 mod ssh;
 mod timer;
 mod trust;

@@ -142,6 +142,7 @@ impl Stored for Detail {
                 description: description.clone(),
                 forked_inactive: forked_inactive.as_ref().map(ReleaseId::to_stored),
             }),
+            Self::Session(id) => outcome::Detail::Session(id.to_stored()),
             Self::Placed(frontends) => outcome::Detail::Placed(stored::PlacedDetail {
                 frontends: all_stored(frontends),
             }),
@@ -197,6 +198,7 @@ impl Stored for Detail {
                 description,
                 forked_inactive: optional(forked_inactive)?,
             },
+            outcome::Detail::Session(id) => Self::Session(Stored::from_stored(id)?),
             outcome::Detail::Placed(stored::PlacedDetail { frontends }) => {
                 Self::Placed(all(frontends)?)
             }

@@ -163,6 +163,7 @@ impl Stored for Command {
                 service: service.to_stored(),
                 count: *count,
             }),
+            Self::RecordSession(new) => Wire::RecordSession(new.to_stored()),
             Self::Scale(scale) => Wire::Scale(scale.to_stored()),
             Self::Restart {
                 environment,
@@ -386,6 +387,7 @@ impl Stored for Command {
                 service: ServiceName::from_stored(service)?,
                 count,
             },
+            Wire::RecordSession(new) => Self::RecordSession(Stored::from_stored(new)?),
             Wire::Scale(scale) => Self::Scale(Scale::from_stored(scale)?),
             Wire::Restart(stored::Restart {
                 environment,

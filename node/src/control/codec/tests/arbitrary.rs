@@ -10,6 +10,7 @@ mod manifest;
 mod nodes;
 mod planned;
 mod scaling;
+mod sessions;
 mod trust;
 
 use std::sync::Arc;
@@ -168,6 +169,7 @@ fn environment_command() -> impl Strategy<Value = Command> {
             guard: Millis(millis),
         }),
         scale().prop_map(Command::Scale),
+        sessions::command(),
         scaling::setting(),
         (key(), reference()).prop_map(|(environment, reference)| Command::Load {
             environment,

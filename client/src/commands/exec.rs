@@ -1,0 +1,146 @@
+//! `exec`, and what `attach`, `cp` and `proxy` share with it.
+
+pub(super) mod copy;
+mod pipe;
+pub(super) mod proxy;
+pub(super) mod signals;
+mod stdio;
+mod tty;
+
+use std::time::Duration;
+
+use fleet_exec::client::{Client, Error};
+use fleet_proto::v1::session_open::Mode;
+use fleet_proto::v1::{ExecTarget, SessionCommand, SessionMarker, TerminalSize};
+
+use crate::args::ExecArgs;
+use crate::connection::{Connection, ExecTransport};
+use crate::exit::Exit;
+use crate::failure::Failure;
+use crate::session::Session;
+
+/// Long enough for an election or the restart of an agent.
+const OPEN_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// How long to wait for the node to confirm a hang-up.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// After the exit status, `close` only has to reach the socket. Its confirmation would cost a round trip.
+const FLUSH_TIMEOUT: Duration = Duration::from_millis(5);
+
+pub(super) async fn run(session: &mut Session, options: ExecArgs) -> Result<(), Failure> {
+    let mut command = SessionCommand {
+        argv: argv(options.command),
+        ..SessionCommand::default()
+    };
+    if options.tty || (terminal(session).is_some() && !options.no_tty) {
+        let name = session.surroundings.variable("TERM").unwrap_or("xterm");
+        command.env.insert("TERM".to_owned(), name.to_owned());
+        command.terminal = Some(tty::size());
+    }
+    let transport = transport(session, &options.target).await?;
+    let client = open(session, transport, Mode::Start(command)).await?;
+    let limit = session.globals.timeout;
+    stdio::run(&mut session.console, client, limit).await
+}
+
+/// Connects the standard streams to a running job.
+pub(super) async fn attach(
+    session: &mut Session,
+    app: &str,
+    environment: &str,
+    job: &str,
+) -> Result<(), Failure> {
+    let target = ExecTarget {
+        request_id: Connection::request_id(),
+        app: app.to_owned(),
+        environment: environment.to_owned(),
+        name: job.to_owned(),
+        ..ExecTarget::default()
+    };
+    let transport = ExecTransport::new(session.connection().await?, target);
+    let client = open(session, transport, Mode::Attach(SessionMarker {})).await?;
+    stdio::run(&mut session.console, client, None).await
+}
+
+/// The size of the terminal, if both input and output are one.
+pub(super) fn terminal(session: &Session) -> Option<TerminalSize> {
+    (session.console.input_is_terminal && session.console.output_is_terminal).then(tty::size)
+}
+
+/// A single word with shell syntax is a command line. Several words are passed on unchanged.
+pub(super) fn argv(words: Vec<String>) -> Vec<String> {
+    let is_syntax = |c: char| c.is_whitespace() || "|&;<>()$`*?".contains(c);
+    match &words[..] {
+        [line] if line.contains(is_syntax) => vec!["sh".into(), "-c".into(), line.clone()],
+        _ => words,
+    }
+}
+
+async fn transport(session: &mut Session, name: &str) -> Result<ExecTransport, Failure> {
+    let connection = session.connection().await?;
+    let (app, preferred_app) = match session.explicit_app() {
+        Some(app) => (app, None),
+        None => (session.context_app(), session.directory_name()),
+    };
+    let target = ExecTarget {
+        request_id: Connection::request_id(),
+        app,
+        preferred_app: preferred_app.unwrap_or_default(),
+        environment: session.environment(),
+        name: name.to_owned(),
+        process: None,
+    };
+    Ok(ExecTransport::new(connection, target))
+}
+
+async fn open(
+    session: &mut Session,
+    transport: ExecTransport,
+    mode: Mode,
+) -> Result<Client<ExecTransport>, Failure> {
+    session.connection().await?.establish().await?;
+    let within = session
+        .globals
+        .timeout
+        .unwrap_or_default()
+        .max(OPEN_TIMEOUT);
+    Ok(Client::open(transport, mode, within).await?)
+}
+
+async fn close(client: Client<ExecTransport>, has_exited: bool) {
+    // A job counts as running until `close` has arrived.
+    let within = if has_exited && !client.is_attached_to_job() {
+        FLUSH_TIMEOUT
+    } else {
+        CLOSE_TIMEOUT
+    };
+    client.close(within).await;
+}
+
+async fn time_limit(limit: Option<Duration>) -> Failure {
+    tokio::time::sleep(limit.unwrap_or(Duration::MAX)).await;
+    Failure::new(
+        Exit::TimedOut,
+        "TIMED_OUT",
+        "the command did not end within --timeout",
+    )
+}
+
+/// Exits with `code` and prints nothing.
+pub(super) fn exit_with(code: impl TryInto<u8>) -> Failure {
+    Failure::new(Exit::Command(code.try_into().unwrap_or(u8::MAX)), "", "")
+}
+
+impl From<Error> for Failure {
+    fn from(error: Error) -> Self {
+        match &error {
+            Error::Refused(status) => status.into(),
+            Error::Disconnected(_) => {
+                Self::new(Exit::TimedOut, "OUTCOME_UNKNOWN", error.to_string())
+                    .hint("the command may have run; see fleet events and fleet node list")
+            }
+            Error::Closed | Error::Replaced => Self::failed(error.to_string()),
+        }
+    }
+}

@@ -1,0 +1,125 @@
+//! `cp`: one side packs, the other unpacks.
+
+use std::io;
+use std::path::Path;
+
+use fleet_exec::client::Streams;
+use fleet_exec::tools::{self, Tool, Totals};
+use fleet_proto::v1::session_open::Mode;
+use futures::StreamExt as _;
+use rustix::process::Signal;
+use tokio::sync::mpsc;
+
+use super::pipe::{self, Messages, QUEUE_LENGTH, RemoteInput};
+use super::{close, open, signals, time_limit, transport};
+use crate::args::CopyArgs;
+use crate::failure::Failure;
+use crate::session::Session;
+
+pub(crate) async fn run(session: &mut Session, options: CopyArgs) -> Result<(), Failure> {
+    let directory = session.surroundings.directory.clone();
+    let totals = match (remote(&options.source), remote(&options.destination)) {
+        (Some((target, path)), None) => {
+            let (name, destination) = (base_name(&path), directory.join(&options.destination));
+            let unpack = move |from, _: &mut _, _: &mut _| tools::unpack(from, &destination, &name);
+            transfer(session, target, Tool::Pack { path }, unpack).await?
+        }
+        (None, Some((target, path))) if !options.source.is_empty() => {
+            let (name, source) = (base_name(&options.source), directory.join(&options.source));
+            let unreadable = |error| Failure::unreadable(Path::new(&options.source), &error);
+            source.metadata().map_err(unreadable)?;
+            let pack = move |_, to: &mut RemoteInput, warnings: &mut Messages| {
+                tools::pack(&source, to, &mut |text| {
+                    warnings.push(format!("{text}\n").as_bytes())
+                })
+            };
+            transfer(session, target, Tool::Unpack { path, name }, pack).await?
+        }
+        _ => {
+            return Err(Failure::usage("cp needs one local path and one path in a frontend")
+                .hint("for example: fleet cp web:/tmp/dump . (write a local name with a colon as ./NAME)"));
+        }
+    };
+    let Totals { files, bytes } = totals;
+    session
+        .console
+        .document(&serde_json::json!({ "files": files, "bytes": bytes }))
+}
+
+/// Runs `tool` in the frontend, and `local` on its output and input.
+async fn transfer(
+    session: &mut Session,
+    target: &str,
+    tool: Tool,
+    local: impl FnOnce(io::PipeReader, &mut RemoteInput, &mut Messages) -> io::Result<Totals>
+    + Send
+    + 'static,
+) -> Result<Totals, Failure> {
+    let (from_tool, stdout) = io::pipe().map_err(failed)?;
+    let transport = transport(session, target).await?;
+    let mut client = open(session, transport, Mode::Start(tool.into())).await?;
+    let mut signals = signals::catch(&[Signal::HUP, Signal::INT, Signal::TERM])?;
+    let (to_input, input) = mpsc::channel(QUEUE_LENGTH);
+    let (output, from_output) = mpsc::channel(QUEUE_LENGTH);
+    let mut to_tool = RemoteInput(to_input.clone());
+    let mut local = pipe::spawn(move || {
+        let mut warnings = Messages::default();
+        let totals = local(from_tool, &mut to_tool, &mut warnings);
+        to_tool.end();
+        (totals, warnings)
+    });
+    let messages = pipe::spawn(move || {
+        let mut messages = Messages::default();
+        // Fails only if `local` has failed.
+        drop(pipe::write_output(from_output, stdout, &mut messages));
+        messages
+    });
+
+    let limit = session.globals.timeout;
+    let exit = tokio::select! {
+        exit = client.run(Streams::new(input, output)) => exit.map_err(Failure::from),
+        Some(signal) = signals.next() => Err(signals::ended_by(signal)),
+        failure = time_limit(limit) => Err(failure),
+    };
+    close(client, exit.is_ok()).await;
+    // Also after a signal, so that the incomplete file is removed.
+    let (totals, warnings) = tokio::select! {
+        done = &mut local => done.map_err(failed)?,
+        Some(signal) = signals.next() => return Err(signals::ended_by(signal)),
+    };
+    // A stream that ends early is the effect of a failure on the other side.
+    let effects = [io::ErrorKind::UnexpectedEof, io::ErrorKind::BrokenPipe];
+    if let Err(error) = &totals
+        && !effects.contains(&error.kind())
+    {
+        return Err(failed(error));
+    }
+    let (code, messages) = (exit?.code, messages.await.map_err(failed)?);
+    if code != 0 {
+        return Err(Failure::failed(format!(
+            "{target}: {}",
+            messages.reason(code)
+        )));
+    }
+    for line in warnings.text().lines().chain(messages.text().lines()) {
+        session.console.remark(&format!("warning: {line}"));
+    }
+    totals.map_err(failed)
+}
+
+fn failed(error: impl ToString) -> Failure {
+    Failure::failed(error.to_string())
+}
+
+/// Splits `NAME:PATH`. As for scp, a slash before the colon makes it a local path.
+fn remote(text: &str) -> Option<(&str, String)> {
+    let (name, path) = text.split_once(':')?;
+    let path = if path.is_empty() { "." } else { path };
+    (!name.is_empty() && !name.contains(['/', '.'])).then(|| (name, path.to_owned()))
+}
+
+/// The name of the copy in a directory. `.` copies the contents of the source.
+fn base_name(path: &str) -> String {
+    let last = path.rsplit('/').find(|part| !part.is_empty());
+    last.filter(|&part| part != "..").unwrap_or(".").to_owned()
+}

@@ -1,0 +1,95 @@
+//! Blocking ends of a session, for threads that read or write files.
+
+use std::io::{self, Write};
+
+use bytes::Bytes;
+use fleet_exec::client::{Input, Output};
+use tokio::sync::{mpsc, oneshot};
+
+/// Messages that wait between a thread and its session.
+pub(super) const QUEUE_LENGTH: usize = 4;
+
+/// Unlike a task of `spawn_blocking`, this thread does not delay the exit of the process.
+pub(super) fn spawn<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> oneshot::Receiver<T> {
+    let (sender, receiver) = oneshot::channel();
+    std::thread::spawn(move || drop(sender.send(work())));
+    receiver
+}
+
+/// The standard input of the remote command.
+pub(super) struct RemoteInput(pub(super) mpsc::Sender<Input>);
+
+impl RemoteInput {
+    pub(super) fn end(self) {
+        drop(self.0.blocking_send(Input::Eof));
+    }
+}
+
+impl Write for RemoteInput {
+    fn write(&mut self, data: &[u8]) -> io::Result<usize> {
+        match self
+            .0
+            .blocking_send(Input::Data(Bytes::copy_from_slice(data)))
+        {
+            Ok(()) => Ok(data.len()),
+            Err(_) => Err(io::ErrorKind::BrokenPipe.into()),
+        }
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// Writes the output of the remote command until the session ends.
+pub(super) fn write_output(
+    mut output: mpsc::Receiver<Output>,
+    mut stdout: impl Write,
+    mut stderr: impl Write,
+) -> io::Result<()> {
+    while let Some(output) = output.blocking_recv() {
+        match output {
+            Output::Stdout(data) => stdout.write_all(&data).and_then(|()| stdout.flush())?,
+            // A closed standard error does not end the session.
+            Output::Stderr(data) => drop(stderr.write_all(&data)),
+            Output::StdoutEnd => {}
+        }
+    }
+    Ok(())
+}
+
+/// The last 16 KiB that a tool wrote to standard error.
+#[derive(Default)]
+pub(super) struct Messages(Vec<u8>);
+
+impl Messages {
+    pub(super) fn push(&mut self, data: &[u8]) {
+        self.0.extend(data);
+        self.0.drain(..self.0.len().saturating_sub(16 << 10));
+    }
+
+    pub(super) fn text(&self) -> String {
+        String::from_utf8_lossy(&self.0).trim_end().to_owned()
+    }
+
+    /// Why the tool failed.
+    pub(super) fn reason(&self, code: u32) -> String {
+        match self.text().lines().last() {
+            Some(last) => last.to_owned(),
+            None => format!("the session ended with status {code}"),
+        }
+    }
+}
+
+impl Write for Messages {
+    fn write(&mut self, data: &[u8]) -> io::Result<usize> {
+        self.push(data);
+        Ok(data.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}

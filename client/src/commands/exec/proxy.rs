@@ -1,0 +1,151 @@
+//! `proxy`: one session for each local TCP connection.
+
+use std::io;
+use std::net::SocketAddr;
+
+use bytes::Bytes;
+use fleet_exec::MAX_CHUNK;
+use fleet_exec::client::{Client, Input, Output, Streams};
+use fleet_exec::tools::Tool;
+use fleet_proto::v1::SessionOpen;
+use fleet_proto::v1::exec_client::ExecClient;
+use fleet_proto::v1::session_open::Mode;
+use futures::stream::{FuturesUnordered, SelectAll, StreamExt as _};
+use rustix::process::Signal;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::tcp::{ReadHalf, WriteHalf};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::{mpsc, watch};
+use tokio_stream::wrappers::TcpListenerStream;
+
+use super::pipe::{Messages, QUEUE_LENGTH};
+use super::{CLOSE_TIMEOUT, OPEN_TIMEOUT, signals, transport};
+use crate::args::{Forward, ProxyArgs};
+use crate::connection::ExecTransport;
+use crate::failure::Failure;
+use crate::session::Session;
+
+/// Further connections wait in the listen queue.
+const MAX_CONNECTIONS: usize = 64;
+
+pub(crate) async fn run(session: &mut Session, options: ProxyArgs) -> Result<(), Failure> {
+    let transport = transport(session, options.service.as_deref().unwrap_or_default()).await?;
+    let mut listeners = SelectAll::new();
+    let (mut rows, mut text) = (Vec::new(), String::new());
+    for forward in &options.forwards {
+        let open = SessionOpen {
+            mode: Some(start(forward)),
+            ..SessionOpen::default()
+        };
+        let resolve = |c, r| async move { ExecClient::new(c).resolve(r).await };
+        let via = session
+            .read(transport.first_message(open), resolve)
+            .await?
+            .name;
+        let (listener, local) = listen((options.address, forward.local_port).into()).await?;
+        text += &format!("Forwarding {local} to {forward} through {via}\n");
+        rows.push(serde_json::json!({
+            "local": local, "host": forward.host, "port": forward.port, "frontend": via,
+        }));
+        listeners.push(TcpListenerStream::new(listener).map(move |socket| (socket, forward)));
+    }
+    let mut signals = signals::catch(&[Signal::HUP, Signal::INT, Signal::TERM])?;
+    session
+        .console
+        .result(&serde_json::json!({ "forwards": rows }), |_| text)?;
+
+    let (stop, stopped) = watch::channel(());
+    let mut connections = FuturesUnordered::new();
+    loop {
+        tokio::select! {
+            Some((socket, forward)) = listeners.next(), if connections.len() < MAX_CONNECTIONS => {
+                let socket = socket.map_err(|error| Failure::failed(format!("cannot accept: {error}")))?;
+                connections.push(serve(socket, forward, transport.clone(), stopped.clone()));
+            }
+            Some(result) = connections.next() => {
+                if let Err(failure) = result {
+                    session.console.remark(&format!("warning: {failure}"));
+                }
+            }
+            _ = signals.next() => break,
+        }
+    }
+    drop(stop);
+    drop(tokio::time::timeout(CLOSE_TIMEOUT, connections.count()).await);
+    Ok(())
+}
+
+fn start(forward: &Forward) -> Mode {
+    let (host, port) = (forward.host.clone(), forward.port);
+    Mode::Start(Tool::Connect { host, port }.into())
+}
+
+async fn listen(address: SocketAddr) -> Result<(TcpListener, SocketAddr), Failure> {
+    let failed = |error| {
+        Failure::failed(format!("cannot listen on {address}: {error}"))
+            .hint("choose another local port: fleet proxy LOCAL:HOST:PORT")
+    };
+    let listener = TcpListener::bind(address).await.map_err(failed)?;
+    let address = listener.local_addr().map_err(failed)?;
+    Ok((listener, address))
+}
+
+async fn serve(
+    mut socket: TcpStream,
+    forward: &Forward,
+    transport: ExecTransport,
+    mut stopped: watch::Receiver<()>,
+) -> Result<(), Failure> {
+    drop(socket.set_nodelay(true));
+    let mut client = Client::open(transport, start(forward), OPEN_TIMEOUT).await?;
+    let (to_input, input) = mpsc::channel(QUEUE_LENGTH);
+    let (output, from_output) = mpsc::channel(QUEUE_LENGTH);
+    let (reader, writer) = socket.split();
+    let session = async {
+        tokio::join!(
+            client.run(Streams::new(input, output)),
+            download(from_output, writer)
+        )
+    };
+    // Errors of the local socket are normal: the local program has gone.
+    let result = tokio::select! {
+        ended = session => match ended {
+            (Ok(exit), Ok(messages)) if exit.code != 0 => Err(Failure::failed(messages.reason(exit.code))),
+            (Err(error), Ok(_)) => Err(error.into()),
+            _ => Ok(()),
+        },
+        Err(_) = upload(reader, &to_input) => Ok(()),
+        _ = stopped.changed() => Ok(()),
+    };
+    drop(socket);
+    client.close(CLOSE_TIMEOUT).await;
+    result
+}
+
+async fn upload(mut socket: ReadHalf<'_>, session: &mpsc::Sender<Input>) -> io::Result<()> {
+    let mut buffer = vec![0; MAX_CHUNK];
+    while let length @ 1.. = socket.read(&mut buffer).await? {
+        drop(
+            session
+                .send(Input::Data(Bytes::copy_from_slice(&buffer[..length])))
+                .await,
+        );
+    }
+    drop(session.send(Input::Eof).await);
+    Ok(())
+}
+
+async fn download(
+    mut session: mpsc::Receiver<Output>,
+    mut socket: WriteHalf<'_>,
+) -> io::Result<Messages> {
+    let mut messages = Messages::default();
+    while let Some(output) = session.recv().await {
+        match output {
+            Output::Stdout(data) => socket.write_all(&data).await?,
+            Output::StdoutEnd => socket.shutdown().await?,
+            Output::Stderr(data) => messages.push(&data),
+        }
+    }
+    Ok(messages)
+}

@@ -1,0 +1,37 @@
+//! Signals that the client receives during a session.
+
+use futures::stream::{self, BoxStream, StreamExt as _};
+use rustix::process::Signal;
+use tokio::signal::unix::{SignalKind, signal};
+
+use super::exit_with;
+use crate::failure::Failure;
+
+/// Catches the signals from now on, except those that are ignored, as under `nohup`.
+pub(crate) fn catch(signals: &[Signal]) -> Result<BoxStream<'static, Signal>, Failure> {
+    let ignored = ignored().unwrap_or(0);
+    let mut streams = vec![stream::pending().boxed()];
+    for &kind in signals {
+        if ignored & (1 << (kind.as_raw() - 1)) != 0 {
+            continue;
+        }
+        let mut caught = signal(SignalKind::from_raw(kind.as_raw()))
+            .map_err(|error| Failure::failed(format!("cannot handle signals: {error}")))?;
+        let caught = stream::poll_fn(move |task| caught.poll_recv(task));
+        streams.push(caught.map(move |()| kind).boxed());
+    }
+    Ok(stream::select_all(streams).boxed())
+}
+
+fn ignored() -> Option<u64> {
+    let status = std::fs::read_to_string("/proc/self/status").ok()?;
+    let mask = status
+        .lines()
+        .find_map(|line| line.strip_prefix("SigIgn:"))?;
+    u64::from_str_radix(mask.trim(), 16).ok()
+}
+
+/// Exits with the code that a shell reports for this signal.
+pub(crate) fn ended_by(signal: Signal) -> Failure {
+    exit_with(128 + signal.as_raw())
+}

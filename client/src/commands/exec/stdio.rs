@@ -1,0 +1,134 @@
+//! Connects the standard streams and signals of this process to a session.
+
+use std::io::{self, Read, Write as _};
+use std::time::Duration;
+
+use fleet_exec::MAX_CHUNK;
+use fleet_exec::client::{Client, Input, Streams};
+use futures::stream::{BoxStream, StreamExt as _};
+use rustix::process::Signal;
+use tokio::sync::mpsc;
+use tokio::time::timeout;
+
+use super::pipe::{self, QUEUE_LENGTH, RemoteInput};
+use super::tty::{self, Escape, RawMode};
+use super::{CLOSE_TIMEOUT, close, exit_with, signals, time_limit};
+use crate::connection::ExecTransport;
+use crate::failure::Failure;
+use crate::output::Console;
+
+const SIGNALS: [Signal; 7] = [
+    Signal::HUP,
+    Signal::INT,
+    Signal::QUIT,
+    Signal::TERM,
+    Signal::USR1,
+    Signal::USR2,
+    Signal::WINCH,
+];
+
+/// Returns the exit code of the command as a failure without a message, unless it is 0.
+pub(super) async fn run(
+    console: &mut Console,
+    mut client: Client<ExecTransport>,
+    limit: Option<Duration>,
+) -> Result<(), Failure> {
+    let terminal = client.has_terminal();
+    let mut signals = signals::catch(&SIGNALS)?;
+    let raw_mode = (terminal && console.input_is_terminal)
+        .then(RawMode::enter)
+        .flatten();
+    let escape = raw_mode.as_ref().map(|_| Escape::LineStart);
+
+    let (to_input, input) = mpsc::channel(QUEUE_LENGTH);
+    let (to_urgent, urgent) = mpsc::channel(SIGNALS.len());
+    let (output, from_output) = mpsc::channel(QUEUE_LENGTH);
+    let (stdin, stdout, mut stderr) = console.take_streams();
+    let remote = RemoteInput(to_input.clone());
+    let reader = pipe::spawn(move || read_input(stdin, remote, escape));
+    let mut writer =
+        pipe::spawn(move || (pipe::write_output(from_output, stdout, &mut stderr), stderr));
+
+    let result = tokio::select! {
+        exit = client.run(Streams { input, urgent, output }) => exit.map_err(Failure::from),
+        Ok(Err(failure)) = reader => Err(failure),
+        Some(signal) = forward(&mut signals, &to_urgent, terminal) => Err(signals::ended_by(signal)),
+        failure = time_limit(limit) => Err(failure),
+    };
+    close(client, result.is_ok()).await;
+
+    // The reader of the output can be slow, like a pager.
+    let wait = if result.is_ok() {
+        Duration::MAX
+    } else {
+        CLOSE_TIMEOUT
+    };
+    let written = tokio::select! {
+        written = timeout(wait, &mut writer) => written,
+        Some(signal) = forward(&mut signals, &to_urgent, true) => return Err(signals::ended_by(signal)),
+    };
+    if let Ok(Ok((written, stderr))) = written {
+        console.restore_errors(stderr);
+        written.map_err(|error| match error.kind() {
+            io::ErrorKind::BrokenPipe => signals::ended_by(Signal::PIPE),
+            _ => Failure::failed(format!("cannot write the output: {error}")),
+        })?;
+    }
+    match result?.code {
+        0 => Ok(()),
+        code => Err(exit_with(code)),
+    }
+}
+
+/// Passes signals on, and returns the one that ends the client.
+async fn forward(
+    signals: &mut BoxStream<'static, Signal>,
+    session: &mpsc::Sender<Input>,
+    terminal: bool,
+) -> Option<Signal> {
+    // With a terminal, Ctrl-C is a key, so a signal is meant for the client. Otherwise the second one is.
+    let mut pass_on = !terminal;
+    // The size may have changed since the command started.
+    let mut signal = Signal::WINCH;
+    loop {
+        match signal {
+            Signal::WINCH if terminal => drop(session.try_send(tty::resize())),
+            Signal::WINCH => {}
+            Signal::HUP => return Some(signal),
+            Signal::INT | Signal::TERM if !std::mem::take(&mut pass_on) => return Some(signal),
+            _ => drop(session.try_send(Input::Signal(signal.as_raw()))),
+        }
+        signal = signals.next().await?;
+    }
+}
+
+/// A read error ends the session, so that the command does not take truncated input as complete.
+fn read_input(
+    mut stdin: impl Read,
+    mut remote: RemoteInput,
+    mut escape: Option<Escape>,
+) -> Result<(), Failure> {
+    let mut buffer = vec![0; MAX_CHUNK];
+    loop {
+        let data = match stdin.read(&mut buffer) {
+            Ok(0) => break,
+            Ok(length) => &buffer[..length],
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
+            Err(error) => {
+                return Err(Failure::failed(format!(
+                    "cannot read standard input: {error}"
+                )));
+            }
+        };
+        let sent = match escape.as_mut().map(|escape| escape.filter(data)) {
+            None => remote.write_all(data),
+            Some(Some(keys)) => remote.write_all(&keys),
+            Some(None) => return Err(signals::ended_by(Signal::HUP)),
+        };
+        if sent.is_err() {
+            break;
+        }
+    }
+    remote.end();
+    Ok(())
+}

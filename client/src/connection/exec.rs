@@ -1,0 +1,80 @@
+//! The connections of an exec session. Each attempt after the first uses the next node.
+
+use std::sync::Arc;
+
+use fleet_exec::client::{Requests, Responses, Transport};
+use fleet_proto::v1::exec_client::ExecClient;
+use fleet_proto::v1::exec_response::Kind;
+use fleet_proto::v1::{
+    ExecRequest, ExecTarget, SessionOpen, SessionRequest, SessionResponse, session_request,
+};
+use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
+use tokio::time::Instant;
+use tonic::Status;
+
+use super::{ATTEMPT_TIME, Connection};
+
+#[derive(Clone)]
+pub(crate) struct ExecTransport {
+    connection: Arc<Connection>,
+    target: ExecTarget,
+    /// The position of the address that the last attempt used.
+    last_address: Option<usize>,
+}
+
+impl ExecTransport {
+    pub(crate) fn new(connection: Arc<Connection>, target: ExecTarget) -> Self {
+        Self {
+            connection,
+            target,
+            last_address: None,
+        }
+    }
+
+    pub(crate) fn first_message(&self, open: SessionOpen) -> ExecRequest {
+        let kind = Some(session_request::Kind::Open(open));
+        ExecRequest {
+            target: Some(self.target.clone()),
+            request: Some(SessionRequest { kind }),
+        }
+    }
+
+    /// The sessions of a proxy fail together, and only the first of them may move on.
+    async fn select_address(&mut self) {
+        let mut state = self.connection.state.lock().await;
+        if self.last_address == Some(state.preferred) {
+            state.preferred += 1;
+            state.channel = None;
+        }
+        self.last_address = Some(state.preferred);
+    }
+}
+
+impl Transport for ExecTransport {
+    async fn connect(
+        &mut self,
+        open: SessionOpen,
+        requests: Requests,
+    ) -> Result<Responses, Status> {
+        self.select_address().await;
+        let channel = self.connection.channel(Instant::now() + ATTEMPT_TIME).await;
+        let mut client = ExecClient::new(channel.map_err(Status::unavailable)?);
+        let requests = requests.map(|request| ExecRequest {
+            target: None,
+            request: Some(request),
+        });
+        let requests = stream::iter([self.first_message(open)]).chain(requests);
+        // Unboxed, the compiler cannot prove that this function is `Send`.
+        let call = client.session(self.connection.request(requests)).boxed();
+        let mut responses = call.await?.into_inner();
+        match responses.message().await?.and_then(|first| first.kind) {
+            Some(Kind::Process(process)) => self.target.process = Some(process),
+            _ => return Err(Status::unavailable("the stream ended")),
+        }
+        let responses = responses.map_ok(|response| match response.kind {
+            Some(Kind::Session(response)) => response,
+            _ => SessionResponse::default(),
+        });
+        Ok(responses.boxed())
+    }
+}

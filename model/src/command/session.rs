@@ -1,0 +1,34 @@
+//! Records sessions as events.
+
+use std::sync::Arc;
+
+use super::{Detail, Rejection};
+use crate::{State, event::Kind, ids::FrontendId, session::Process};
+
+const MAX_ACTION_CHARS: usize = 200;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct NewSession {
+    /// A frontend or job.
+    pub process: FrontendId,
+    /// What the session does, such as `exec bash`.
+    pub action: String,
+}
+
+/// Returns the process, so that a retry uses the same one even if its service has changed.
+pub(super) fn record(
+    state: &mut State,
+    session: &NewSession,
+    actor: &Arc<str>,
+) -> Result<Detail, Rejection> {
+    let process = Process::by_id(state, session.process)?;
+    process.node()?;
+    let (name, environment) = (process.name(), process.environment().clone());
+    let action = session.action.chars().take(MAX_ACTION_CHARS);
+    let action: String = action
+        .map(|c| if c.is_control() { '?' } else { c })
+        .collect();
+    let message = format!("session opened in {name}: {action}");
+    state.record(Kind::Frontend, actor, Some(&environment), name, message);
+    Ok(Detail::Session(session.process))
+}

@@ -1,0 +1,255 @@
+//! Selects the process for `exec`, `cp`, `proxy`, `attach` and SSH (docs/exec.md).
+
+use std::{collections::BTreeSet, net::SocketAddr};
+
+use crate::{
+    Rejection, State,
+    command::Code,
+    frontend::{Desired, Frontend, Phase},
+    ids::{EnvironmentKey, FrontendId, NodeId},
+    job::Job,
+    manifest::Service,
+    node::Lease,
+    reference,
+};
+
+/// Preferred when no service is named.
+const DEFAULT_SERVICE: &str = "admin";
+
+/// A frontend or a job.
+#[derive(Clone, Copy, Debug)]
+pub enum Process<'a> {
+    Frontend(&'a Frontend),
+    Job(&'a Job),
+}
+
+impl<'a> Process<'a> {
+    /// # Errors
+    /// If it no longer exists.
+    pub fn by_id(state: &'a State, id: FrontendId) -> Result<Self, Rejection> {
+        let frontend = state.frontends.get(&id).map(Self::Frontend);
+        let process = frontend.or_else(|| state.jobs.get(id).map(Self::Job));
+        process.ok_or_else(|| {
+            Rejection::new(Code::UnknownService, format!("frontend {id} has stopped"))
+        })
+    }
+
+    fn by_name(state: &'a State, name: &str) -> Option<Self> {
+        let id = FrontendId(name.rsplit('-').next()?.parse().ok()?);
+        let process = Self::by_id(state, id).ok()?;
+        (process.name() == name).then_some(process)
+    }
+
+    #[must_use]
+    pub fn id(self) -> FrontendId {
+        match self {
+            Self::Frontend(frontend) => frontend.id,
+            Self::Job(job) => job.id,
+        }
+    }
+
+    #[must_use]
+    pub fn name(self) -> String {
+        match self {
+            Self::Frontend(frontend) => frontend.name(),
+            Self::Job(job) => job.name(),
+        }
+    }
+
+    #[must_use]
+    pub fn environment(self) -> &'a EnvironmentKey {
+        match self {
+            Self::Frontend(frontend) => &frontend.loaded.environment,
+            Self::Job(job) => &job.spec.environment,
+        }
+    }
+
+    /// The node on which it runs.
+    ///
+    /// # Errors
+    /// [`Code::NotReady`] if it has not started, and another code if it has ended.
+    pub fn node(self) -> Result<NodeId, Rejection> {
+        let name = self.name();
+        let status = match self {
+            Self::Frontend(frontend) if is_running(frontend) => return Ok(frontend.node),
+            Self::Frontend(frontend) if !frontend.is_there() => frontend.observed.phase.to_string(),
+            Self::Job(Job { end: Some(end), .. }) => end.to_string(),
+            Self::Job(Job {
+                pid: Some(_),
+                node: Some(node),
+                ..
+            }) => return Ok(*node),
+            _ => {
+                return Err(Rejection::new(
+                    Code::NotReady,
+                    format!("{name} has not started yet"),
+                ));
+            }
+        };
+        let message = format!("{name} is no longer running: {status}");
+        let hint = format!("see its output: fleet logs {name}");
+        Err(Rejection::new(Code::UnknownService, message).hint(hint))
+    }
+}
+
+/// The environment for a request that names none. `fleet ps` lists the processes of all environments,
+/// so their names work without one.
+#[must_use]
+pub fn environment_for(state: &State, default: EnvironmentKey, name: &str) -> EnvironmentKey {
+    match Process::by_name(state, name).map(Process::environment) {
+        Some(key) if key.app == default.app && !services(state, &default).contains(name) => {
+            key.clone()
+        }
+        _ => default,
+    }
+}
+
+/// Resolves the name of a service, frontend or job within one environment. An empty name selects a
+/// service.
+///
+/// # Errors
+/// If the name is unknown, or the service has no running frontend.
+pub fn resolve<'a>(
+    state: &'a State,
+    key: &'a EnvironmentKey,
+    name: &str,
+) -> Result<Process<'a>, Rejection> {
+    reference::environment(state, key)?;
+    let services = services(state, key);
+    if !name.is_empty() && !services.contains(name) {
+        let process = Process::by_name(state, name).filter(|found| found.environment() == key);
+        let kind = format!("service or process of {key}");
+        return process.ok_or_else(|| {
+            Rejection::unknown(Code::UnknownService, &kind, name, services.into_iter())
+        });
+    }
+    let wanted = |frontend: &Frontend| name.is_empty() || frontend.service.as_str() == name;
+    select(state, key, wanted).ok_or_else(|| {
+        let message = match name {
+            "" => format!("{key} has no running frontend"),
+            _ => format!("service {name} has no running frontend in {key}"),
+        };
+        Rejection::new(Code::NotReady, message)
+            .hint("see fleet ps, or start a new process: fleet run SERVICE COMMAND")
+    })
+}
+
+/// Resolves the job to attach to.
+///
+/// # Errors
+/// If the name is not that of a job in this environment.
+pub fn resolve_job<'a>(
+    state: &'a State,
+    key: &EnvironmentKey,
+    name: &str,
+) -> Result<Process<'a>, Rejection> {
+    match Process::by_name(state, name) {
+        Some(job @ Process::Job(_)) if job.environment() == key => Ok(job),
+        _ => Err(Rejection::new(
+            Code::UnknownService,
+            format!("there is no job {name:?} in {key}"),
+        )
+        .hint("fleet ps lists jobs; for a shell in a frontend, use fleet exec")),
+    }
+}
+
+/// A forwarded TCP connection: `from` connects to `host` and `port`.
+#[derive(Clone, Debug)]
+pub struct Forward<'a> {
+    pub from: Process<'a>,
+    pub host: String,
+    pub port: u16,
+}
+
+/// Resolves a forwarded connection. If `host` is a service or process, the connection is local to it.
+/// Otherwise it is made from `via`.
+///
+/// # Errors
+/// As [`resolve`].
+pub fn forward<'a>(
+    state: &'a State,
+    key: &'a EnvironmentKey,
+    via: &str,
+    host: &str,
+    port: u16,
+) -> Result<Forward<'a>, Rejection> {
+    let declares_port = |frontend: &Frontend| {
+        let declared = service_of(state, frontend).and_then(|service| service.port.as_ref());
+        declared.is_some_and(|declared| declared.number == port)
+    };
+    let (via, host) =
+        match services(state, key).contains(host) || Process::by_name(state, host).is_some() {
+            true => (host, "localhost"),
+            false => (via, host),
+        };
+    let local = matches!(host, "localhost" | "127.0.0.1" | "::1");
+    let by_port = select(state, key, declares_port).filter(|_| local && via.is_empty());
+    let from = by_port.map_or_else(|| resolve(state, key, via), Ok)?;
+    let assigned = match from {
+        Process::Frontend(frontend) if local && declares_port(frontend) => {
+            address_on_node(state, frontend)
+        }
+        _ => None,
+    };
+    let (host, port) = assigned.map_or((host.to_owned(), port), |address| {
+        (address.ip().to_string(), address.port())
+    });
+    Ok(Forward { from, host, port })
+}
+
+/// A frontend in the node's network listens on an assigned port instead of the manifest's.
+fn address_on_node(state: &State, frontend: &Frontend) -> Option<SocketAddr> {
+    let build = state
+        .builds
+        .get(&state.loaded.get(&frontend.loaded)?.build)?;
+    if build.image_of(&frontend.service).is_some() && !service_of(state, frontend)?.agent {
+        return None;
+    }
+    frontend.observed.address.as_ref()?.parse().ok()
+}
+
+/// The choice is stable, so that `cp` followed by `exec` reaches the same frontend.
+fn select<'a>(
+    state: &'a State,
+    key: &'a EnvironmentKey,
+    wanted: impl Fn(&Frontend) -> bool,
+) -> Option<Process<'a>> {
+    let active = state.environments.get(key)?.active.as_ref();
+    let rollout = state.rollouts.get(key);
+    // A release that is only loaded does not stand in for the active one.
+    let serving = state.loaded_in(key).filter(|(loaded, _)| {
+        active.is_none_or(|active| *active == loaded.release)
+            || rollout.is_some_and(|rollout| rollout.concerns(&loaded.release))
+    });
+    let frontends = serving.flat_map(|(loaded, _)| state.frontends_of(loaded));
+    let running = frontends.filter(|frontend| is_running(frontend) && wanted(frontend));
+    let best = running.min_by_key(|&frontend| {
+        let node = state.nodes.get(&frontend.node);
+        (
+            frontend.desired != Desired::Run,
+            Some(&frontend.loaded.release) != active,
+            frontend.service.as_str() != DEFAULT_SERVICE,
+            &frontend.service,
+            node.is_none_or(|node| node.lease != Lease::Ready),
+            !frontend.healthy(),
+            frontend.id,
+        )
+    });
+    best.map(Process::Frontend)
+}
+
+fn is_running(frontend: &Frontend) -> bool {
+    frontend.is_there() && frontend.observed.phase >= Phase::Starting
+}
+
+fn services<'a>(state: &'a State, key: &'a EnvironmentKey) -> BTreeSet<&'a str> {
+    let names = state
+        .loaded_in(key)
+        .flat_map(|(_, loaded)| loaded.manifest.services.keys());
+    names.map(|name| name.as_str()).collect()
+}
+
+fn service_of<'a>(state: &'a State, frontend: &Frontend) -> Option<&'a Service> {
+    let loaded = state.loaded.get(&frontend.loaded)?;
+    loaded.manifest.services.get(&frontend.service)
+}

@@ -1,0 +1,11 @@
+//! The record of a session.
+
+use fleet_model::{Command, command::NewSession, ids::FrontendId};
+use proptest::prelude::*;
+
+use super::text;
+
+pub(super) fn command() -> impl Strategy<Value = Command> {
+    ((0..8_u64).prop_map(FrontendId), text())
+        .prop_map(|(process, action)| Command::RecordSession(NewSession { process, action }))
+}

@@ -1,0 +1,244 @@
+//! Opens sessions in frontends and jobs, for the API and for SSH.
+
+use std::{sync::Arc, time::Duration};
+
+use fleet_exec::{
+    client::{Client, Error, Input, Output, Requests, Responses, Streams, Transport},
+    tools::Tool,
+};
+use fleet_model::{
+    Command, Detail, Rejection, State,
+    command::NewSession,
+    ids::{EnvironmentKey, FrontendId, NodeId, RequestId},
+    session::{self, Process},
+};
+use fleet_proto::{
+    internal::{NodeExecRequest, node_exec_client::NodeExecClient},
+    v1::{
+        ExecProcess, SessionCommand, SessionExit, SessionOpen, SessionRequest, session_open::Mode,
+        session_request::Kind,
+    },
+};
+use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
+use prost::Message as _;
+use sha2::{Digest as _, Sha256};
+use tokio::sync::mpsc;
+use tonic::Status;
+
+use super::{
+    Context,
+    refusal::{invalid, refused, rejected, unread},
+};
+
+const MAX_COMMAND_BYTES: usize = 64 << 10;
+const MAX_TARGET_BYTES: usize = 255;
+const OPEN_TIMEOUT: Duration = Duration::from_secs(30);
+pub(super) const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Who opens a session, and where.
+#[derive(Clone, Debug)]
+pub(super) struct Request {
+    pub(super) user: Arc<str>,
+    pub(super) environment: EnvironmentKey,
+    /// A service, frontend or job. Empty selects a service.
+    pub(super) target: String,
+    /// The protocol, for the event. Empty for the API.
+    pub(super) via: &'static str,
+    /// Random. Equal requests with equal commands are recorded as one event.
+    pub(super) id: String,
+}
+
+/// Runs a command until it exits. Closing `input` or `output` hangs it up.
+pub(super) async fn run(
+    context: &Arc<Context>,
+    request: Request,
+    start: SessionCommand,
+    input: mpsc::Receiver<Input>,
+    output: mpsc::Sender<Output>,
+) -> Result<SessionExit, Status> {
+    let transport = Tunnel {
+        context: context.clone(),
+        request,
+        process: None,
+    };
+    let mut client = Box::pin(Client::open(transport, Mode::Start(start), OPEN_TIMEOUT)).await?;
+    let result = Box::pin(client.run(Streams::new(input, output))).await;
+    tokio::spawn(client.close(CLOSE_TIMEOUT));
+    Ok(result?)
+}
+
+struct Tunnel {
+    context: Arc<Context>,
+    request: Request,
+    process: Option<ExecProcess>,
+}
+
+impl Transport for Tunnel {
+    async fn connect(
+        &mut self,
+        mut open: SessionOpen,
+        requests: Requests,
+    ) -> Result<Responses, Status> {
+        let process = match self.process.clone() {
+            Some(process) if !starts(&open) => process,
+            _ => {
+                self.context.read(false).await.map_err(unread)?;
+                admit(&self.context, &self.request, &mut open).await?
+            }
+        };
+        connect(&self.context, self.process.insert(process), open, requests).await
+    }
+}
+
+pub(super) fn starts(open: &SessionOpen) -> bool {
+    matches!(open.mode, Some(Mode::Start(_)))
+}
+
+pub(super) fn tool(open: &SessionOpen) -> Option<Tool> {
+    match &open.mode {
+        Some(Mode::Start(command)) if command.tool => Tool::parse(&command.argv),
+        _ => None,
+    }
+}
+
+/// Selects the process of a new session and records the event. The caller has brought the local state
+/// up to date.
+pub(super) async fn admit(
+    context: &Context,
+    request: &Request,
+    open: &mut SessionOpen,
+) -> Result<ExecProcess, Status> {
+    let mut action = action(open)?;
+    if !request.via.is_empty() {
+        action = format!("{} {action}", request.via);
+    }
+    let state = context.snapshot();
+    let process = select(&state, request, open)?;
+    // A rejection in `apply` would be remembered for all later connections of a proxy.
+    locate(&state, process).map_err(|error| rejected(&error))?;
+    let id = request_id(request, open, process);
+    let detail = match state.requests.get(&id).map(|known| known.answer.clone()) {
+        // Saves a log entry for each further connection of a proxy.
+        Some(Ok(outcome)) => outcome.detail,
+        _ => {
+            let command = Command::RecordSession(NewSession { process, action });
+            let done = context.ask(&id, &request.user, &command).await;
+            done.map_err(refused)?.detail
+        }
+    };
+    let Detail::Session(recorded) = detail else {
+        return Err(Status::internal(
+            "the request id belongs to another command",
+        ));
+    };
+    locate(&context.snapshot(), recorded).map_err(|error| rejected(&error))
+}
+
+/// Resolves the target. For a forwarded port it also replaces the address in `open`.
+pub(super) fn select(
+    state: &State,
+    request: &Request,
+    open: &mut SessionOpen,
+) -> Result<FrontendId, Status> {
+    let (key, target) = (&request.environment, &request.target);
+    if target.len() > MAX_TARGET_BYTES {
+        let message = format!("a name has at most {MAX_TARGET_BYTES} bytes");
+        return Err(invalid(message, "fleet ps lists the names"));
+    }
+    let process = match tool(open) {
+        Some(Tool::Connect { host, port }) => session::forward(state, key, target, &host, port)
+            .map(|forward| {
+                let session::Forward { from, host, port } = forward;
+                open.mode = Some(Mode::Start(Tool::Connect { host, port }.into()));
+                from
+            }),
+        _ if starts(open) => session::resolve(state, key, target),
+        _ => session::resolve_job(state, key, target),
+    };
+    process.map(Process::id).map_err(|error| rejected(&error))
+}
+
+pub(super) fn locate(state: &State, id: FrontendId) -> Result<ExecProcess, Rejection> {
+    let process = Process::by_id(state, id)?;
+    Ok(ExecProcess {
+        id: id.0,
+        name: process.name(),
+        node_id: process.node()?.0,
+    })
+}
+
+/// Includes the command, so that reusing an id does not hide a session from the events.
+fn request_id(request: &Request, open: &SessionOpen, selected: FrontendId) -> RequestId {
+    // A proxy moves on when its frontend is replaced. A command must stay, or it could run twice.
+    let frontend = matches!(tool(open), Some(Tool::Connect { .. })).then_some(selected);
+    let mut fields = Vec::new();
+    if let Some(mode) = &open.mode {
+        mode.encode(&mut fields);
+    }
+    let Request {
+        user,
+        environment,
+        target,
+        id,
+        ..
+    } = request;
+    let frontend = frontend.map_or(0, |id| id.0);
+    fields.extend(format!("\0{user}\0{environment}\0{target}\0{id}\0{frontend}").bytes());
+    RequestId(format!("{:x}", Sha256::digest(fields)).into())
+}
+
+/// Describes a session without the arguments of its command, which can contain secrets.
+fn action(open: &SessionOpen) -> Result<String, Status> {
+    let command = match &open.mode {
+        Some(Mode::Start(command)) => command,
+        Some(Mode::Attach(_)) => return Ok("attach".into()),
+        _ => {
+            return Err(invalid(
+                "a new session needs start or attach",
+                "to resume, set target.process",
+            ));
+        }
+    };
+    if command.encoded_len() > MAX_COMMAND_BYTES {
+        let message = format!("a command has at most {MAX_COMMAND_BYTES} bytes");
+        return Err(invalid(message, "pass large data on standard input"));
+    }
+    let program = command
+        .argv
+        .first()
+        .and_then(|word| word.split([' ', '=']).next());
+    Ok(match (tool(open), program) {
+        (Some(Tool::Pack { path }), _) => format!("cp from {path}"),
+        (Some(Tool::Unpack { path, .. }), _) => format!("cp to {path}"),
+        (Some(Tool::Connect { host, port }), _) => format!("proxy to {host} port {port}"),
+        (None, Some(name)) if command.tool => name.into(),
+        (None, Some(program)) => format!("exec {program}"),
+        (None, None) => "shell".into(),
+    })
+}
+
+/// Opens one connection of a session through the tunnel of the worker.
+pub(super) async fn connect(
+    context: &Context,
+    process: &ExecProcess,
+    open: SessionOpen,
+    requests: Requests,
+) -> Result<Responses, Status> {
+    let channel = context.workers.channel(NodeId(process.node_id)).await?;
+    let (frontend_id, kind) = (process.id, Some(Kind::Open(open)));
+    let requests = stream::iter([SessionRequest { kind }]).chain(requests);
+    let requests = requests.map(move |request| NodeExecRequest {
+        frontend_id,
+        request: Some(request),
+    });
+    // Turns a broken tunnel into UNAVAILABLE, so that the client connects again.
+    let relayed = |status: Status| Status::from(Error::from(status));
+    let mut worker = NodeExecClient::new(channel);
+    // Unboxed, the compiler cannot prove that the callers are `Send`.
+    let responses = worker.session(requests).boxed().await;
+    Ok(responses
+        .map_err(relayed)?
+        .into_inner()
+        .map_err(relayed)
+        .boxed())
+}

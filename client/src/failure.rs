@@ -101,6 +101,20 @@ impl Failure {
     }
 }
 
+impl From<fleet_package::Error> for Failure {
+    fn from(error: fleet_package::Error) -> Self {
+        use fleet_package::{Error, ErrorKind};
+        let Error { kind, what, hint } = error;
+        let failure = match kind {
+            ErrorKind::Usage => Self::usage(what),
+            ErrorKind::NotFound => Self::new(Exit::NotFound, "UNKNOWN_SOURCE", what),
+            ErrorKind::Invalid => Self::invalid(what),
+            ErrorKind::Failed => Self::failed(what),
+        };
+        Self { hint, ..failure }
+    }
+}
+
 impl From<Misuse> for Failure {
     fn from(misuse: Misuse) -> Self {
         let failure = Self::usage(misuse.to_string());

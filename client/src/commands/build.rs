@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use fleet_package::{Revision, Source};
 use fleet_proto::v1::CreateBuildRequest;
 use fleet_proto::v1::builds_client::BuildsClient;
 
@@ -12,7 +13,6 @@ use super::upload::Steps;
 use crate::args::{BuildArgs, DeployArgs};
 use crate::exit::Exit;
 use crate::failure::Failure;
-use crate::package::{Revision, Source};
 use crate::progress;
 use crate::session::Session;
 use crate::view::BuiltView;

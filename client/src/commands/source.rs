@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use fleet_package::{self as package, Image, Inputs, Package, Report, Revision, Source};
 use fleet_proto::v1::builds_client::BuildsClient;
 use fleet_proto::v1::{
     BuildOptions, CheckBuildRequest, CheckBuildResponse, CreateBuildRequest, UploadedImage,
@@ -13,7 +14,6 @@ use super::upload::{self, Steps, blocking};
 use crate::args::ImageOptions;
 use crate::connection::Connection;
 use crate::failure::Failure;
-use crate::package::{self, Image, Inputs, Package, Report, Revision, Source};
 use crate::session::Session;
 
 /// What a build is made of.
@@ -68,8 +68,12 @@ async fn pack_and_check(
 ) -> Result<Checked, Failure> {
     let args = arguments(session, &build.options)?;
     let (word, directory) = (build.options.image, session.surroundings.directory.clone());
-    let image =
-        blocking(move || word.map(|word| Image::find(&word, &directory)).transpose()).await?;
+    let image = blocking(move || {
+        Ok(word
+            .map(|word| Image::find(&word, &directory))
+            .transpose()?)
+    })
+    .await?;
     let mut request = CreateBuildRequest {
         request_id: Connection::request_id(),
         environment: build.environment,
@@ -89,17 +93,19 @@ async fn pack_and_check(
         manifest_only: image.is_some(),
     };
     let ambiguity = build.source.ambiguity();
-    let packed = blocking(move || package::pack(&build.source, &options)).await?;
+    let packed = blocking(move || Ok(package::pack(&build.source, &options)?)).await?;
     *report = packed.report;
     report.warnings.extend(ambiguity);
 
     let answer = check(session, &mut request, packed.inputs).await;
-    let answer = report.record(answer).unwrap_or_default();
+    let unchecked = answer.as_ref().err().cloned();
+    let answer = answer.unwrap_or_default();
     let refused = answer.problems.into_iter().map(|problem| Failure {
         hint: Some(problem.hint).filter(|hint| !hint.is_empty()),
         ..Failure::invalid(problem.message)
     });
-    let problems: Vec<_> = refused.chain(report.problems.drain(..)).collect();
+    let found = report.problems.drain(..).map(Failure::from);
+    let problems: Vec<_> = refused.chain(found).chain(unchecked).collect();
     let Some(package) = packed.package.filter(|_| problems.is_empty()) else {
         return Err(Failure::combine(&problems));
     };

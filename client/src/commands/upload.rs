@@ -6,11 +6,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use fleet_images::archive::Archive;
+use fleet_package::{Package, Scratch};
 use indicatif::{HumanBytes, ProgressBar, ProgressDrawTarget, ProgressStyle};
 
 use crate::connection::Artefact;
 use crate::failure::Failure;
-use crate::package::{Package, Scratch};
 use crate::session::Session;
 
 /// How often the count of bytes sent is drawn.

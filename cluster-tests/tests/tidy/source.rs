@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use syn::visit::Visit;
 
 /// The crates whose files and manifests the rules look at.
-const MEMBERS: [&str; 10] = [
+const MEMBERS: [&str; 11] = [
     "images",
     "builder",
     "container",
@@ -13,6 +13,7 @@ const MEMBERS: [&str; 10] = [
     "model",
     "trust",
     "node",
+    "package",
     "client",
     "sim",
     "cluster-tests",

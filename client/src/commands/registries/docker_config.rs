@@ -7,11 +7,11 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
+use fleet_package::output_with_input;
 use fleet_proto::v1::AddRegistryRequest;
 use serde::Deserialize;
 
 use crate::failure::Failure;
-use crate::subprocess::output_with_input;
 use crate::surroundings::Surroundings;
 
 const MAX_BYTES: u64 = 1 << 20;

@@ -1,5 +1,6 @@
 //! `release create`: pack, upload once, enter into the library, wait until it is AVAILABLE.
 
+use fleet_package::Source;
 use fleet_proto::v1::builds_client::BuildsClient;
 
 use crate::args::ReleaseCreate;
@@ -7,7 +8,6 @@ use crate::commands::receipt;
 use crate::commands::source::{self, BuildSource};
 use crate::commands::upload::Steps;
 use crate::failure::Failure;
-use crate::package::Source;
 use crate::session::Session;
 
 pub(super) async fn run(session: &mut Session, options: ReleaseCreate) -> Result<(), Failure> {

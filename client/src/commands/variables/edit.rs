@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::process::Command;
 
+use fleet_package::ScratchDirectory;
 use fleet_proto::v1::{ChangeVariablesResponse, SetVariablesRequest};
 
 use super::{asked, begin, finish, send, text};
 use crate::args::ChangeOptions;
 use crate::failure::Failure;
-use crate::package::ScratchDirectory;
 use crate::session::Session;
 
 pub(super) async fn run(session: &mut Session, change: ChangeOptions) -> Result<(), Failure> {

@@ -3,15 +3,14 @@
 use std::path::{Path, PathBuf};
 
 use super::git::{self, Commit};
-use crate::exit::Exit;
-use crate::failure::Failure;
+use crate::error::Error;
 
 /// Endings that make a file an archive.
 pub(super) const ARCHIVES: &[&str] = &[".tar", ".tar.gz", ".tgz", ".tar.zst", ".tzst"];
 
 /// Where an artefact comes from.
 #[derive(Debug)]
-pub(crate) enum Source {
+pub enum Source {
     Commit(Commit),
     Directory(PathBuf),
     Archive(PathBuf),
@@ -19,7 +18,7 @@ pub(crate) enum Source {
 
 impl Source {
     /// A warning if the name of the commit has two meanings.
-    pub(crate) fn ambiguity(&self) -> Option<String> {
+    pub fn ambiguity(&self) -> Option<String> {
         match self {
             Self::Commit(commit) => commit.ambiguity(),
             _ => None,
@@ -28,7 +27,7 @@ impl Source {
 
     /// Decides by what is there. A word with a slash, or a dot in front, is a path; any other word
     /// is a git object or a path, and refused if it could be both.
-    pub(crate) fn find(word: &str, directory: &Path) -> Result<Self, Failure> {
+    pub fn find(word: &str, directory: &Path) -> Result<Self, Error> {
         let path = directory.join(word);
         let is_path = word.starts_with(['.', '/']) || word.ends_with('/');
         let commit = if is_path {
@@ -37,7 +36,7 @@ impl Source {
             git::resolve(word, directory)
         };
         match (commit, path.is_dir(), path.is_file()) {
-            (Ok(Some(_)), true, _) => Err(Failure::usage(format!(
+            (Ok(Some(_)), true, _) => Err(Error::usage(format!(
                 "{word} is a git object and a directory"
             ))
             .hint(format!(
@@ -50,11 +49,11 @@ impl Source {
                 Ok(Self::Archive(path))
             }
             (Err(refusal), ..) => Err(refusal),
-            (Ok(None), _, true) => Err(Failure::usage(format!("{word} is no archive"))
+            (Ok(None), _, true) => Err(Error::usage(format!("{word} is no archive"))
                 .hint(format!("archives end in {}", ARCHIVES.join(", ")))),
             (Ok(None), false, false) => {
                 let what = format!("{word} is no git object here, and no directory or archive");
-                let unknown = Failure::new(Exit::NotFound, "UNKNOWN_SOURCE", what);
+                let unknown = Error::not_found(what);
                 Err(if is_path {
                     unknown
                 } else {

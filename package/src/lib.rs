@@ -8,6 +8,7 @@ mod checks;
 mod commit;
 mod directory;
 mod dockerignore;
+mod error;
 mod git;
 mod gitignore;
 mod image;
@@ -16,18 +17,21 @@ mod report;
 mod scratch;
 mod selection;
 mod source;
+mod subprocess;
 mod tree;
 mod writer;
 
 use std::path::{Path, PathBuf};
 
-use crate::failure::Failure;
-pub(crate) use git::Revision;
-pub(crate) use image::Image;
-pub(crate) use manifest::Inputs;
-pub(crate) use report::Report;
-pub(crate) use scratch::{Scratch, ScratchDirectory};
-pub(crate) use source::Source;
+pub use checks::MAX_ENTRIES;
+pub use error::{Error, ErrorKind};
+pub use git::{Commit, Revision};
+pub use image::Image;
+pub use manifest::Inputs;
+pub use report::Report;
+pub use scratch::{Scratch, ScratchDirectory};
+pub use source::Source;
+pub use subprocess::output_with_input;
 
 use commit::CommitTree;
 use directory::DirectoryTree;
@@ -37,9 +41,9 @@ use tree::{Entries, Entry, Tree};
 
 /// An artefact ready to be sent.
 #[derive(Debug)]
-pub(crate) struct Package {
-    pub(crate) sha256: String,
-    pub(crate) size: u64,
+pub struct Package {
+    pub sha256: String,
+    pub size: u64,
     file: Location,
 }
 
@@ -50,7 +54,7 @@ enum Location {
 }
 
 impl Package {
-    pub(crate) fn path(&self) -> &Path {
+    pub fn path(&self) -> &Path {
         match &self.file {
             Location::Existing(path) => path,
             Location::Temporary(scratch) => scratch.path(),
@@ -58,24 +62,24 @@ impl Package {
     }
 }
 
-pub(crate) struct Options {
+pub struct Options {
     /// The manifest to use instead of the default ones, relative to the source.
-    pub(crate) manifest: Option<String>,
+    pub manifest: Option<String>,
     /// The services run an existing image and need no source files.
-    pub(crate) manifest_only: bool,
+    pub manifest_only: bool,
 }
 
-pub(crate) struct Packed {
+pub struct Packed {
     /// `None` if the report has problems.
-    pub(crate) package: Option<Package>,
+    pub package: Option<Package>,
     /// `None` if no manifest could be read.
-    pub(crate) inputs: Option<Inputs>,
-    pub(crate) report: Report,
+    pub inputs: Option<Inputs>,
+    pub report: Report,
 }
 
 /// Makes the artefact of a source. Fails only if the source cannot be examined; what is wrong
 /// with its content is in the report.
-pub(crate) fn pack(source: &Source, options: &Options) -> Result<Packed, Failure> {
+pub fn pack(source: &Source, options: &Options) -> Result<Packed, Error> {
     match source {
         Source::Commit(commit) => pack_tree(CommitTree::new(commit)?, options),
         Source::Directory(path) => pack_tree(DirectoryTree::new(path)?, options),
@@ -83,7 +87,7 @@ pub(crate) fn pack(source: &Source, options: &Options) -> Result<Packed, Failure
     }
 }
 
-fn pack_tree(mut tree: impl Tree, options: &Options) -> Result<Packed, Failure> {
+fn pack_tree(mut tree: impl Tree, options: &Options) -> Result<Packed, Error> {
     let manifest = Manifest::find(&tree, options);
     if options.manifest_only {
         return pack_manifest(manifest?);
@@ -120,7 +124,7 @@ fn pack_tree(mut tree: impl Tree, options: &Options) -> Result<Packed, Failure> 
     })
 }
 
-fn pack_manifest(manifest: Manifest) -> Result<Packed, Failure> {
+fn pack_manifest(manifest: Manifest) -> Result<Packed, Error> {
     let mut entries = Entries::new();
     manifest.add_to(&mut entries);
     Ok(Packed {

@@ -8,10 +8,9 @@ use sha2::{Digest as _, Sha256};
 
 use super::Package;
 use super::source::ARCHIVES;
-use crate::exit::Exit;
-use crate::failure::Failure;
+use crate::error::Error;
 
-pub(crate) enum Image {
+pub enum Image {
     /// The cluster pulls it.
     Reference(String),
     /// The client uploads its layers.
@@ -19,7 +18,7 @@ pub(crate) enum Image {
 }
 
 impl Image {
-    pub(crate) fn find(word: &str, directory: &Path) -> Result<Self, Failure> {
+    pub fn find(word: &str, directory: &Path) -> Result<Self, Error> {
         let path = directory.join(word);
         let is_path = word.starts_with(['.', '/'])
             || word.ends_with('/')
@@ -27,18 +26,17 @@ impl Image {
         // A source directory often has the name of its image, so only a layout counts.
         if !is_path && !path.is_file() && !path.join("oci-layout").is_file() {
             fleet_images::check_reference(word).map_err(|error| {
-                Failure::usage(format!("--image: {error}"))
+                Error::usage(format!("--image: {error}"))
                     .hint("give a reference (nginx:1.27), a docker save archive or an OCI layout")
             })?;
             return Ok(Self::Reference(word.to_owned()));
         }
         if !path.exists() {
             let what = format!("--image: {word} does not exist");
-            return Err(Failure::new(Exit::NotFound, "UNKNOWN_SOURCE", what)
-                .hint("create it: docker save -o FILE IMAGE"));
+            return Err(Error::not_found(what).hint("create it: docker save -o FILE IMAGE"));
         }
         let archive = Archive::open(&path).map_err(|error| {
-            let failure = Failure::invalid(error.to_string());
+            let failure = Error::invalid(error.to_string());
             if is_path {
                 return failure;
             }
@@ -53,14 +51,14 @@ impl Image {
         })
     }
 
-    pub(crate) fn name(&self) -> &str {
+    pub fn name(&self) -> &str {
         match self {
             Self::Reference(name) | Self::Local { name, .. } => name,
         }
     }
 
     /// Hex digits that differ between images, even with the same manifest.
-    pub(crate) fn fingerprint(&self, manifest: &Package) -> String {
+    pub fn fingerprint(&self, manifest: &Package) -> String {
         let mut hash = Sha256::new_with_prefix(&manifest.sha256);
         match self {
             Self::Local { archive, .. } => hash.update(archive.raw_config()),

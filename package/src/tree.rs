@@ -7,7 +7,7 @@ use std::path::{Component, Path, PathBuf};
 
 use super::selection::Selection;
 use super::{Report, Scratch};
-use crate::failure::Failure;
+use crate::error::Error;
 
 /// The largest manifest, Dockerfile or ignore file.
 const MAX_TEXT: u64 = 1 << 20;
@@ -18,7 +18,7 @@ pub(super) trait Tree {
     const ALWAYS_FILTERED: bool;
 
     /// Reads a small file, following links. `None` if there is no such file.
-    fn read(&self, path: &Path) -> Result<Option<Vec<u8>>, Failure>;
+    fn read(&self, path: &Path) -> Result<Option<Vec<u8>>, Error>;
 
     /// Follows links.
     fn is_directory(&self, path: &Path) -> bool;
@@ -26,7 +26,7 @@ pub(super) trait Tree {
     /// The names in the root directory.
     fn top_level(&self) -> Vec<PathBuf>;
 
-    fn list(&mut self, selection: &Selection, report: &mut Report) -> Result<Entries, Failure>;
+    fn list(&mut self, selection: &Selection, report: &mut Report) -> Result<Entries, Error>;
 
     /// The archive that was listed, if there is one.
     fn into_archive(self) -> Option<Scratch>;
@@ -98,10 +98,10 @@ pub(super) fn contains(entries: &Entries, path: &Path) -> bool {
 }
 
 /// Refuses a file that is too large for [`Tree::read`].
-pub(super) fn check_text_size(path: &Path, size: u64) -> Result<(), Failure> {
+pub(super) fn check_text_size(path: &Path, size: u64) -> Result<(), Error> {
     if size > MAX_TEXT {
         let what = format!("{} is larger than {MAX_TEXT} bytes", path.display());
-        return Err(Failure::invalid(what).hint("shorten it"));
+        return Err(Error::invalid(what).hint("shorten it"));
     }
     Ok(())
 }

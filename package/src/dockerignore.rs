@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use regex::Regex;
 
-use crate::failure::Failure;
+use crate::error::Error;
 
 /// The characters that are not literal in a pattern.
 const SPECIAL: [char; 5] = ['*', '?', '[', ']', '\\'];
@@ -28,12 +28,12 @@ struct Pattern {
 
 impl DockerIgnore {
     /// Parses the content of `file`, whose patterns are relative to `context`.
-    pub(super) fn parse(context: &Path, file: &Path, bytes: &[u8]) -> Result<Self, Failure> {
+    pub(super) fn parse(context: &Path, file: &Path, bytes: &[u8]) -> Result<Self, Error> {
         let file = file.display();
         // UTF-16, which PowerShell writes, would silently match nothing.
         if bytes.contains(&0) {
             return Err(
-                Failure::invalid(format!("{file} is not UTF-8 text")).hint("save it as UTF-8")
+                Error::invalid(format!("{file} is not UTF-8 text")).hint("save it as UTF-8")
             );
         }
         let text = String::from_utf8_lossy(bytes);
@@ -43,7 +43,7 @@ impl DockerIgnore {
                 continue;
             }
             patterns.push(Pattern::parse(line.trim()).ok_or_else(|| {
-                Failure::failed(format!("{file}, line {number}: invalid pattern \"{line}\""))
+                Error::failed(format!("{file}, line {number}: invalid pattern \"{line}\""))
                     .hint("complete the pattern, or write \\ before a literal [, ! or \\")
             })?);
         }
@@ -140,7 +140,7 @@ fn translate(pattern: &str) -> Option<String> {
 mod tests {
     use super::*;
 
-    fn parse(text: &str) -> Result<DockerIgnore, Failure> {
+    fn parse(text: &str) -> Result<DockerIgnore, Error> {
         DockerIgnore::parse(Path::new(""), Path::new("f"), text.as_bytes())
     }
 

@@ -2,22 +2,22 @@
 
 use std::path::Path;
 
-use crate::failure::Failure;
+use crate::error::Error;
 
 /// How many paths one message names.
 const MAX_NAMES: usize = 20;
 
 #[derive(Debug, Default)]
-pub(crate) struct Report {
+pub struct Report {
     /// Each of them prevents the upload.
-    pub(crate) problems: Vec<Failure>,
-    pub(crate) warnings: Vec<String>,
-    pub(crate) notes: Vec<String>,
+    pub problems: Vec<Error>,
+    pub warnings: Vec<String>,
+    pub notes: Vec<String>,
 }
 
 impl Report {
     /// Keeps a failure as a problem, so that packing can go on and find the others.
-    pub(crate) fn record<T>(&mut self, result: Result<T, Failure>) -> Option<T> {
+    pub(crate) fn record<T>(&mut self, result: Result<T, Error>) -> Option<T> {
         match result {
             Ok(value) => return Some(value),
             Err(problem) if self.problems.contains(&problem) => {}
@@ -29,7 +29,7 @@ impl Report {
     pub(super) fn unreadable(&mut self, path: &Path, error: &std::io::Error) {
         let hint = "make it readable, or add it to .dockerignore";
         self.problems
-            .push(Failure::unreadable(path, error).hint(hint));
+            .push(Error::unreadable(path, error).hint(hint));
     }
 }
 

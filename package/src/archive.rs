@@ -9,10 +9,10 @@ use super::checks::{MAX_BYTES, MAX_ENTRIES};
 use super::manifest::{self, Inputs, Manifest};
 use super::tree::{check_text_size, normalize};
 use super::{Location, Options, Packed, Report, pack_manifest, writer};
-use crate::failure::Failure;
+use crate::error::Error;
 
-pub(super) fn pack(path: &Path, options: &Options) -> Result<Packed, Failure> {
-    let unreadable = |error| Failure::unreadable(path, &error);
+pub(super) fn pack(path: &Path, options: &Options) -> Result<Packed, Error> {
+    let unreadable = |error| Error::unreadable(path, &error);
     let file = File::open(path).map_err(unreadable)?;
     let wanted = manifest::candidates(options.manifest.as_deref());
     let listing = Listing::read(&file, &wanted);
@@ -77,7 +77,7 @@ impl Listing {
         Ok(listing)
     }
 
-    fn manifest(&self, wanted: &[&str]) -> Result<Option<Manifest>, Failure> {
+    fn manifest(&self, wanted: &[&str]) -> Result<Option<Manifest>, Error> {
         let found = wanted.iter().find_map(|name| {
             let bytes = self.manifests.get(Path::new(name))?;
             Some(Manifest::new(name, bytes.clone()))

@@ -4,7 +4,7 @@ use std::io::{self, Write as _};
 use std::process::{Command, Output, Stdio};
 
 /// Like [`Command::output`], for a program that reads all its input before it writes much.
-pub(crate) fn output_with_input(command: &mut Command, input: &[u8]) -> io::Result<Output> {
+pub fn output_with_input(command: &mut Command, input: &[u8]) -> io::Result<Output> {
     let mut child = command
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())

@@ -10,9 +10,9 @@ use tar::{Builder, EntryType, Header};
 
 use super::tree::{Entries, Entry};
 use super::{Location, Package, Scratch};
-use crate::failure::Failure;
+use crate::error::Error;
 
-pub(super) fn write(entries: &Entries, modified: u64) -> Result<Package, Failure> {
+pub(super) fn write(entries: &Entries, modified: u64) -> Result<Package, Error> {
     let (scratch, file) = Scratch::create()?;
     let mut tar = Builder::new(BufWriter::new(&file));
     let mut entries = entries.iter().peekable();
@@ -25,18 +25,18 @@ pub(super) fn write(entries: &Entries, modified: u64) -> Result<Package, Failure
             continue;
         }
         append(&mut tar, path, entry, modified)
-            .map_err(|error| Failure::failed(format!("cannot pack {}: {error}", path.display())))?;
+            .map_err(|error| Error::failed(format!("cannot pack {}: {error}", path.display())))?;
     }
     let flushed = tar.into_inner().and_then(|mut buffer| buffer.flush());
     flushed
         .and_then(|()| package(&file, Location::Temporary(scratch)))
-        .map_err(|error| Failure::failed(format!("cannot write the archive: {error}")))
+        .map_err(|error| Error::failed(format!("cannot write the archive: {error}")))
 }
 
-pub(super) fn unchanged(archive: Scratch) -> Result<Package, Failure> {
+pub(super) fn unchanged(archive: Scratch) -> Result<Package, Error> {
     File::open(archive.path())
         .and_then(|file| package(&file, Location::Temporary(archive)))
-        .map_err(|error| Failure::failed(format!("cannot read the archive: {error}")))
+        .map_err(|error| Error::failed(format!("cannot read the archive: {error}")))
 }
 
 /// Hashes a complete archive.

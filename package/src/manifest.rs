@@ -8,7 +8,7 @@ use serde_json::Value;
 use super::Options;
 use super::report::names;
 use super::tree::{Entries, Entry, Tree, ensure_file, normalize};
-use crate::failure::Failure;
+use crate::error::Error;
 
 /// The cluster uses the first of these that an archive has.
 const NAMES: [&str; 2] = ["fleet.yml", "convox.yml"];
@@ -32,11 +32,11 @@ pub(super) struct Build {
 }
 
 /// What the cluster needs to check a build before the upload.
-pub(crate) struct Inputs {
-    pub(crate) manifest_path: String,
-    pub(crate) manifest: String,
-    pub(crate) dockerfiles: Vec<String>,
-    pub(crate) contexts: Vec<String>,
+pub struct Inputs {
+    pub manifest_path: String,
+    pub manifest: String,
+    pub dockerfiles: Vec<String>,
+    pub contexts: Vec<String>,
 }
 
 /// The paths to try, in order.
@@ -45,9 +45,9 @@ pub(super) fn candidates(wanted: Option<&str>) -> Vec<&str> {
 }
 
 impl Manifest {
-    pub(super) fn new(path: &str, bytes: Vec<u8>) -> Result<Self, Failure> {
+    pub(super) fn new(path: &str, bytes: Vec<u8>) -> Result<Self, Error> {
         let text = String::from_utf8(bytes).map_err(|_| {
-            Failure::invalid(format!("{path} is not UTF-8 text")).hint("save it as UTF-8")
+            Error::invalid(format!("{path} is not UTF-8 text")).hint("save it as UTF-8")
         })?;
         Ok(Self {
             path: path.to_owned(),
@@ -59,7 +59,7 @@ impl Manifest {
         })
     }
 
-    pub(super) fn find(tree: &impl Tree, options: &Options) -> Result<Self, Failure> {
+    pub(super) fn find(tree: &impl Tree, options: &Options) -> Result<Self, Error> {
         for path in candidates(options.manifest.as_deref()) {
             if let Some(bytes) = tree.read(Path::new(path))? {
                 return Self::new(path, bytes);
@@ -132,15 +132,15 @@ fn build(service: &Value) -> Option<Build> {
 }
 
 /// The error for a source without a manifest. Without a better hint it shows a minimal one.
-pub(super) fn missing(source: &str, options: &Options, hint: Option<String>) -> Failure {
+pub(super) fn missing(source: &str, options: &Options, hint: Option<String>) -> Error {
     let wanted = candidates(options.manifest.as_deref()).join(" or ");
     let what = format!("no {wanted} in {source}");
     match hint {
         _ if options.manifest.is_some() => {
-            Failure::invalid(what).hint("give --manifest a path relative to the source")
+            Error::invalid(what).hint("give --manifest a path relative to the source")
         }
-        Some(hint) => Failure::invalid(what).hint(hint),
-        None => Failure::invalid(format!(
+        Some(hint) => Error::invalid(what).hint(hint),
+        None => Error::invalid(format!(
             "{what}; a minimal fleet.yml is:\nservices:\n  web:\n    port: 3000"
         ))
         .hint("add this file, with the port that the app listens on"),

@@ -7,7 +7,7 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 
-use crate::failure::Failure;
+use crate::error::Error;
 use crate::subprocess::output_with_input;
 
 /// The mode of a submodule in Git's listings.
@@ -18,7 +18,7 @@ pub(super) const ANY_NAME: &str = "0z0z0z0z";
 
 /// A commit of the repository around a directory.
 #[derive(Debug)]
-pub(crate) struct Commit {
+pub struct Commit {
     pub(super) hash: String,
     /// What the user called it.
     word: String,
@@ -29,7 +29,7 @@ pub(crate) struct Commit {
 ///
 /// # Errors
 /// Git refuses to look, so nobody knows.
-pub(super) fn resolve(word: &str, directory: &Path) -> Result<Option<Commit>, Failure> {
+pub(super) fn resolve(word: &str, directory: &Path) -> Result<Option<Commit>, Error> {
     let commit = format!("{word}^{{commit}}");
     let arguments = [
         "rev-parse",
@@ -57,13 +57,13 @@ pub(super) fn resolve(word: &str, directory: &Path) -> Result<Option<Commit>, Fa
 
 /// What git says when it does not even look, as into a repository that belongs to somebody else.
 /// With `--quiet` it has no words for what it does not find.
-fn refusal(output: &Output) -> Option<Failure> {
+fn refusal(output: &Output) -> Option<Error> {
     let said = String::from_utf8_lossy(&output.stderr);
     let what = said.lines().find_map(|line| line.strip_prefix("fatal: "))?;
     if what.starts_with("not a git repository") {
         return None;
     }
-    let failure = Failure::failed(format!("git: {what}"));
+    let failure = Error::failed(format!("git: {what}"));
     // What helps is a line of its own.
     let remedy = said.lines().map(str::trim).find(|l| l.starts_with("git "));
     Some(match remedy {
@@ -74,18 +74,18 @@ fn refusal(output: &Output) -> Option<Failure> {
 
 /// How a commit names and describes a build.
 #[derive(Debug)]
-pub(crate) struct Revision {
+pub struct Revision {
     /// Short, as a build is called.
-    pub(crate) name: String,
+    pub name: String,
     /// In full.
-    pub(crate) hash: String,
-    pub(crate) subject: String,
+    pub hash: String,
+    pub subject: String,
 }
 
 impl Revision {
     /// `None` outside of repositories, and where anything differs from the commit: then no commit
     /// says what the directory holds.
-    pub(crate) fn at(directory: &Path) -> Result<Option<Self>, Failure> {
+    pub fn at(directory: &Path) -> Result<Option<Self>, Error> {
         let Some(commit) = resolve("HEAD", directory)? else {
             return Ok(None);
         };
@@ -113,7 +113,7 @@ pub(super) struct Object {
 
 /// Paths are relative to the directory in which the commit was resolved.
 impl Commit {
-    pub(crate) fn revision(&self) -> Result<Revision, Failure> {
+    pub fn revision(&self) -> Result<Revision, Error> {
         Ok(Revision {
             name: first_line(&self.run(["rev-parse", "--short=7", &self.hash])?),
             hash: self.hash.clone(),
@@ -122,7 +122,7 @@ impl Commit {
     }
 
     /// Seconds since the epoch.
-    pub(super) fn time(&self) -> Result<u64, Failure> {
+    pub(super) fn time(&self) -> Result<u64, Error> {
         Ok(self.log("--format=%ct")?.parse().unwrap_or(0))
     }
 
@@ -139,7 +139,7 @@ impl Commit {
     }
 
     /// Looks up a path, following links within the repository.
-    pub(super) fn object(&self, path: &Path) -> Result<Option<Object>, Failure> {
+    pub(super) fn object(&self, path: &Path) -> Result<Option<Object>, Error> {
         // `COMMIT:./PATH` would not work in a bare repository.
         let prefix = self.run(["rev-parse", "--show-prefix"])?;
         let prefix = prefix.strip_suffix(b"\n").unwrap_or_default();
@@ -162,21 +162,21 @@ impl Commit {
         }))
     }
 
-    pub(super) fn content(&self, file: &Object) -> Result<Vec<u8>, Failure> {
+    pub(super) fn content(&self, file: &Object) -> Result<Vec<u8>, Error> {
         self.run(["cat-file", "blob", &file.id])
     }
 
     /// The names in the directory itself.
-    pub(super) fn names(&self) -> Result<Vec<PathBuf>, Failure> {
+    pub(super) fn names(&self) -> Result<Vec<PathBuf>, Error> {
         Ok(paths(&self.run(["ls-tree", "-z", &self.hash])?, b""))
     }
 
-    pub(super) fn submodules(&self) -> Result<Vec<PathBuf>, Failure> {
+    pub(super) fn submodules(&self) -> Result<Vec<PathBuf>, Error> {
         Ok(paths(&self.run(["ls-tree", "-rz", &self.hash])?, SUBMODULE))
     }
 
     /// Writes a tar of the directory, or of the tree object with this id.
-    pub(super) fn archive(&self, tree: Option<&str>, to: File) -> Result<(), Failure> {
+    pub(super) fn archive(&self, tree: Option<&str>, to: File) -> Result<(), Error> {
         // In a subdirectory Git would look for that subdirectory in the tree object.
         let top = tree.and_then(|_| top_level(&self.directory));
         let directory = top.as_ref().unwrap_or(&self.directory);
@@ -184,12 +184,12 @@ impl Commit {
         checked("archive", git(directory, arguments).stdout(to).output()).map(drop)
     }
 
-    fn log(&self, format: &str) -> Result<String, Failure> {
+    fn log(&self, format: &str) -> Result<String, Error> {
         let arguments = ["log", "-1", "--no-show-signature", format, &self.hash];
         Ok(first_line(&self.run(arguments)?))
     }
 
-    fn run<const N: usize>(&self, arguments: [&str; N]) -> Result<Vec<u8>, Failure> {
+    fn run<const N: usize>(&self, arguments: [&str; N]) -> Result<Vec<u8>, Error> {
         checked(arguments[0], git(&self.directory, arguments).output())
     }
 }
@@ -294,20 +294,17 @@ fn stdout(command: &mut Command) -> Option<Vec<u8>> {
     output.status.success().then_some(output.stdout)
 }
 
-fn not_started(error: std::io::Error) -> Failure {
-    Failure::failed(format!("cannot run git: {error}"))
+fn not_started(error: std::io::Error) -> Error {
+    Error::failed(format!("cannot run git: {error}"))
 }
 
-fn checked(what: &str, output: std::io::Result<Output>) -> Result<Vec<u8>, Failure> {
+fn checked(what: &str, output: std::io::Result<Output>) -> Result<Vec<u8>, Error> {
     let output = output.map_err(not_started)?;
     if output.status.success() {
         return Ok(output.stdout);
     }
     let said = String::from_utf8_lossy(&output.stderr);
-    Err(Failure::failed(format!(
-        "git {what} failed: {}",
-        said.trim()
-    )))
+    Err(Error::failed(format!("git {what} failed: {}", said.trim())))
 }
 
 fn git(directory: &Path, arguments: impl IntoIterator<Item = impl AsRef<OsStr>>) -> Command {

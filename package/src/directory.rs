@@ -11,7 +11,7 @@ use super::report::{Report, names};
 use super::selection::Selection;
 use super::tree::{Content, Entries, Entry, Tree, check_text_size};
 use super::{Scratch, git};
-use crate::failure::Failure;
+use crate::error::Error;
 
 const VERSION_CONTROL: &[&str] = &[".git", ".hg", ".svn", ".jj"];
 
@@ -21,10 +21,10 @@ pub(super) struct DirectoryTree {
 }
 
 impl DirectoryTree {
-    pub(super) fn new(path: &Path) -> Result<Self, Failure> {
+    pub(super) fn new(path: &Path) -> Result<Self, Error> {
         let root = path
             .canonicalize()
-            .map_err(|error| Failure::unreadable(path, &error))?;
+            .map_err(|error| Error::unreadable(path, &error))?;
         Ok(Self { root })
     }
 }
@@ -32,9 +32,9 @@ impl DirectoryTree {
 impl Tree for DirectoryTree {
     const ALWAYS_FILTERED: bool = true;
 
-    fn read(&self, path: &Path) -> Result<Option<Vec<u8>>, Failure> {
+    fn read(&self, path: &Path) -> Result<Option<Vec<u8>>, Error> {
         let file = self.root.join(path);
-        let unreadable = |error| Failure::unreadable(path, &error).hint("make it readable");
+        let unreadable = |error| Error::unreadable(path, &error).hint("make it readable");
         match fs::metadata(&file) {
             Ok(metadata) if metadata.is_file() => check_text_size(path, metadata.len())?,
             Err(error) if error.kind() == ErrorKind::PermissionDenied => {
@@ -54,7 +54,7 @@ impl Tree for DirectoryTree {
         entries.map(|entry| entry.file_name().into()).collect()
     }
 
-    fn list(&mut self, selection: &Selection, report: &mut Report) -> Result<Entries, Failure> {
+    fn list(&mut self, selection: &Selection, report: &mut Report) -> Result<Entries, Error> {
         let mut walk = Walk {
             root: &self.root,
             selection,
@@ -63,7 +63,7 @@ impl Tree for DirectoryTree {
             special: Vec::new(),
         };
         walk.start(Path::new(""), &self.root)
-            .map_err(|error| Failure::unreadable(&self.root, &error))?;
+            .map_err(|error| Error::unreadable(&self.root, &error))?;
         if let Some(names) = names(walk.special) {
             walk.report
                 .notes

@@ -8,10 +8,10 @@ use indicatif::HumanBytes;
 
 use super::report::{Report, names};
 use super::tree::{Content, Entries, Entry, normalize};
-use crate::failure::Failure;
+use crate::error::Error;
 
 pub(super) const MAX_BYTES: u64 = 2 << 30;
-pub(super) const MAX_ENTRIES: usize = 200_000;
+pub const MAX_ENTRIES: usize = 200_000;
 const MAX_DEPTH: usize = 64;
 const TAR_BLOCK: u64 = 512;
 
@@ -40,7 +40,7 @@ pub(super) fn check(entries: &Entries, report: &mut Report) {
     report.problems.extend(limit_problems(entries));
 }
 
-pub(super) fn link_problem(path: &Path, target: &Path) -> Option<Failure> {
+pub(super) fn link_problem(path: &Path, target: &Path) -> Option<Error> {
     let mut after_name = target
         .components()
         .skip_while(|part| !matches!(part, Component::Normal(_)));
@@ -52,7 +52,7 @@ pub(super) fn link_problem(path: &Path, target: &Path) -> Option<Failure> {
         return None;
     };
     let (path, target) = (path.display(), target.display());
-    let problem = Failure::invalid(format!("{path} is a link to {target}, which {why}"));
+    let problem = Error::invalid(format!("{path} is a link to {target}, which {why}"));
     Some(problem.hint(format!(
         "add it to .dockerignore (for a Git object, mark it export-ignore), or {fix}"
     )))
@@ -68,7 +68,7 @@ fn is_lfs_pointer(content: &Content) -> io::Result<bool> {
     Ok(bytes.starts_with(LFS_POINTER))
 }
 
-fn limit_problems(entries: &Entries) -> impl Iterator<Item = Failure> {
+fn limit_problems(entries: &Entries) -> impl Iterator<Item = Error> {
     let mut problems = Vec::new();
     let bytes = |entry: &Entry| match entry {
         Entry::File(content) => TAR_BLOCK + content.size().next_multiple_of(TAR_BLOCK),
@@ -99,7 +99,7 @@ fn limit_problems(entries: &Entries) -> impl Iterator<Item = Failure> {
         "add what the app does not need to .dockerignore (for a Git object, mark it export-ignore)";
     problems
         .into_iter()
-        .map(move |what| Failure::invalid(what).hint(hint))
+        .map(move |what| Error::invalid(what).hint(hint))
 }
 
 /// The top-level name with the greatest total weight.

@@ -12,7 +12,7 @@ use super::git::Commit;
 use super::report::{Report, names};
 use super::selection::Selection;
 use super::tree::{Content, Entries, Entry, Tree, check_text_size};
-use crate::failure::Failure;
+use crate::error::Error;
 
 pub(super) struct CommitTree<'a> {
     commit: &'a Commit,
@@ -22,7 +22,7 @@ pub(super) struct CommitTree<'a> {
 }
 
 impl<'a> CommitTree<'a> {
-    pub(super) fn new(commit: &'a Commit) -> Result<Self, Failure> {
+    pub(super) fn new(commit: &'a Commit) -> Result<Self, Error> {
         Ok(Self {
             commit,
             time: commit.time()?,
@@ -36,11 +36,11 @@ impl<'a> CommitTree<'a> {
         prefix: &Path,
         tree: Option<&str>,
         selection: &Selection,
-    ) -> Result<Entries, Failure> {
+    ) -> Result<Entries, Error> {
         let (scratch, file) = Scratch::create()?;
         self.commit.archive(tree, file)?;
         let exported = index(scratch.path()).map_err(|error| {
-            Failure::failed(format!("cannot read the output of git archive: {error}"))
+            Error::failed(format!("cannot read the output of git archive: {error}"))
         })?;
         self.archives.push(scratch);
         let mut entries = Entries::new();
@@ -62,7 +62,7 @@ impl<'a> CommitTree<'a> {
 impl Tree for CommitTree<'_> {
     const ALWAYS_FILTERED: bool = false;
 
-    fn read(&self, path: &Path) -> Result<Option<Vec<u8>>, Failure> {
+    fn read(&self, path: &Path) -> Result<Option<Vec<u8>>, Error> {
         let Some(object) = self.commit.object(path)?.filter(|object| !object.is_tree) else {
             return Ok(None);
         };
@@ -78,7 +78,7 @@ impl Tree for CommitTree<'_> {
         self.commit.names().unwrap_or_default()
     }
 
-    fn list(&mut self, selection: &Selection, report: &mut Report) -> Result<Entries, Failure> {
+    fn list(&mut self, selection: &Selection, report: &mut Report) -> Result<Entries, Error> {
         let submodules = self.commit.submodules()?;
         if let Some(names) = names(submodules.iter().filter(|path| selection.enters(path))) {
             report.warnings.push(format!(

@@ -7,19 +7,19 @@ use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
-use crate::failure::Failure;
+use crate::error::Error;
 
 /// A private temporary file, gone when dropped and however else this process ends: ^C drops
 /// nothing.
 #[derive(Debug)]
-pub(crate) struct Scratch {
+pub struct Scratch {
     path: PathBuf,
     /// What `path` leads to once the file has no name.
     _open: File,
 }
 
 impl Scratch {
-    pub(crate) fn create() -> Result<(Self, File), Failure> {
+    pub fn create() -> Result<(Self, File), Error> {
         let named = fresh(".tar");
         let file = private(&named)?;
         let open = file.try_clone().map_err(|error| unmade(&named, &error))?;
@@ -33,7 +33,7 @@ impl Scratch {
         Ok((Self { path, _open: open }, file))
     }
 
-    pub(crate) fn path(&self) -> &Path {
+    pub fn path(&self) -> &Path {
         &self.path
     }
 }
@@ -48,29 +48,29 @@ impl Drop for Scratch {
 /// A private temporary directory, removed with all that is in it when dropped: also what editors
 /// put beside the file they were given.
 #[derive(Debug)]
-pub(crate) struct ScratchDirectory {
+pub struct ScratchDirectory {
     path: PathBuf,
 }
 
 impl ScratchDirectory {
-    pub(crate) fn create() -> Result<Self, Failure> {
+    pub fn create() -> Result<Self, Error> {
         let path = fresh("");
         let made = DirBuilder::new().mode(0o700).create(&path);
         made.map_err(|error| unmade(&path, &error))?;
         Ok(Self { path })
     }
 
-    pub(crate) fn path(&self) -> &Path {
+    pub fn path(&self) -> &Path {
         &self.path
     }
 
     /// Leaves it there, for what is in it is still wanted.
-    pub(crate) fn keep(self) {
+    pub fn keep(self) {
         let _ = ManuallyDrop::new(self);
     }
 
     /// Writes a file that only this user can read.
-    pub(crate) fn write(path: &Path, text: &str) -> Result<(), Failure> {
+    pub fn write(path: &Path, text: &str) -> Result<(), Error> {
         private(path)?
             .write_all(text.as_bytes())
             .map_err(|error| unmade(path, &error))
@@ -88,7 +88,7 @@ fn fresh(ending: &str) -> PathBuf {
     std::env::temp_dir().join(name)
 }
 
-fn private(path: &Path) -> Result<File, Failure> {
+fn private(path: &Path) -> Result<File, Error> {
     File::options()
         .read(true)
         .write(true)
@@ -98,8 +98,8 @@ fn private(path: &Path) -> Result<File, Failure> {
         .map_err(|error| unmade(path, &error))
 }
 
-fn unmade(path: &Path, error: &std::io::Error) -> Failure {
-    Failure::failed(format!("cannot make {}: {error}", path.display()))
+fn unmade(path: &Path, error: &std::io::Error) -> Error {
+    Error::failed(format!("cannot make {}: {error}", path.display()))
 }
 
 #[cfg(test)]

@@ -5,7 +5,9 @@ use std::path::{Path, PathBuf};
 use prost::Message as _;
 
 /// What holds open keys and is printed without them (`src/silent.rs`).
-const WITH_KEYS: [&str; 6] = [
+const WITH_KEYS: [&str; 8] = [
+    ".fleet.v1.GetGitResponse",
+    ".fleet.internal.WebhookRequest",
     ".fleet.v1.AddRegistryRequest",
     ".fleet.internal.ImageOrder",
     ".fleet.internal.RegistryAccess",

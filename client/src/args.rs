@@ -6,6 +6,7 @@ mod certificate;
 mod cluster;
 mod environment;
 mod exec;
+mod git;
 mod key;
 mod log;
 mod node;
@@ -23,6 +24,7 @@ pub use certificate::{CertificateAdd, CertificateVerb, Challenge};
 pub use cluster::{BackupArgs, BackupVerb, CaVerb, ClusterVerb, Copy, Every};
 pub use environment::{ChangeOptions, EnvironmentVerb, MaskVerb, OnOff, SetArgs, VariableVerb};
 pub use exec::{CopyArgs, ExecArgs, Forward, ProxyArgs};
+pub use git::{GitVerb, TrackArgs};
 pub use key::{KeyAdd, KeyVerb};
 pub use log::{LogVerb, ViewArgs};
 pub use node::{LabelsVerb, NodeVerb, Role, TokenVerb};
@@ -214,6 +216,8 @@ pub enum ConfigVerb {
     DefaultEnv { environment: Option<String> },
     /// Show the last part of every host name, which node init has fixed
     Domain { domain: Option<String> },
+    #[command(flatten)]
+    Git(GitVerb),
 }
 
 #[derive(Debug, Args)]

@@ -10,6 +10,7 @@ mod context;
 mod environment;
 mod events;
 mod exec;
+mod git;
 mod key;
 mod log;
 mod node;

@@ -90,6 +90,7 @@ mod trusted;
 mod tunnel;
 mod uploads;
 mod upstream;
+mod webhook;
 mod websocket;
 mod wire;
 

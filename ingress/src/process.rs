@@ -33,6 +33,7 @@ use super::tls::Showing;
 use super::tls::handshakes::Handshakes;
 use super::trusted::Trusted;
 use super::upstream::Pool;
+use super::webhook::Relay;
 use crate::config::{AccessLines, Network, Node};
 use crate::descriptors;
 use crate::trust::Trust;
@@ -212,6 +213,7 @@ impl Ingress {
             tasks: TaskTracker::new(),
             times: options.times,
             handoff: options.handoff.clone(),
+            webhooks: Relay::new(options.node.clone()),
             addresses: Arc::default(),
             started: Instant::now(),
         });

@@ -28,6 +28,7 @@ use super::target::{Refusal, Target};
 use super::term::Term;
 use super::tunnel::{self, Protocol};
 use super::upstream::{Exchange, Pool};
+use super::webhook::{Relay, is_webhook};
 
 /// What every connection's requests share.
 #[derive(Debug)]
@@ -39,6 +40,7 @@ pub(super) struct Proxy {
     pub(super) tasks: TaskTracker,
     pub(super) times: Times,
     pub(super) handoff: Handoff,
+    pub(super) webhooks: Relay,
     /// What is counted of each client address.
     pub(super) addresses: Arc<Addresses>,
     /// Zero of the clock that ejection counts in.
@@ -73,6 +75,8 @@ impl Proxy {
         }
         let target = Target::of(request, client.scheme);
         let result = match &target {
+            // Boxed, so that it does not enlarge the future of every request.
+            Ok(_) if is_webhook(request) => Ok(Box::pin(self.webhooks.answer(request)).await),
             Ok(target) => self.forward(client, request, target, account).await,
             Err(refusal) => Err(refused(refusal, request)),
         };

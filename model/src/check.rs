@@ -32,6 +32,7 @@ pub fn violations(state: &State) -> Vec<String> {
     memory_is_bounded(state, &mut found);
     build_steps_are_due(state, &mut found);
     timers_have_state(state, &mut found);
+    crate::git::check(state, &mut found);
     trust_is_of_nodes(state, &mut found);
     certificates_are_there(state, &mut found);
     whitelists_are_there(state, &mut found);

@@ -16,6 +16,7 @@ mod cluster;
 mod domain;
 mod environment;
 mod frontend;
+mod git;
 mod history;
 mod job;
 mod load;
@@ -47,6 +48,7 @@ pub use backup::BackupResult;
 pub use certificate::{Change as CertificateChange, NewCertificate};
 pub use environment::Wishes;
 pub use frontend::{Action, Placement, Report, Step};
+pub use git::GitChange;
 pub use job::JobCommand;
 pub use node::NodeChange;
 pub use outcome::{Class, Code, Detail, Outcome, Rejection};
@@ -166,6 +168,7 @@ pub enum Command {
         environment: EnvironmentName,
     },
     CreateBuild(NewBuild),
+    Git(AppName, Box<GitChange>),
     /// A control node verified its copy.
     RecordCopy {
         digest: Digest,

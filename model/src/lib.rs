@@ -21,6 +21,7 @@ pub mod environment;
 pub mod event;
 pub mod format;
 pub mod frontend;
+pub mod git;
 pub mod goal;
 pub mod health;
 pub mod ids;

@@ -25,6 +25,7 @@ pub mod clock;
 pub mod copies;
 mod disks;
 pub mod drain;
+mod git;
 mod guard;
 pub mod ingress;
 mod jobs;
@@ -122,6 +123,7 @@ pub fn plan(state: &State, load: &Load, now: Time) -> Plan {
     rollout::plan(state, load, &ingresses, &mut draft);
     builds::plan(state, &load.full_disks, &mut draft);
     copies::plan(state, &mut draft);
+    git::plan(state, &mut draft);
     trust::plan(state, &mut draft);
     certificates::plan(state, &mut draft);
     acme::plan(state, &ingresses, &mut draft);

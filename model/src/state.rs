@@ -21,6 +21,7 @@ use crate::{
     event::Event,
     format::FormatLevel,
     frontend::{Desired, Frontend},
+    git::Repository,
     ids::{
         AppName, BuildId, EnvironmentKey, FrontendId, LoadedKey, NodeId, ReleaseId, RequestId,
         ServiceName,
@@ -52,6 +53,7 @@ pub struct State {
     pub generation: u64,
     pub nodes: OrdMap<NodeId, Node>,
     pub apps: OrdMap<AppName, App>,
+    pub repositories: OrdMap<AppName, Repository>,
     pub builds: OrdMap<BuildId, Build>,
     pub releases: OrdMap<ReleaseId, Release>,
     pub environments: OrdMap<EnvironmentKey, Environment>,

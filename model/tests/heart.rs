@@ -26,6 +26,7 @@ mod common;
 mod control_nodes;
 mod disks;
 mod format;
+mod git;
 mod jobs;
 mod nodes;
 mod promises;

@@ -23,6 +23,7 @@ mod discovery;
 mod exec;
 mod format;
 mod forward;
+mod git;
 mod guard;
 mod guesses;
 mod membership;
@@ -94,6 +95,7 @@ pub async fn run(node: &config::Node) -> anyhow::Result<()> {
         tokio::spawn(membership::run(context.clone(), stopped.clone())),
         tokio::spawn(discovery::run(context.clone())),
         tokio::spawn(ssh::run(context.clone())),
+        tokio::spawn(git::run(context.clone())),
         tokio::spawn(self_renewal::run(context.clone())),
         tokio::spawn(format::exclude_older_versions(context.clone())),
         tokio::spawn(copies::run(context.clone(), stopped.clone())),

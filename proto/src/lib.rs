@@ -8,6 +8,9 @@
 
 mod silent;
 
+/// Every ingress accepts the webhooks of an app at this path, followed by the name of the app.
+pub const WEBHOOK_PATH: &str = "/.well-known/fleet/git/";
+
 /// The public API, package `fleet.v1`.
 pub mod v1 {
     tonic::include_proto!("fleet.v1");

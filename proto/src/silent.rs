@@ -2,8 +2,8 @@
 
 use std::fmt;
 
-use crate::internal::{ImageOrder, RegistryAccess, ServedCertificate, TicketKey};
-use crate::v1::{AddCertificateRequest, AddRegistryRequest};
+use crate::internal::{ImageOrder, RegistryAccess, ServedCertificate, TicketKey, WebhookRequest};
+use crate::v1::{AddCertificateRequest, AddRegistryRequest, GetGitResponse};
 
 /// Implements `Debug` with one field that is not secret.
 macro_rules! debug_only {
@@ -20,10 +20,12 @@ macro_rules! debug_only {
 
 debug_only!(AddCertificateRequest.name);
 debug_only!(AddRegistryRequest.server);
+debug_only!(GetGitResponse.remote);
 debug_only!(ImageOrder.services);
 debug_only!(RegistryAccess.server);
 debug_only!(ServedCertificate.name);
 debug_only!(TicketKey.id);
+debug_only!(WebhookRequest.app);
 
 #[cfg(test)]
 mod tests {

@@ -64,6 +64,8 @@ pub enum EnvironmentVerb {
         #[arg(long)]
         now: bool,
     },
+    /// Show or set the Git branch that the environment follows
+    Track(super::TrackArgs),
     /// Leave no release active
     Deactivate {
         #[arg(value_name = "ENV")]

@@ -18,6 +18,7 @@ pub(super) async fn run(session: &mut Session, verb: ConfigVerb) -> Result<(), F
         ..Default::default()
     };
     match verb {
+        ConfigVerb::Git(verb) => return super::git::config(session, verb).await,
         ConfigVerb::Show => {
             let config = asked(session).await?;
             return session

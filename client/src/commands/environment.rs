@@ -61,6 +61,7 @@ pub(super) async fn run(session: &mut Session, verb: EnvironmentVerb) -> Result<
             release,
             now,
         } => activate(session, environment, release, now).await,
+        EnvironmentVerb::Track(args) => super::git::track(session, args).await,
         EnvironmentVerb::Deactivate { environment } => deactivate(session, environment).await,
         EnvironmentVerb::Unload {
             environment,

@@ -93,8 +93,15 @@ const NOUNS: &[Noun] = &[
         word: "config",
         canonical: &["config"],
         default: "show",
-        now: &["show", "default-env", "domain"],
-        later: &["repo", "publickey", "billing-alarm", "sql", "get", "set"],
+        now: &[
+            "show",
+            "default-env",
+            "domain",
+            "repo",
+            "publickey",
+            "webhook",
+        ],
+        later: &["billing-alarm", "sql", "get", "set"],
     },
     Noun {
         word: "log",

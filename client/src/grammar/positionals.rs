@@ -54,6 +54,7 @@ const VALUE_OPTIONS: &[&str] = &[
     "--end-time",
     "--cert",
     "--chain",
+    "--host-key",
     "--key",
     "--directory",
     "--directory-ca",

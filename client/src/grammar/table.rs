@@ -79,6 +79,7 @@ fn documented_environment_forms() {
         env unload qa 8ef9d2f                      => envs unload qa 8ef9d2f
         env qa unload 8ef9d2f --delete-logs        => envs unload qa 8ef9d2f --delete-logs
         env prod recycling ON                      => envs recycling prod ON
+        env prod track main --deploy               => envs track prod main --deploy
         env guard prod 60                          => envs guard prod 60
         env prod guard 0                           => envs guard prod 0
         env recycling prod OFF                     => envs recycling prod OFF
@@ -170,7 +171,7 @@ fn documented_forms_of_later_versions_are_refused_as_such() {
         "log delete --environment prod",
         "report usage",
         "notifications list",
-        "config repo",
+        "config sql",
         "config sql list",
         "logs",
         "builds export BABCDEFGHI",

@@ -17,6 +17,12 @@ pub(super) const ENVIRONMENT_VERBS: &[Verb] = &[
     DESCRIBE,
     Verb::now("load", 2, Some(2), "env load ENV RELEASE"),
     Verb::now("activate", 2, Some(2), "env activate ENV RELEASE"),
+    Verb::now(
+        "track",
+        1,
+        Some(2),
+        "env track ENV [BRANCH] [--load|--deploy|--unset]",
+    ),
     Verb::now("deactivate", 1, Some(1), "env deactivate ENV"),
     Verb::now("unload", 2, Some(2), "env unload ENV RELEASE"),
     Verb::now("cancel", 1, Some(1), "env cancel ENV"),

@@ -24,6 +24,7 @@ mod convox_transcript;
 mod damaged_log;
 mod disks;
 mod frontend_killed;
+mod git;
 mod health;
 mod held_back_ingress;
 mod hogs;

@@ -123,6 +123,11 @@ impl Paths {
         self.root.join("blobs")
     }
 
+    /// Repositories for pushes and fetches.
+    pub fn git(&self) -> PathBuf {
+        self.root.join("git")
+    }
+
     pub fn worker(&self) -> PathBuf {
         self.root.join("worker")
     }

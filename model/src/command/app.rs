@@ -86,6 +86,7 @@ pub(super) fn delete(
     for key in keys {
         super::environment::forget(state, &key);
     }
+    state.repositories.remove(name);
     let builds: Vec<_> = state
         .builds
         .values()

@@ -74,6 +74,7 @@ impl State {
                 app::set_default_environment(self, &app, &environment, actor)
             }
             Command::CreateBuild(build) => build::create(self, build, actor),
+            Command::Git(app, change) => super::git::change(self, &app, *change, actor),
             Command::RecordCopy { digest, node } => build::record_copy(self, &digest, node),
             Command::AssignBuild {
                 build,

@@ -144,6 +144,7 @@ pub(super) fn remove(
 
 /// Takes an environment and all that belonged to it alone out of the state.
 pub(super) fn forget(state: &mut State, key: &EnvironmentKey) {
+    super::git::forget_environment(state, key);
     let releases: Vec<_> = state
         .releases
         .values()

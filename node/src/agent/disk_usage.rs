@@ -20,7 +20,7 @@ const KINDS: [(&str, &[&str]); 11] = [
         &["worker/artefacts", "worker/archives"],
     ),
     ("unpacked-layers", &["worker/layers"]),
-    ("build-cache", &["worker/builder", "worker/builds"]),
+    ("build-cache", &["worker/builder", "worker/builds", "git"]),
     ("frontends", &["worker/frontends", "worker/containers"]),
     ("logs", &["logs", "ingress/access.log"]),
     ("backups", &["backups"]),

@@ -101,7 +101,7 @@ async fn end_frontends(agent: &Agent) -> Result<(), ChangeError> {
 fn forget(paths: &Paths, generation: u64) -> Result<(), ChangeError> {
     // Those of every generation: a log that began anew left the one before it behind.
     let logs = (0..=generation).flat_map(|g| [paths.raft_of(g), paths.snapshots_of(g)]);
-    for directory in logs.chain([paths.blobs(), paths.worker(), paths.trust()]) {
+    for directory in logs.chain([paths.blobs(), paths.git(), paths.worker(), paths.trust()]) {
         remove(&directory, |path| std::fs::remove_dir_all(path))?;
     }
     // Not fatal: the log writer may still be adding the last lines of the frontends.

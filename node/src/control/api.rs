@@ -7,13 +7,14 @@
 mod apps;
 mod autoscaling;
 mod blobs;
-mod builds;
+pub(super) mod builds;
 mod certificates;
 mod cluster;
 mod describe;
 mod environments;
 mod events;
 mod exec;
+mod git;
 mod keys;
 mod logs;
 mod membership;
@@ -22,7 +23,7 @@ mod overview;
 mod page;
 mod problems;
 mod processes;
-mod progress;
+pub(super) mod progress;
 mod registries;
 mod releases;
 mod resolve;
@@ -58,6 +59,7 @@ pub(super) fn routes(context: &Arc<Context>) -> Routes {
                 .max_decoding_message_size(LARGEST_MESSAGE),
         )
         .add_service(v1::builds_server::BuildsServer::new(builds::Api(of())))
+        .add_service(v1::git_server::GitServer::new(git::Api(of())))
         .add_service(v1::certificates_server::CertificatesServer::new(
             certificates::Api(of()),
         ))

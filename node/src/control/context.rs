@@ -37,6 +37,7 @@ pub(crate) struct Context {
     pub(crate) alarms: Alarms,
     /// What the leader's last plan waits for; empty elsewhere.
     pub(crate) waiting: watch::Sender<Arc<Vec<Waiting>>>,
+    pub(super) git: super::git::Caches,
     pub(crate) blobs: blobs::Store,
     pub(super) ssh: super::ssh::Ssh,
     pub(crate) clock: clock::Steady,
@@ -84,6 +85,7 @@ impl Context {
             workers: Workers::default(),
             alarms: Alarms::default(),
             waiting,
+            git: super::git::Caches::default(),
             blobs,
             ssh: super::ssh::Ssh::default(),
             clock,

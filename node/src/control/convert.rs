@@ -15,6 +15,7 @@ mod command;
 mod environment;
 mod event;
 mod frontend;
+mod git;
 mod image;
 mod job;
 mod loaded;

@@ -172,6 +172,10 @@ const RULES: &[Rule] = &[
         admitted: Admitted::Nodes(&[Role::Ingress]),
     },
     Rule {
+        path: "/fleet.internal.Webhooks/",
+        admitted: Admitted::Nodes(&[Role::Ingress]),
+    },
+    Rule {
         path: "/fleet.internal.Blobs/",
         admitted: Admitted::Nodes(&[Role::Control, Role::Worker]),
     },

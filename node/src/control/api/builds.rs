@@ -32,7 +32,7 @@ use crate::{
 
 const MANIFEST_HINT: &str = "see docs/manifest.md";
 
-pub(crate) struct Api(pub(super) Arc<Context>);
+pub(crate) struct Api(pub(crate) Arc<Context>);
 
 #[tonic::async_trait]
 impl Builds for Api {

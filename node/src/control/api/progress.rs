@@ -30,7 +30,7 @@ use crate::{
 /// Lines that may wait for a slow reader.
 const QUEUE: usize = 64;
 
-pub(crate) struct Api(pub(super) Arc<Context>);
+pub(crate) struct Api(pub(crate) Arc<Context>);
 
 type Lines = Pin<Box<dyn Stream<Item = Result<ProgressLine, Status>> + Send>>;
 

@@ -55,6 +55,7 @@ impl Stored for Command {
             Self::RemoveRegistry { server } => Wire::RemoveRegistry(server.clone()),
             Self::RecordFacts { node, facts } => node::facts_to_stored(*node, facts),
             Self::Timer(command) => Wire::Timer(command.to_stored()),
+            Self::Git(app, change) => Wire::Git(super::git::to_stored(app, change)),
             Self::CreateApp { name } => Wire::CreateApp(stored::CreateApp { name: name.clone() }),
             Self::DeleteApp { app } => Wire::DeleteApp(stored::DeleteApp {
                 app: app.to_stored(),
@@ -281,6 +282,7 @@ impl Stored for Command {
             Wire::RemoveRegistry(server) => Self::RemoveRegistry { server },
             Wire::RecordFacts(wire) => node::facts_from_stored(wire)?,
             Wire::Timer(wire) => Self::Timer(Stored::from_stored(wire)?),
+            Wire::Git(wire) => super::git::from_stored(wire)?,
             Wire::CreateApp(stored::CreateApp { name }) => Self::CreateApp { name },
             Wire::DeleteApp(stored::DeleteApp { app }) => Self::DeleteApp {
                 app: AppName::from_stored(app)?,

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use fleet_model::git::{BranchName, CommitId};
 use fleet_model::ids::{
     AppName, BuildId, Digest, EnvironmentKey, EnvironmentName, FrontendId, InvalidName, LoadedKey,
     NodeId, ReleaseId, RequestId, RolloutId, ServiceName, TimerName,
@@ -38,6 +39,8 @@ text! {
     TimerName, "timer", |text| valid(Self::parse(text));
     ReleaseId, "release", Self::parse;
     BuildId, "build", Self::parse;
+    BranchName, "branch", |text| Self::parse(text).ok();
+    CommitId, "commit", Self::parse;
     Digest, "digest", Self::parse;
 }
 

@@ -87,7 +87,17 @@ impl Backend for Connection {
         drop(state);
         let user = format!("{}@{}", key.name, self.client);
         match program {
-            Program::ReceivePack(_path) => return Err("git push is not available yet".into()),
+            Program::ReceivePack(path) => {
+                let push = crate::control::git::receive_pack(
+                    &self.context,
+                    &key,
+                    &login.user,
+                    &path,
+                    &user,
+                    session.stdio,
+                );
+                return Ok(push.await);
+            }
             _ => Err("SSH sessions are not available yet".into()),
         }
     }

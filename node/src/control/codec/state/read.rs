@@ -17,6 +17,7 @@ use fleet_model::{
     environment::Environment,
     event::Event,
     frontend::Frontend,
+    git::Repository,
     ids::{EnvironmentKey, FrontendId, RequestId},
     job::Job,
     node::Node,
@@ -88,7 +89,7 @@ fn section_of(record: &Record) -> u8 {
     match record {
         Record::Header(_) => 0,
         Record::Node(_) => 1,
-        Record::App(_) => 2,
+        Record::App(_) | Record::Repository(_) => 2,
         Record::Build(_) => 3,
         Record::Release(_) => 4,
         Record::Environment(_) => 5,
@@ -114,6 +115,10 @@ fn take(state: &mut State, record: Record) -> Result<Taken, DecodeError> {
         Record::App(wire) => {
             let app = App::from_stored(wire)?;
             append(&mut state.apps, app.name.clone(), app)
+        }
+        Record::Repository(wire) => {
+            let (app, repository) = <(_, Repository)>::from_stored(wire)?;
+            append(&mut state.repositories, app, repository)
         }
         Record::Build(wire) => {
             let build = Build::from_stored(wire)?;

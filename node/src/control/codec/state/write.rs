@@ -28,6 +28,9 @@ pub fn write_state(state: &State, out: &mut dyn Write) -> io::Result<()> {
     records.put(Record::Header(header(state)))?;
     records.put_all(&state.nodes, |_, node| Record::Node(node.to_stored()))?;
     records.put_all(&state.apps, |_, app| Record::App(app.to_stored()))?;
+    records.put_all(&state.repositories, |app, repository| {
+        Record::Repository((app.clone(), repository.clone()).to_stored())
+    })?;
     records.put_all(&state.builds, |_, build| Record::Build(build.to_stored()))?;
     records.put_all(&state.releases, |_, release| {
         Record::Release(release.to_stored())

@@ -4,6 +4,7 @@ mod access;
 mod backups;
 mod builds;
 mod certificates;
+mod git;
 mod images;
 mod jobs;
 mod manifest;

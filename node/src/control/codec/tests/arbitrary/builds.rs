@@ -22,6 +22,7 @@ pub(super) fn command() -> impl Strategy<Value = Command> {
             reason
         }),
         images::registry_command(),
+        super::git::command(),
         report().prop_map(Command::ReportBuild),
     ]
 }

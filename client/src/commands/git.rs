@@ -1,0 +1,147 @@
+//! `env track`, and `config repo`, `publickey` and `webhook`.
+
+use fleet_proto::v1::git_client::GitClient;
+use fleet_proto::v1::update_git_request::Change;
+use fleet_proto::v1::{
+    GetGitRequest, GetGitResponse, GitCredential, GitRemote, GitTracking, Receipt, TrackAction,
+    UpdateGitRequest,
+};
+use serde_json::{Value, json};
+
+use super::receipt;
+use crate::args::{GitVerb, TrackArgs};
+use crate::connection::Connection;
+use crate::failure::Failure;
+use crate::output::escape_lines;
+use crate::session::Session;
+
+pub(super) async fn track(session: &mut Session, args: TrackArgs) -> Result<(), Failure> {
+    let environment = args.environment;
+    let action = match (args.load, args.deploy) {
+        (true, _) => TrackAction::Load,
+        (_, true) => TrackAction::Deploy,
+        _ => TrackAction::Build,
+    };
+    if let Some(branch) = args.branch {
+        let tracking = GitTracking {
+            environment,
+            branch,
+            action: action.into(),
+        };
+        let message = describe(&tracking);
+        return set(session, Change::Track(tracking), message).await;
+    }
+    let untracked = format!("Environment {environment} tracks no branch");
+    if args.unset {
+        return set(session, Change::Untrack(environment), untracked).await;
+    }
+    let tracking = get(session, &environment).await?.tracking;
+    let tracking = tracking.as_ref();
+    let view = json!({
+        "environment": environment,
+        "branch": tracking.map(|tracking| &tracking.branch),
+        "action": tracking.map(verb),
+    });
+    show(session, &view, &tracking.map_or(untracked, describe))
+}
+
+fn verb(tracking: &GitTracking) -> &'static str {
+    match tracking.action() {
+        TrackAction::Unspecified | TrackAction::Build => "build",
+        TrackAction::Load => "load",
+        TrackAction::Deploy => "deploy",
+    }
+}
+
+fn describe(tracking: &GitTracking) -> String {
+    let (environment, branch) = (&tracking.environment, &tracking.branch);
+    format!(
+        "Environment {environment} {}s new commits of branch {branch}",
+        verb(tracking)
+    )
+}
+
+pub(super) async fn config(session: &mut Session, verb: GitVerb) -> Result<(), Failure> {
+    let none = "No repository is configured";
+    match verb {
+        GitVerb::Repo {
+            url: Some(url),
+            host_key,
+            ..
+        } => {
+            let message = format!("The repository is now {url}");
+            let host_key = host_key.unwrap_or_default();
+            set(
+                session,
+                Change::SetRemote(GitRemote { url, host_key }),
+                message,
+            )
+            .await
+        }
+        GitVerb::Repo { unset: true, .. } => {
+            set(session, Change::UnsetRemote(true), none.to_owned()).await
+        }
+        GitVerb::Repo { .. } => {
+            let remote = get(session, "").await?.remote;
+            let (url, key) = remote.map(|remote| (remote.url, remote.host_key)).unzip();
+            let view = json!({ "url": url, "host_key": key.filter(|key| !key.is_empty()) });
+            show(session, &view, url.as_deref().unwrap_or(none))
+        }
+        GitVerb::Publickey { rotate } => {
+            if rotate {
+                update(session, Change::Rotate(GitCredential::DeployKey.into())).await?;
+            }
+            let key = get(session, "").await?.public_key;
+            show(session, &json!({ "public_key": key }), &key)
+        }
+        GitVerb::Webhook { rotate } => {
+            if rotate {
+                update(session, Change::Rotate(GitCredential::WebhookSecret.into())).await?;
+            }
+            let git = get(session, "").await?;
+            let (path, secret) = (git.webhook_path, git.webhook_secret);
+            let text = format!("path    {path}\nsecret  {secret}");
+            show(session, &json!({ "path": path, "secret": secret }), &text)
+        }
+    }
+}
+
+fn show(session: &mut Session, view: &Value, text: &str) -> Result<(), Failure> {
+    session
+        .console
+        .result(view, |_| escape_lines(text).join("\n") + "\n")
+}
+
+async fn get(session: &mut Session, environment: &str) -> Result<GetGitResponse, Failure> {
+    let request = GetGitRequest {
+        app: session.app().await?,
+        stale: session.globals.stale,
+        environment: environment.to_owned(),
+    };
+    session
+        .read(
+            request,
+            |c, r| async move { GitClient::new(c).get(r).await },
+        )
+        .await
+}
+
+async fn set(session: &mut Session, change: Change, message: String) -> Result<(), Failure> {
+    let receipt = update(session, change).await?;
+    receipt::tell(session, receipt, |_: &Receipt| message).await
+}
+
+async fn update(session: &mut Session, change: Change) -> Result<Option<Receipt>, Failure> {
+    let request = UpdateGitRequest {
+        request_id: Connection::request_id(),
+        app: session.app().await?,
+        change: Some(change),
+    };
+    let response = session
+        .write(
+            request,
+            |c, r| async move { GitClient::new(c).update(r).await },
+        )
+        .await?;
+    Ok(response.receipt)
+}

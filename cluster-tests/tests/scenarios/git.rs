@@ -1,0 +1,189 @@
+//! Push to deploy, with the real `git` and OpenSSH.
+
+mod server;
+mod webhooks;
+
+use anyhow::{Context as _, Result, ensure};
+use fleet_cluster_tests::app::{self, Shop};
+use fleet_cluster_tests::cluster::Cluster;
+use fleet_cluster_tests::ssh::SshClient;
+use fleet_cluster_tests::{wait, workload};
+
+const BROKEN_BUILD: &str = r#"services:
+  www:
+    build: {command: [/bin/sh, -c, 'printf "compiling \033[2J\n"; exit 3']}
+    command: /bin/false
+"#;
+
+const MISSING_VARIABLE: &str = "services: {www: {command: /bin/false, environment: [DATABASE]}}";
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_push_through_any_node_is_deployed() -> Result<()> {
+    if !SshClient::available() {
+        return Ok(());
+    }
+    let (cluster, mut shop) = start(2).await?;
+    let ada = SshClient::add(&cluster, "ada", &[]).await?;
+    let skipped = shop.version("zero")?;
+    let one = shop.version("one")?;
+    let output = ada.ok(&push(&ada, "ssh://shop@node0/ main 2>&1")).await?;
+    ensure!(
+        output.contains(&format!("remote: Building {one} (main)")),
+        "{output}"
+    );
+    serves(&cluster, "one").await?;
+    let builds = fleet(&cluster, "release list").await?;
+    ensure!(
+        builds.contains("Version one") && !builds.contains(&skipped),
+        "{builds}"
+    );
+    let create = cluster.cli_to(&[0]).in_dir(&shop.repository.dir);
+    let created = create.ok(&["release", "create", "HEAD"]).await?;
+    ensure!(
+        created.stderr.contains("already there"),
+        "the source differs: {created}"
+    );
+
+    // The second node has no history, and the first then lacks the tip.
+    let two = shop.version("two")?;
+    ada.ok(&push(&ada, "git@node1:shop.git main")).await?;
+    serves(&cluster, "two").await?;
+    let back = |url: &str| push(&ada, &format!("{url} {one}:refs/heads/main"));
+    ada.fails(&back("shop@node1:"), 1, "non-fast-forward")
+        .await?;
+    ada.fails(&back("shop@node0:"), 1, &format!("main is at {two}"))
+        .await?;
+
+    failures(&ada, &mut shop, &two).await?;
+    refusals(&cluster, &ada).await?;
+    ada.ok(&back("--force -o force shop@node0:")).await?;
+    serves(&cluster, "one").await?;
+    untracked_branches(&cluster, &ada).await?;
+    cluster.agreed_state(2).await?;
+    cluster.end()
+}
+
+async fn failures(ada: &SshClient, shop: &mut Shop, tip: &str) -> Result<()> {
+    let script = push(ada, "shop@node1: main 2>&1 || echo exit $?");
+    let moved = format!("{tip}..");
+    for (manifest, expected) in [
+        ("servics: {}", ["fleet.yml: ", "[remote rejected]"]),
+        (BROKEN_BUILD, ["remote: compiling ", "(build failed)"]),
+        (MISSING_VARIABLE, ["not set: DATABASE", moved.as_str()]),
+    ] {
+        shop.repository.write("fleet.yml", manifest)?;
+        shop.repository.commit("Break it")?;
+        let output = ada.ok(&script).await?;
+        ensure!(
+            expected.iter().all(|text| output.contains(text)),
+            "{output}"
+        );
+        ensure!(
+            output.ends_with("exit 1\n") && !output.contains('\x1b'),
+            "{output}"
+        );
+    }
+    Ok(())
+}
+
+async fn refusals(cluster: &Cluster, ada: &SshClient) -> Result<()> {
+    ada.fails(
+        &push(ada, "blog@node0: main"),
+        128,
+        "\"blog\" does not exist",
+    )
+    .await?;
+    ada.fails(
+        &push(ada, "shop@node1: main:refs/tags/v1"),
+        1,
+        "is not a branch",
+    )
+    .await?;
+    fleet(cluster, "env create qa").await?;
+    fleet(cluster, "env track qa next --load").await?;
+    let bob = SshClient::add(cluster, "bob", &["-e", "qa"]).await?;
+    for refspec in ["+main~3:main", ":main", "main:untracked"] {
+        bob.fails(
+            &push(&bob, &format!("shop@node1: {refspec}")),
+            1,
+            "key bob has no access",
+        )
+        .await?;
+    }
+    let output = bob
+        .ok(&push(&bob, "shop@node1: main~3:refs/heads/next 2>&1"))
+        .await?;
+    ensure!(
+        output.contains("Loading into qa") && output.contains("is RUNNING"),
+        "{output}"
+    );
+    Ok(())
+}
+
+/// Pushes from a shallow clone to another app, and deletes the branch and the app.
+async fn untracked_branches(cluster: &Cluster, ada: &SshClient) -> Result<()> {
+    fleet(cluster, "apps create blog").await?;
+    ada.ok("git clone -q --depth 1 --no-local ../shop shallow")
+        .await?;
+    let push = |refspec: &str| {
+        push(ada, &format!("blog@node0: {refspec} 2>&1")).replace("../shop", "shallow")
+    };
+    for (refspec, expected) in [
+        ("main", "To deploy it"),
+        ("main", "up-to-date"),
+        (":main", "[deleted]"),
+    ] {
+        let output = ada.ok(&push(refspec)).await?;
+        ensure!(output.contains(expected), "{output}");
+    }
+    let caches =
+        || std::fs::read_dir(cluster.nodes[0].dir.join("git/cache")).map_or(0, Iterator::count);
+    ensure!(caches() == 2);
+    fleet(cluster, "apps delete blog --no-confirm").await?;
+    wait::until_true("the cache to be removed", async || caches() == 1).await
+}
+
+fn push(user: &SshClient, arguments: &str) -> String {
+    let ssh = user.ssh_command();
+    format!(
+        "LC_ALL=C GIT_CONFIG_GLOBAL=/dev/null GIT_SSH_COMMAND='{ssh}' git -C ../shop push {arguments}"
+    )
+}
+
+async fn start(nodes: usize) -> Result<(Cluster, Shop)> {
+    let cluster = Cluster::start(nodes).await?;
+    for line in [
+        "apps create shop",
+        "env guard prod 0",
+        "env track prod main --deploy",
+    ] {
+        fleet(&cluster, line).await?;
+    }
+    let described = fleet(&cluster, "env describe prod").await?;
+    ensure!(
+        described.contains("tracked branches  main\n"),
+        "{described}"
+    );
+    let shop = Shop::create(cluster.path())?;
+    Ok((cluster, shop))
+}
+
+async fn fleet(cluster: &Cluster, line: &str) -> Result<String> {
+    let words: Vec<_> = line.split(' ').collect();
+    Ok(cluster.cli.ok(&words).await?.stdout)
+}
+
+async fn serves(cluster: &Cluster, version: &str) -> Result<()> {
+    wait::until(&format!("version {version}"), wait::GENEROUS, async || {
+        let answer = workload::get(
+            cluster.nodes[0].http(),
+            &app::host("www"),
+            app::VERSION_PAGE,
+        )
+        .await;
+        let body = answer.body().context("no response")?;
+        ensure!(app::version_in(body) == version, "{body}");
+        Ok(())
+    })
+    .await
+}

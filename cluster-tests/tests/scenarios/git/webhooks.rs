@@ -1,0 +1,160 @@
+//! Webhooks through the ingress, and fetches with the deploy key.
+
+use anyhow::{Context as _, Result, ensure};
+use fleet_cluster_tests::cluster::Cluster;
+use fleet_cluster_tests::process::Role;
+use fleet_cluster_tests::ssh::SshClient;
+use fleet_cluster_tests::{faults, wait};
+use ring::hmac;
+use serde_json::{Value, json};
+use tokio::process::Command;
+
+use super::server::GitServer;
+use super::{fleet, serves, start};
+
+const GITHUB: &str = "X-Hub-Signature-256: sha256=";
+const GITEA: &str = "X-Gitea-Signature: ";
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_signed_webhook_deploys_the_current_commit() -> Result<()> {
+    if !SshClient::available() {
+        return Ok(());
+    }
+    let (cluster, mut shop) = start(3).await?;
+    let hook = Hook {
+        cluster: &cluster,
+        secret: field(&cluster, "config webhook", "secret").await?,
+    };
+    let first = event("refs/heads/main", &shop.version("one")?);
+    hook.github(&first, 409).await?;
+    let deploy_key = fleet(&cluster, "config publickey").await?;
+    let server = GitServer::start(shop.repository.dir.clone(), &deploy_key).await?;
+    fleet(&cluster, &format!("config repo {}", server.url)).await?;
+    refusals(&hook, &first).await?;
+
+    // The leader dies during the fetch.
+    let gate = server.gate.write().await;
+    hook.github(&first, 202).await?;
+    tokio::time::timeout(wait::GENEROUS, server.fetching.notified()).await?;
+    faults::kill(&cluster.nodes[cluster.leader().await?], Role::Control).await?;
+    drop(gate);
+    serves(&cluster, "one").await?;
+    ensure!(field(&cluster, "config repo", "host_key").await? == server.host_key);
+
+    let two = shop.version("two")?;
+    let second = event("refs/heads/main", &two);
+    let (fetched, token) = (
+        format!("fetched branch main at {two}"),
+        format!("X-Gitlab-Token: {}", hook.secret),
+    );
+    // All but the first are replays.
+    for (count, (header, body)) in (1..).zip([
+        (token, second.clone()),
+        (hook.sign(GITHUB, &form(&first)), form(&first)),
+        (hook.sign(GITEA, &second), form(&second)),
+        (hook.sign(GITEA, &first), first.clone()),
+    ]) {
+        hook.post(&header, &body, 202).await?;
+        recorded(&cluster, &fetched, count).await?;
+    }
+    serves(&cluster, "two").await?;
+    let builds = fleet(&cluster, "release list").await?;
+    ensure!(builds.matches("Version ").count() == 2, "{builds}");
+
+    fleet(&cluster, "config publickey --rotate").await?;
+    hook.github(&second, 202).await?;
+    recorded(&cluster, "refused the deploy key", 1).await?;
+    cluster
+        .cli
+        .ok(&["config", "repo", &server.url, "--host-key", &deploy_key])
+        .await?;
+    hook.github(&second, 202).await?;
+    recorded(&cluster, "host key is not the stored one", 1).await?;
+    fleet(&cluster, "config webhook --rotate").await?;
+    hook.github(&second, 401).await?;
+    cluster.end()
+}
+
+async fn refusals(hook: &Hook<'_>, push: &str) -> Result<()> {
+    for header in [
+        "Accept: */*",
+        "X-Gitlab-Token: wrong",
+        &hook.sign(GITHUB, "{}"),
+        &hook.sign(GITEA, "{}"),
+    ] {
+        hook.post(header, push, 401).await?;
+    }
+    for ignored in [
+        r#"{"zen": "ping"}"#,
+        &event("refs/heads/other", "a"),
+        &event("refs/tags/main", "a"),
+        &event("refs/heads/main", "0"),
+    ] {
+        hook.github(ignored, 200).await?;
+    }
+    hook.github("{", 400).await?;
+    hook.post("Content-Length: 8388609", "", 413).await
+}
+
+fn event(reference: &str, commit: &str) -> String {
+    json!({ "ref": reference, "after": format!("{commit:0<40}") }).to_string()
+}
+
+fn form(json: &str) -> String {
+    format!("payload={}", json.replace('"', "%22").replace(':', "%3A"))
+}
+
+async fn field(cluster: &Cluster, command: &str, name: &str) -> Result<String> {
+    let view: Value = serde_json::from_str(&fleet(cluster, &format!("{command} -o json")).await?)?;
+    Ok(view[name]
+        .as_str()
+        .with_context(|| format!("no {name} in {view}"))?
+        .to_owned())
+}
+
+async fn recorded(cluster: &Cluster, text: &str, count: usize) -> Result<()> {
+    wait::until(text, wait::GENEROUS, async || {
+        let events = fleet(cluster, "events --limit 500").await?;
+        ensure!(events.matches(text).count() >= count, "{events}");
+        Ok(())
+    })
+    .await
+}
+
+struct Hook<'a> {
+    cluster: &'a Cluster,
+    secret: String,
+}
+
+impl Hook<'_> {
+    fn sign(&self, header: &str, body: &str) -> String {
+        let key = hmac::Key::new(hmac::HMAC_SHA256, self.secret.as_bytes());
+        let tag = hmac::sign(&key, body.as_bytes());
+        let digits = tag.as_ref().iter().map(|byte| format!("{byte:02x}"));
+        header.to_owned() + &digits.collect::<String>()
+    }
+
+    async fn github(&self, body: &str, status: u16) -> Result<()> {
+        self.post(&self.sign(GITHUB, body), body, status).await
+    }
+
+    /// Sends forms over HTTPS with HTTP/2, and JSON over HTTP/1.1.
+    async fn post(&self, header: &str, body: &str, status: u16) -> Result<()> {
+        let node = &self.cluster.nodes[1];
+        let origin = match body.starts_with("payload=") {
+            true => format!("https://{}", node.https()),
+            false => format!("http://{}", node.http()),
+        };
+        let output = Command::new("curl")
+            .args(["-sSk", "--noproxy", "*", "-m", "60", "-w", "%{http_code}"])
+            .args(["-H", header, "--data-raw", body])
+            .arg(origin + "/.well-known/fleet/git/shop")
+            .output()
+            .await?;
+        ensure!(
+            output.stdout.ends_with(status.to_string().as_bytes()),
+            "{body}: expected {status}: {output:?}"
+        );
+        Ok(())
+    }
+}

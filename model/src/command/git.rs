@@ -1,0 +1,304 @@
+//! Changes of an app's branches, trackers and remote.
+
+mod start;
+
+use std::sync::Arc;
+
+use super::{Code, Detail, Rejection, environment::refuse_if_destroying, load::touch};
+use crate::{
+    State,
+    event::Kind,
+    git::{
+        Action, BranchName, CommitId, MAX_ANCESTORS, MAX_BRANCHES, MAX_PENDING, Push, Remote,
+        Repository, Tracker,
+    },
+    ids::{AppName, EnvironmentKey, EnvironmentName},
+    reference,
+};
+
+/// Characters of an error in an event.
+const MAX_ERROR: usize = 1000;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum GitChange {
+    Track(EnvironmentName, BranchName, Action),
+    Untrack(EnvironmentName),
+    SetRemote(Option<Remote>),
+    /// The host key that the first fetch saw.
+    PinHostKey(Remote),
+    RotateKey,
+    RotateSecret,
+    /// Moves a branch if its tip is still `expected`. Without `push`, deletes it.
+    Update {
+        branch: BranchName,
+        expected: Option<CommitId>,
+        push: Option<Push>,
+    },
+    /// From a webhook.
+    RequestFetch(BranchName),
+    /// A fetch has ended.
+    Fetched {
+        branch: BranchName,
+        request: u64,
+        result: Result<CommitId, String>,
+    },
+    /// From the planner: the builds of a pending push have ended.
+    Settle(BranchName),
+    /// From the planner: load or deploy the queued build.
+    Start(EnvironmentName),
+}
+
+/// One command in progress. `repository` is written back if it succeeds.
+struct Edit<'a> {
+    state: &'a mut State,
+    app: &'a AppName,
+    repository: Repository,
+    actor: &'a Arc<str>,
+}
+
+pub(super) fn change(
+    state: &mut State,
+    app: &AppName,
+    change: GitChange,
+    actor: &Arc<str>,
+) -> Result<Detail, Rejection> {
+    if !state.apps.contains_key(app) {
+        return Err(reference::unknown_app(state, app.as_str()));
+    }
+    let (index, repository) = (state.index, state.repository(app));
+    let mut edit = Edit {
+        state,
+        app,
+        repository,
+        actor,
+    };
+    match change {
+        GitChange::Track(name, branch, action) => edit.track(name, Some((branch, action)))?,
+        GitChange::Untrack(name) => edit.track(name, None)?,
+        GitChange::SetRemote(remote) => edit.set_remote(remote),
+        GitChange::PinHostKey(remote) => edit.pin_host_key(remote)?,
+        GitChange::RotateKey => {
+            edit.repository.key_version = index;
+            edit.record(format!("deploy key of {app} replaced"));
+        }
+        GitChange::RotateSecret => {
+            edit.repository.secret_version = index;
+            edit.record(format!("webhook secret of {app} replaced"));
+        }
+        GitChange::Update {
+            branch,
+            expected,
+            push,
+        } => edit.update(&branch, expected.as_ref(), push)?,
+        GitChange::RequestFetch(branch) => edit.request_fetch(branch)?,
+        GitChange::Fetched {
+            branch,
+            request,
+            result,
+        } => edit.fetched(&branch, request, result),
+        GitChange::Settle(branch) => edit.settle(&branch)?,
+        GitChange::Start(name) => {
+            let key = edit.key(name);
+            start::start(edit.state, &key, &mut edit.repository)?;
+        }
+    }
+    evict(&mut edit.repository);
+    edit.state.repositories.insert(app.clone(), edit.repository);
+    Ok(Detail::Done)
+}
+
+pub(super) fn forget_environment(state: &mut State, key: &EnvironmentKey) {
+    if let Some(repository) = state.repositories.get_mut(&key.app) {
+        repository.trackers.remove(&key.name);
+        evict(repository);
+    }
+}
+
+/// A command adds at most one untracked branch.
+fn evict(repository: &mut Repository) {
+    let oldest = repository
+        .untracked()
+        .min_by_key(|(_, branch)| branch.revision);
+    if let Some(name) = oldest.map(|(name, _)| name.clone())
+        && repository.untracked().count() > MAX_BRANCHES
+    {
+        repository.branches.remove(&name);
+    }
+}
+
+impl Edit<'_> {
+    fn key(&self, name: EnvironmentName) -> EnvironmentKey {
+        let app = self.app.clone();
+        EnvironmentKey { app, name }
+    }
+
+    fn record(&mut self, message: String) {
+        self.state
+            .record(Kind::App, self.actor, None, self.app.as_str(), message);
+    }
+
+    fn record_in(&mut self, key: &EnvironmentKey, message: String) {
+        self.state.record(
+            Kind::Environment,
+            self.actor,
+            Some(key),
+            key.name.as_str(),
+            message,
+        );
+    }
+
+    fn track(
+        &mut self,
+        name: EnvironmentName,
+        target: Option<(BranchName, Action)>,
+    ) -> Result<(), Rejection> {
+        let key = self.key(name.clone());
+        refuse_if_destroying(reference::environment(self.state, &key)?)?;
+        let before = self.repository.trackers.get(&name);
+        if before.map(|t| (t.branch.clone(), t.action)) == target {
+            return Ok(());
+        }
+        if let Some(environment) = self.state.environments.get_mut(&key) {
+            environment.settings.tracked_branches = target
+                .iter()
+                .map(|(branch, _)| branch.to_string())
+                .collect();
+        }
+        touch(self.state, &key);
+        let loaded = self
+            .repository
+            .trackers
+            .remove(&name)
+            .and_then(|t| t.loaded);
+        let Some((branch, action)) = target else {
+            self.record_in(&key, format!("{name} no longer tracks a branch"));
+            return Ok(());
+        };
+        let verb = match action {
+            Action::Build => "builds",
+            Action::Load => "loads",
+            Action::Deploy => "deploys",
+        };
+        self.record_in(
+            &key,
+            format!("{name} {verb} new commits of branch {branch}"),
+        );
+        let tracker = Tracker {
+            branch,
+            action,
+            queued: None,
+            last: None,
+            loaded,
+        };
+        self.repository.trackers.insert(name, tracker);
+        Ok(())
+    }
+
+    fn set_remote(&mut self, remote: Option<Remote>) {
+        self.record(match &remote {
+            Some(remote) => format!("repository of {} set to {}", self.app, remote.url),
+            None => format!("repository of {} removed", self.app),
+        });
+        self.repository.remote = remote;
+    }
+
+    fn pin_host_key(&mut self, seen: Remote) -> Result<(), Rejection> {
+        let current = self.repository.remote.as_ref();
+        if !current.is_some_and(|remote| remote.url == seen.url && remote.host_key.is_none()) {
+            return Err(Rejection::stale("the repository"));
+        }
+        self.record(format!("host key of {} stored", seen.url));
+        self.repository.remote = Some(seen);
+        Ok(())
+    }
+
+    fn update(
+        &mut self,
+        name: &BranchName,
+        expected: Option<&CommitId>,
+        push: Option<Push>,
+    ) -> Result<(), Rejection> {
+        if self.repository.tip(name) != expected {
+            let message = format!("branch {name} changed during this push");
+            return Err(Rejection::new(Code::Stale, message).hint("push again"));
+        }
+        let app = self.app;
+        let Some(mut push) = push else {
+            self.repository.branches.remove(name);
+            self.record(format!("branch {name} of {app} deleted"));
+            return Ok(());
+        };
+        self.record(format!(
+            "{:.7} pushed to branch {name} of {app}",
+            push.commit.id
+        ));
+        push.commit.ancestors.truncate(MAX_ANCESTORS);
+        let branch = self.repository.branches.entry(name.clone()).or_default();
+        if branch.pending.len() == MAX_PENDING {
+            branch.pending.remove(0);
+        }
+        branch.pending.push(push);
+        branch.revision = self.state.index;
+        Ok(())
+    }
+
+    fn request_fetch(&mut self, branch: BranchName) -> Result<(), Rejection> {
+        if self.repository.remote.is_none() {
+            let message = format!("app {} has no repository", self.app);
+            let hint = format!("fleet config repo URL -a {}", self.app);
+            return Err(Rejection::new(Code::NotReady, message).hint(hint));
+        }
+        self.repository
+            .branches
+            .entry(branch)
+            .or_default()
+            .fetch_request = Some(self.state.index);
+        Ok(())
+    }
+
+    fn fetched(&mut self, name: &BranchName, request: u64, result: Result<CommitId, String>) {
+        if let Some(branch) = self.repository.branches.get_mut(name) {
+            branch.fetch_request.take_if(|last| *last == request);
+            branch.fetched = result.clone().ok().or(branch.fetched.take());
+        }
+        let message = match result {
+            Err(error) => format!("cannot build branch {name}: {error:.MAX_ERROR$}"),
+            Ok(commit) => format!("fetched branch {name} at {commit:.7}"),
+        };
+        for key in self.state.tracking(self.app, name) {
+            self.record_in(&key, message.clone());
+        }
+    }
+
+    /// The newest push that succeeded becomes the head. Older ones are dropped even if their builds
+    /// still run, so they can never be deployed after it.
+    fn settle(&mut self, name: &BranchName) -> Result<(), Rejection> {
+        let stale = || Rejection::stale(format_args!("branch {name}"));
+        let branch = self.repository.branches.get_mut(name).ok_or_else(stale)?;
+        let (before, mut newest) = (branch.pending.len(), None);
+        for push in std::mem::take(&mut branch.pending) {
+            match push.succeeded(self.state) {
+                None => branch.pending.push(push),
+                Some(false) => {}
+                Some(true) => {
+                    branch.pending.clear();
+                    newest = Some(push);
+                }
+            }
+        }
+        if branch.pending.len() == before {
+            return Err(stale());
+        }
+        let Some(push) = newest else { return Ok(()) };
+        branch.head = Some(push.commit);
+        for (environment, build) in push.builds {
+            if let Some(tracker) = self.repository.trackers.get_mut(&environment)
+                && tracker.branch == *name
+                && tracker.action != Action::Build
+            {
+                tracker.queued = Some((build, push.user.clone()));
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,92 @@
+//! Loads or deploys the queued build of a tracking environment.
+
+use std::sync::Arc;
+
+use crate::{
+    Detail, Rejection, State,
+    command::{Code, load, promotion},
+    event::Kind,
+    git::{Action, Attempt, Repository, Tracker, can_start},
+    ids::{BuildId, EnvironmentKey},
+    reference,
+};
+
+/// A refusal is recorded, not returned: otherwise the planner would repeat the command.
+pub(super) fn start(
+    state: &mut State,
+    key: &EnvironmentKey,
+    repository: &mut Repository,
+) -> Result<(), Rejection> {
+    let stale = || Rejection::stale(format_args!("environment {key}"));
+    let tracker = repository.trackers.get_mut(&key.name);
+    let tracker = tracker
+        .filter(|t| can_start(state, key, t))
+        .ok_or_else(stale)?;
+    let (build, user) = tracker.queued.take().ok_or_else(stale)?;
+    let result = atomically(state, |state| attempt(state, key, tracker, &build, &user));
+    let attempt = result.unwrap_or_else(|rejection| {
+        let name = state
+            .builds
+            .get(&build)
+            .map_or(build.to_string(), |b| b.name.clone());
+        let hint = rejection
+            .hint
+            .map_or(String::new(), |hint| format!(" ({hint})"));
+        let message = format!(
+            "release {name} was not started in {}: {}{hint}",
+            key.name, rejection.message
+        );
+        state.record(Kind::Release, &user, Some(key), name, message.clone());
+        Attempt::Refused(message)
+    });
+    if let Attempt::Loading(release) = &attempt
+        && let Some(earlier) = tracker.loaded.replace(release.clone())
+        && state
+            .releases
+            .get(&earlier)
+            .is_some_and(|r| r.served.is_none())
+        && state
+            .environments
+            .get(key)
+            .is_some_and(|e| e.active.as_ref() != Some(&earlier))
+    {
+        // Without this, every push would add frontends. It fails if a user has unloaded it already.
+        let _ = atomically(state, |state| {
+            load::unload(state, key, earlier.as_str(), &user)
+        });
+    }
+    tracker.last = Some((build, attempt));
+    Ok(())
+}
+
+fn attempt(
+    state: &mut State,
+    key: &EnvironmentKey,
+    tracker: &Tracker,
+    build: &BuildId,
+    user: &Arc<str>,
+) -> Result<Attempt, Rejection> {
+    let detail = if tracker.action == Action::Load {
+        load::load(state, key, build.as_str(), user)?
+    } else {
+        let active = reference::environment(state, key)?.active.as_ref();
+        let active = active.and_then(|id| state.releases.get(id)?.build.as_ref());
+        if active.is_some_and(|active| active.index() > build.index()) {
+            return Err(Rejection::new(Code::Stale, "a newer build is active"));
+        }
+        promotion::promote(state, key, Some(build.as_str()), false, user)?
+    };
+    match detail {
+        Detail::Loaded { release, .. } => Ok(Attempt::Loading(release)),
+        Detail::Rollout { id, .. } => Ok(Attempt::Deploying(id)),
+        _ => Err(Rejection::stale(format_args!("environment {key}"))),
+    }
+}
+
+fn atomically<T>(
+    state: &mut State,
+    change: impl FnOnce(&mut State) -> Result<T, Rejection>,
+) -> Result<T, Rejection> {
+    let before = state.clone();
+    change(state).inspect_err(|_| *state = before)
+}

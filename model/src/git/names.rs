@@ -1,0 +1,142 @@
+//! Text that becomes an argument of `git` or `ssh`.
+
+use std::{fmt, sync::Arc};
+
+use crate::{Rejection, command::Code};
+
+const MAX_BRANCH: usize = 200;
+const MAX_URL: usize = 1024;
+const MAX_HOST_KEY: usize = 4096;
+
+/// A branch, without `refs/heads/`.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct BranchName(Arc<str>);
+
+impl BranchName {
+    /// Applies the rules of git-check-ref-format(1).
+    pub fn parse(name: &str) -> Result<Self, Rejection> {
+        let part =
+            |part: &str| !part.is_empty() && !part.starts_with('.') && !part.ends_with(".lock");
+        let valid = name.len() <= MAX_BRANCH
+            && name.split('/').all(part)
+            && !name.contains(|c: char| c.is_control() || " ~^:?*[\\".contains(c))
+            && !name.contains("..")
+            && !name.contains("@{")
+            && !name.starts_with('-')
+            && !name.ends_with('.')
+            && name != "HEAD";
+        if valid {
+            return Ok(Self(name.into()));
+        }
+        let message = format!(
+            "{:?} is not a valid branch name",
+            format!("{name:.MAX_BRANCH$}")
+        );
+        let hint = format!("name one branch, such as main, in at most {MAX_BRANCH} bytes");
+        Err(Rejection::new(Code::InvalidName, message).hint(hint))
+    }
+
+    #[must_use]
+    pub fn from_ref(reference: &str) -> Option<Self> {
+        Self::parse(reference.strip_prefix("refs/heads/")?).ok()
+    }
+
+    #[must_use]
+    pub fn as_str(&self) -> &str {
+        &self.0
+    }
+}
+
+impl fmt::Display for BranchName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(&self.0)
+    }
+}
+
+/// The SHA-1 of a commit.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct CommitId(Arc<str>);
+
+impl CommitId {
+    /// Git's spelling of "no commit".
+    pub const NONE: &str = "0000000000000000000000000000000000000000";
+
+    #[must_use]
+    pub fn parse(id: &str) -> Option<Self> {
+        let hex = id.bytes().all(|b| matches!(b, b'0'..=b'9' | b'a'..=b'f'));
+        (hex && id.len() == Self::NONE.len() && id != Self::NONE).then(|| Self(id.into()))
+    }
+
+    #[must_use]
+    pub fn as_str(&self) -> &str {
+        &self.0
+    }
+}
+
+impl fmt::Display for CommitId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(&self.0)
+    }
+}
+
+/// A repository on a Git server.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Remote {
+    pub url: String,
+    /// `TYPE BASE64`.
+    pub host_key: Option<String>,
+}
+
+impl Remote {
+    /// `host_key` is empty, or a line of a `.pub` file or of `known_hosts`. Errors do not quote the
+    /// input, which may contain a password.
+    pub fn parse(url: &str, host_key: &str) -> Result<Self, Rejection> {
+        let invalid =
+            |message: &str, hint: &str| Rejection::new(Code::InvalidValue, message).hint(hint);
+        if !is_url(url) {
+            let hint = "use git@HOST:PATH, ssh://git@HOST[:PORT]/PATH, \
+                        or https://HOST/PATH without a login";
+            return Err(invalid("invalid repository URL", hint));
+        }
+        let key = parse_host_key(host_key);
+        if key.is_none() && !host_key.is_empty() {
+            let hint = "give one key, such as \"ssh-ed25519 AAAA...\"";
+            return Err(invalid("invalid host key", hint));
+        }
+        Ok(Self {
+            url: url.to_owned(),
+            host_key: key,
+        })
+    }
+}
+
+fn consists_of(text: &str, punctuation: &str) -> bool {
+    let allowed = |c: char| c.is_ascii_alphanumeric() || punctuation.contains(c);
+    !text.is_empty() && !text.starts_with('-') && text.chars().all(allowed)
+}
+
+/// Excludes local paths, remote helpers, passwords and anything that looks like an option.
+fn is_url(url: &str) -> bool {
+    let (ssh, parts) = match url.split_once("://") {
+        None => (true, url.split_once(':')),
+        Some(("ssh", rest)) => (true, rest.split_once('/')),
+        Some(("https" | "http" | "git", rest)) => (false, rest.split_once('/')),
+        Some(_) => return false,
+    };
+    let (authority, path) = parts.unwrap_or_default();
+    let host = match authority.split_once('@') {
+        Some((user, host)) if ssh && consists_of(user, "._-") => host,
+        _ => authority,
+    };
+    url.len() <= MAX_URL && consists_of(host, "._-:[]") && consists_of(path, "._-/~%+")
+}
+
+fn parse_host_key(text: &str) -> Option<String> {
+    let words: Vec<&str> = text.split_whitespace().collect();
+    // The encoding starts with the length of the type's name as 32 bits.
+    let is_key = |pair: &&[&str]| {
+        consists_of(pair[0], "-@.") && pair[1].starts_with("AAAA") && consists_of(pair[1], "+/=")
+    };
+    let key = words.windows(2).find(is_key)?.join(" ");
+    (key.len() <= MAX_HOST_KEY).then_some(key)
+}

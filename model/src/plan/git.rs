@@ -1,0 +1,32 @@
+//! Moves pushes forward: from built to queued, and from queued to started.
+
+use super::Draft;
+use crate::{Command, State, command::GitChange, git::can_start, ids::EnvironmentKey};
+
+pub(super) fn plan(state: &State, draft: &mut Draft) {
+    for (app, repository) in &state.repositories {
+        let mut propose = |change| {
+            draft
+                .commands
+                .push(Command::Git(app.clone(), Box::new(change)))
+        };
+        for (name, branch) in &repository.branches {
+            if branch
+                .pending
+                .iter()
+                .any(|push| push.succeeded(state).is_some())
+            {
+                propose(GitChange::Settle(name.clone()));
+            }
+        }
+        for (name, tracker) in &repository.trackers {
+            let key = EnvironmentKey {
+                app: app.clone(),
+                name: name.clone(),
+            };
+            if can_start(state, &key, tracker) {
+                propose(GitChange::Start(key.name));
+            }
+        }
+    }
+}

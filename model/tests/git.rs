@@ -1,0 +1,274 @@
+//! Pushes and the environments that track their branches.
+
+use fleet_model::{
+    Command, Outcome, Rejection,
+    command::{Code, GitChange, Wishes},
+    git::{Action, Branch, BranchName, Commit, CommitId, MAX_BRANCHES, Push, Remote, Repository},
+    ids::BuildId,
+};
+
+use crate::common::{Fleet, app, build_of, digest, environment, prod, web};
+
+fn branch(name: &str) -> BranchName {
+    BranchName::parse(name).unwrap()
+}
+
+fn id(number: u64) -> CommitId {
+    CommitId::parse(&format!("{number:040}")).unwrap()
+}
+
+/// The build of commit N is named `cN`.
+struct Shop(Fleet);
+
+impl Shop {
+    fn tracking(action: Action) -> Self {
+        let mut shop = Self(Fleet::of(2, &[("web", web())]));
+        shop.change(GitChange::Track(prod().name, branch("main"), action))
+            .unwrap();
+        shop
+    }
+
+    fn change(&mut self, change: GitChange) -> Result<Outcome, Rejection> {
+        self.0
+            .checked
+            .commit(self.0.now, Command::Git(app("shop"), Box::new(change)))
+    }
+
+    fn repository(&self) -> Repository {
+        self.0.checked.state.repository(&app("shop"))
+    }
+
+    fn main(&self) -> Branch {
+        self.repository().branches[&branch("main")].clone()
+    }
+
+    fn push(&mut self, name: &str, number: u64) {
+        self.0.commit(build_of(&format!("c{number}"), 100 + number));
+        let push = Some(Push {
+            commit: Commit {
+                id: id(number),
+                ancestors: (1..number).map(id).collect(),
+            },
+            user: "ada@home".into(),
+            builds: [(prod().name, BuildId::from_index(self.0.checked.state.index))].into(),
+        });
+        let branch = branch(name);
+        let expected = self.repository().tip(&branch).cloned();
+        self.change(GitChange::Update {
+            branch,
+            expected,
+            push,
+        })
+        .unwrap();
+    }
+
+    /// A build is complete with its second copy.
+    fn complete(&mut self, number: u64) {
+        let (digest, node) = (digest(100 + number), self.0.node(2));
+        self.0.commit(Command::RecordCopy { digest, node });
+        self.0.rest();
+    }
+
+    fn finish_rollout(&mut self) {
+        self.0.rest();
+        self.0.pass(60);
+        self.0.rest();
+    }
+}
+
+#[test]
+fn a_slow_build_of_an_older_commit_is_never_deployed() {
+    let mut shop = Shop::tracking(Action::Deploy);
+    shop.push("main", 1);
+    shop.push("main", 2);
+    for number in [2, 1] {
+        shop.complete(number);
+        shop.finish_rollout();
+        assert_eq!(shop.0.active(), "c2");
+    }
+    assert_eq!(shop.main().tip().unwrap().id, id(2));
+}
+
+#[test]
+fn only_the_newest_push_during_a_rollout_follows_it() {
+    let mut shop = Shop::tracking(Action::Deploy);
+    for number in 1..=3 {
+        shop.push("main", number);
+        shop.complete(number);
+    }
+    assert_eq!(shop.0.active(), "c1");
+    shop.finish_rollout();
+    assert_eq!(shop.0.active(), "c3");
+    assert_eq!(shop.0.said("(c2) is being promoted"), 0);
+}
+
+#[test]
+fn a_push_without_a_build_leaves_the_branch_to_the_one_before() {
+    let mut shop = Shop::tracking(Action::Deploy);
+    shop.push("main", 1);
+    shop.push("main", 2);
+    shop.0.commit(Command::DestroyBuild {
+        app: app("shop"),
+        reference: "c2".to_owned(),
+    });
+    shop.complete(1);
+    assert_eq!(shop.0.active(), "c1");
+    let stale = GitChange::Update {
+        branch: branch("main"),
+        expected: Some(id(2)),
+        push: None,
+    };
+    assert_eq!(shop.change(stale).unwrap_err().code, Code::Stale);
+}
+
+#[test]
+fn a_push_does_not_replace_a_later_manual_deploy() {
+    let mut shop = Shop::tracking(Action::Deploy);
+    shop.push("main", 1);
+    shop.0.promote("hotfix", &[("web", web())]);
+    shop.complete(1);
+    shop.finish_rollout();
+    assert_eq!(shop.0.active(), "hotfix");
+    assert_eq!(shop.0.said("a newer build is active"), 1);
+}
+
+#[test]
+fn loading_replaces_the_previous_push_unless_it_was_activated() {
+    let mut shop = Shop::tracking(Action::Load);
+    for number in 1..=3 {
+        shop.push("main", number);
+        shop.complete(number);
+        if number == 2 {
+            shop.0.commit(Command::Activate {
+                environment: prod(),
+                reference: "c2".to_owned(),
+                now: true,
+            });
+        }
+        shop.finish_rollout();
+    }
+    let mut loaded: Vec<_> = shop
+        .0
+        .checked
+        .state
+        .loaded
+        .values()
+        .map(|l| &l.name)
+        .collect();
+    loaded.sort();
+    assert_eq!(loaded, ["aaaa111", "c2", "c3"]);
+}
+
+#[test]
+fn untracked_branches_are_bounded_and_not_deployed() {
+    let mut shop = Shop::tracking(Action::Deploy);
+    shop.push("main", 1);
+    for number in 2..=MAX_BRANCHES as u64 + 2 {
+        shop.push(&format!("topic/{number}"), number);
+    }
+    shop.complete(3);
+    assert_eq!(shop.0.active(), "aaaa111");
+    let kept = |name| shop.repository().tip(&branch(name)).is_some();
+    assert_eq!(
+        ["main", "topic/2", "topic/3"].map(kept),
+        [true, false, true]
+    );
+}
+
+#[test]
+fn a_webhook_during_a_fetch_causes_another_and_only_new_commits_are_built() {
+    let mut shop = Shop::tracking(Action::Build);
+    let request = || GitChange::RequestFetch(branch("main"));
+    assert_eq!(shop.change(request()).unwrap_err().code, Code::NotReady);
+    shop.change(GitChange::SetRemote(
+        Remote::parse("git@host:shop", "").ok(),
+    ))
+    .unwrap();
+    let [first, second] = [(); 2].map(|()| shop.change(request()).unwrap().index);
+    for (request, left) in [(first, Some(second)), (second, None)] {
+        shop.change(GitChange::Fetched {
+            branch: branch("main"),
+            request,
+            result: Ok(id(9)),
+        })
+        .unwrap();
+        assert_eq!(shop.main().fetch_request, left);
+    }
+    shop.push("main", 2);
+    let needed = [1, 2, 3, 9].map(|number| shop.main().needs(&id(number)));
+    assert_eq!(needed, [false, false, true, false]);
+}
+
+#[test]
+fn deleting_an_environment_or_app_removes_its_git_state() {
+    let mut shop = Shop::tracking(Action::Build);
+    shop.0.commit(Command::CreateEnvironment {
+        app: app("shop"),
+        name: "qa".to_owned(),
+        wishes: Wishes::default(),
+    });
+    let environment = environment("shop/qa");
+    shop.change(GitChange::Track(
+        environment.name.clone(),
+        branch("main"),
+        Action::Load,
+    ))
+    .unwrap();
+    shop.0.commit(Command::DestroyEnvironment { environment });
+    shop.0.commit(Command::Unload {
+        environment: prod(),
+        reference: "active".to_owned(),
+    });
+    shop.finish_rollout();
+    assert_eq!(shop.repository().trackers.len(), 1);
+    shop.0.commit(Command::DeleteApp { app: app("shop") });
+    assert_eq!(shop.repository(), Repository::default());
+}
+
+#[test]
+fn urls_and_branches_cannot_be_options_paths_or_commands() {
+    for url in [
+        "git@example.org:team/shop.git",
+        "ssh://git@[::1]:2222/~ada/shop",
+        "https://example.org/my%20shop",
+    ] {
+        assert!(Remote::parse(url, "").is_ok(), "{url}");
+    }
+    for url in [
+        "",
+        "/srv/shop",
+        "./a:b",
+        "file:///srv/shop",
+        "ext::id",
+        "-oX:shop",
+        "ssh://-oX/shop",
+        "git@-oX:shop",
+        "host:-x",
+        "host:a b",
+        "https://hush@host/shop",
+        "ssh://git:hush@host/shop",
+        "https://host/shop?token=hush",
+    ] {
+        assert!(!format!("{:?}", Remote::parse(url, "").expect_err(url)).contains("hush"));
+    }
+    let key = |text| Remote::parse("host:shop", text).map(|remote| remote.host_key.unwrap());
+    assert_eq!(
+        key("# note\r\nhost ssh-ed25519 AAAAC3 x\r\n").unwrap(),
+        "ssh-ed25519 AAAAC3"
+    );
+    assert!(key("SHA256:abc").is_err());
+    assert!(BranchName::parse("größe/v1.2").is_ok());
+    for name in [
+        "",
+        "-f",
+        "a..b",
+        "a:b",
+        "a/",
+        "a/*",
+        "a\x1b",
+        "a.lock",
+        &"a".repeat(201),
+    ] {
+        assert!(BranchName::parse(name).is_err(), "{name}");
+    }
+}

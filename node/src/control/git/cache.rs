@@ -1,0 +1,161 @@
+//! The history that this node has received for each app. It only makes the next push smaller.
+//!
+//! Branches are cluster state, so a cache has none: each of its refs is named after its commit.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::PathBuf,
+    sync::{Arc, Weak},
+};
+
+use anyhow::{Result, ensure};
+use fleet_model::{State, app::App, git::CommitId};
+use tokio::{
+    io::{AsyncRead, AsyncReadExt as _},
+    sync::{Mutex, OwnedMutexGuard},
+};
+
+use super::{
+    Context, PAUSE,
+    protocol::{FLUSH, Request, packet},
+    repo::Repo,
+};
+
+#[derive(Default)]
+pub(crate) struct Caches(Mutex<BTreeMap<PathBuf, Weak<Mutex<()>>>>);
+
+impl Caches {
+    async fn lock(&self, path: PathBuf) -> OwnedMutexGuard<()> {
+        let mut locks = self.0.lock().await;
+        locks.retain(|_, lock| lock.strong_count() > 0);
+        let lock = locks.get(&path).and_then(Weak::upgrade).unwrap_or_default();
+        locks.insert(path, Arc::downgrade(&lock));
+        drop(locks);
+        lock.lock_owned().await
+    }
+}
+
+/// Exclusive access to the cache of one app.
+pub(super) struct Cache {
+    pub(super) repo: Repo,
+    /// The commits that it had when it was opened, each with its history.
+    pub(super) commits: BTreeSet<CommitId>,
+    _lock: OwnedMutexGuard<()>,
+}
+
+impl Cache {
+    pub(super) async fn open(context: &Context, app: &App) -> Result<Self> {
+        let _lock = context.git.lock(path(context, app)).await;
+        let repo = Repo::open(path(context, app)).await?;
+        repo.set_dirty(true)?;
+        let refs = repo
+            .git(&["for-each-ref", "--format=%(objectname)"])
+            .await?;
+        repo.set_dirty(false)?;
+        let commits = refs.lines().filter_map(CommitId::parse).collect();
+        Ok(Self {
+            repo,
+            commits,
+            _lock,
+        })
+    }
+
+    /// Lets `git receive-pack` store and check the pack that follows a request.
+    pub(super) async fn receive(
+        &self,
+        request: &Request,
+        pack: impl AsyncRead + Unpin,
+    ) -> Result<()> {
+        let commits = request.commits();
+        if commits.is_empty() {
+            return Ok(());
+        }
+        let mut commands = String::new();
+        for id in &request.shallow {
+            commands += &packet(&format!("shallow {id}"));
+        }
+        for id in &commits {
+            let old = self
+                .commits
+                .get(id)
+                .map_or(CommitId::NONE, CommitId::as_str);
+            commands += &packet(&format!("{old} {id} refs/commits/{id}\0report-status"));
+        }
+        commands += FLUSH;
+        // A failure may be due to the cache: it may be damaged, or lack history behind a shallow push.
+        self.repo.set_dirty(true)?;
+        let arguments = ["receive-pack", "--stateless-rpc", "."];
+        let report = self
+            .repo
+            .git_with_input(&arguments, commands.as_bytes().chain(pack))
+            .await?;
+        ensure!(
+            report.matches("ok refs/commits/").count() == commits.len(),
+            "git could not store the push: it is incomplete or too large\n\
+             hint: push again; for a history above 1 GiB, push from a shallow clone"
+        );
+        Ok(self.repo.set_dirty(false)?)
+    }
+
+    /// Removes the history that only other commits than `keep` need.
+    pub(super) async fn prune(self, keep: BTreeSet<CommitId>) -> Result<()> {
+        self.repo.set_dirty(true)?;
+        let mut mode = "--auto";
+        for id in self.commits.difference(&keep) {
+            self.repo
+                .git(&["update-ref", "-d", &format!("refs/commits/{id}")])
+                .await?;
+            let unreachable = ["rev-list", "-1", id.as_str(), "--not", "--all"];
+            if !self.repo.git(&unreachable).await?.is_empty() {
+                mode = "--no-auto";
+            }
+        }
+        self.repo
+            .git(&["gc", "--quiet", "--prune=now", mode])
+            .await?;
+        Ok(self.repo.set_dirty(false)?)
+    }
+}
+
+fn root(context: &Context) -> PathBuf {
+    context.node.paths().git().join("cache")
+}
+
+/// An app that is created again under an old name gets another cache.
+fn path(context: &Context, app: &App) -> PathBuf {
+    root(context).join(format!("{}.{}", app.name, app.created.0))
+}
+
+/// Removes the caches of deleted apps.
+pub(super) async fn remove_unused(context: &Context) {
+    let unused = |state: &State, cache: &PathBuf| {
+        state.apps.values().all(|app| path(context, app) != *cache)
+    };
+    let mut states = context.state.clone();
+    loop {
+        let state = states.borrow_and_update().clone();
+        let entries = std::fs::read_dir(root(context))
+            .into_iter()
+            .flatten()
+            .flatten();
+        let caches: Vec<_> = entries.map(|entry| entry.path()).collect();
+        for cache in caches {
+            // The local state is incomplete while the log is replayed.
+            if unused(&state, &cache)
+                && super::read(context)
+                    .await
+                    .is_ok_and(|state| unused(&state, &cache))
+                && let Err(error) = tokio::fs::remove_dir_all(&cache).await
+            {
+                tracing::warn!(%error, path = %cache.display(), "cannot remove a Git cache");
+            }
+        }
+        let apps = { state }.apps;
+        while states.borrow_and_update().apps.ptr_eq(&apps) {
+            if states.changed().await.is_err() {
+                return;
+            }
+            tokio::time::sleep(PAUSE).await;
+        }
+    }
+}

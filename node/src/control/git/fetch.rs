@@ -1,0 +1,194 @@
+//! The leader fetches and builds the branches that webhooks have named. Requests stay in the state
+//! until they are done, so the next leader repeats an interrupted one.
+
+use std::{collections::BTreeSet, fs, path::PathBuf, sync::Arc, time::Duration};
+
+use anyhow::{Context as _, Result};
+use fleet_model::{
+    State,
+    command::GitChange,
+    git::{BranchName, CommitId, Remote},
+    ids::AppName,
+};
+use futures::{StreamExt as _, stream::FuturesUnordered};
+
+use super::{
+    Context, PAUSE, TRANSFER_TIMEOUT, build::Target, credentials::Credentials, propose, read,
+    repo::Repo,
+};
+
+const USER: &str = "webhook";
+const MAX_CONCURRENT: usize = 4;
+const RETRY_AFTER: Duration = Duration::from_secs(2);
+
+/// Runs in the repository. With the alias, the stored key does not depend on how the URL spells the host.
+const SSH: &str = "ssh -F /dev/null -i deploy-key -o IdentitiesOnly=yes -o BatchMode=yes \
+    -o UserKnownHostsFile=known-hosts -o GlobalKnownHostsFile=/dev/null -o HostKeyAlias=remote \
+    -o CheckHostIP=no -o UpdateHostKeys=no -o LogLevel=ERROR \
+    -o ConnectTimeout=20 -o ServerAliveInterval=20";
+
+pub(super) async fn run(context: &Arc<Context>) {
+    // Left by a process that was killed.
+    let _ = tokio::fs::remove_dir_all(root(context)).await;
+    let mut leadership = context.consensus.leadership();
+    while leadership.wait_for(|l| l.is_self).await.is_ok() {
+        tokio::select! {
+            _ = leadership.wait_for(|l| !l.is_self) => {}
+            () = lead(context) => return,
+        }
+    }
+}
+
+fn root(context: &Context) -> PathBuf {
+    context.node.paths().git().join("fetch")
+}
+
+async fn lead(context: &Arc<Context>) {
+    let mut states = context.state.clone();
+    let (mut fetches, mut busy) = (FuturesUnordered::new(), BTreeSet::new());
+    loop {
+        let requested = requested(&states.borrow_and_update());
+        for (request, app, branch) in requested {
+            if busy.len() < MAX_CONCURRENT && busy.insert((app.clone(), branch.clone())) {
+                fetches.push(
+                    Fetch {
+                        context,
+                        app,
+                        branch,
+                        request,
+                    }
+                    .run(),
+                );
+            }
+        }
+        let changed = async {
+            // Limits the scans of a busy cluster.
+            tokio::time::sleep(PAUSE).await;
+            states.changed().await
+        };
+        tokio::select! {
+            Some(done) = fetches.next() => { busy.remove(&done); }
+            changed = changed => if changed.is_err() { return },
+        }
+    }
+}
+
+/// Oldest first.
+fn requested(state: &State) -> BTreeSet<(u64, AppName, BranchName)> {
+    let mut requests = BTreeSet::new();
+    for (app, repository) in &state.repositories {
+        for (name, branch) in &repository.branches {
+            requests.extend(
+                branch
+                    .fetch_request
+                    .map(|index| (index, app.clone(), name.clone())),
+            );
+        }
+    }
+    requests
+}
+
+struct Fetch<'a> {
+    context: &'a Arc<Context>,
+    app: AppName,
+    branch: BranchName,
+    request: u64,
+}
+
+impl Fetch<'_> {
+    async fn run(self) -> (AppName, BranchName) {
+        let attempt = || async {
+            let result = tokio::time::timeout(TRANSFER_TIMEOUT, Box::pin(self.attempt())).await;
+            result.context("the fetch timed out")?
+        };
+        let mut result = attempt().await;
+        if result.is_err() {
+            tokio::time::sleep(RETRY_AFTER).await;
+            result = attempt().await;
+        }
+        let fetched = GitChange::Fetched {
+            branch: self.branch.clone(),
+            request: self.request,
+            result: result.map_err(|error| format!("{error:#}").replace('\n', "; ")),
+        };
+        if let Err(error) = propose(self.context, USER, &self.app, fetched).await {
+            tracing::warn!(%error, app = %self.app, "cannot record a fetch");
+        }
+        // Until the result is applied here, the request would be served again.
+        let _ = read(self.context).await;
+        (self.app, self.branch)
+    }
+
+    async fn attempt(&self) -> Result<CommitId> {
+        // Read first: if the branch moves during the fetch, the cluster refuses this older result.
+        let state = read(self.context).await?;
+        let app = state.apps.get(&self.app).context("the app was deleted")?;
+        let repo = self.download(&state).await?;
+        let commit = repo.commit("FETCH_HEAD").await?;
+        let id = commit.id.clone();
+        let branches = state.repository(&self.app).branches;
+        if branches
+            .get(&self.branch)
+            .is_some_and(|branch| branch.needs(&id))
+        {
+            let request = format!("fetch {}", self.request);
+            let target = Target::new(&state, app, self.branch.clone());
+            target
+                .build(self.context, &repo, commit, USER, &request)
+                .await?;
+        }
+        Ok(id)
+    }
+
+    /// Fetches the newest commit into a temporary repository.
+    async fn download(&self, state: &State) -> Result<Repo> {
+        let remote = state
+            .repository(&self.app)
+            .remote
+            .context("the repository was removed")?;
+        let repo = Repo::open(root(self.context).join(self.request.to_string())).await?;
+        repo.set_dirty(true)?;
+        let key = Credentials::of(self.context, state, &self.app)?.deploy_key();
+        fs::write(repo.path().join("deploy-key"), key.private_openssh())?;
+        let known_hosts = repo.path().join("known-hosts");
+        let mut checking = "accept-new";
+        if let Some(host_key) = &remote.host_key {
+            fs::write(&known_hosts, format!("remote {host_key}\n"))?;
+            checking = "yes";
+        }
+        let ssh = format!("{SSH} -o StrictHostKeyChecking={checking}");
+        repo.git(&["config", "core.sshCommand", &ssh]).await?;
+        let reference = format!("refs/heads/{}", self.branch);
+        let fetch = [
+            "fetch",
+            "--quiet",
+            "--depth=1",
+            "--no-tags",
+            "--",
+            &remote.url,
+            &reference,
+        ];
+        repo.git(&fetch).await.map_err(explain)?;
+        if remote.host_key.is_none() && known_hosts.exists() {
+            let seen = Remote::parse(&remote.url, &fs::read_to_string(known_hosts)?)?;
+            propose(self.context, USER, &self.app, GitChange::PinHostKey(seen)).await?;
+        }
+        Ok(repo)
+    }
+}
+
+/// The advice of `ssh` refers to files that the user does not have.
+fn explain(error: anyhow::Error) -> anyhow::Error {
+    let text = error.to_string();
+    if text.contains("Host key verification failed") {
+        anyhow::anyhow!(
+            "the server's host key is not the stored one; if the change is expected, run fleet config repo URL again"
+        )
+    } else if text.contains("Permission denied (") {
+        anyhow::anyhow!(
+            "the server refused the deploy key; add the output of fleet config publickey to the repository"
+        )
+    } else {
+        error
+    }
+}

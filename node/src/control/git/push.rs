@@ -1,0 +1,186 @@
+//! `git push` to any control node.
+
+use std::sync::Arc;
+
+use anyhow::{Context as _, Result, ensure};
+use fleet_model::{State, app::App, command::GitChange, git::BranchName, ssh::SshKey};
+
+use super::{
+    Context, TRANSFER_TIMEOUT,
+    build::{Accepted, Target},
+    cache::Cache,
+    progress, propose,
+    protocol::{Client, RefUpdate},
+    read,
+    repo::Repo,
+    request_id,
+};
+
+/// Serves `git-receive-pack PATH` for the SSH user `login`, and returns the exit status.
+pub(crate) async fn receive_pack(
+    context: &Arc<Context>,
+    key: &SshKey,
+    login: &str,
+    path: &str,
+    user: &str,
+    io: fleet_ssh::Stdio,
+) -> u32 {
+    let app = match path.trim_matches('/').trim_end_matches(".git") {
+        "" => login,
+        app => app,
+    };
+    let client = Client::new(io);
+    let mut session = Session {
+        context,
+        key,
+        user,
+        client,
+    };
+    match Box::pin(session.run(app)).await {
+        Ok(deployed) => u32::from(!deployed),
+        Err(error) => {
+            session.print_error(&error).await;
+            1
+        }
+    }
+}
+
+struct Session<'a> {
+    context: &'a Arc<Context>,
+    key: &'a SshKey,
+    user: &'a str,
+    client: Client,
+}
+
+/// `None` if there is nothing to build.
+type Updated = Result<Option<Accepted>>;
+
+impl Session<'_> {
+    /// A failed build rejects its ref. A failed deploy does not, and returns false.
+    async fn run(&mut self, app: &str) -> Result<bool> {
+        let app = self.find_app(app).await?;
+        let updates = tokio::time::timeout(TRANSFER_TIMEOUT, self.receive(&app)).await;
+        let (mut results, mut deployed) = (Vec::new(), true);
+        for (name, updated) in updates.context("the push timed out")?? {
+            let rejected = match updated {
+                Ok(None) => None,
+                Ok(Some(push)) => {
+                    if progress::builds(self.context, &push, &mut self.client).await {
+                        deployed &= progress::deploys(self.context, &push, &mut self.client).await;
+                        None
+                    } else {
+                        Some("build failed")
+                    }
+                }
+                Err(error) => {
+                    self.print_error(&error).await;
+                    Some("see the error above")
+                }
+            };
+            results.push((name, rejected));
+        }
+        self.client.report(&results).await?;
+        Ok(deployed)
+    }
+
+    async fn print_error(&mut self, error: &anyhow::Error) {
+        self.client.print(&format!("error: {error:#}")).await;
+    }
+
+    async fn find_app(&mut self, name: &str) -> Result<App> {
+        let state = read(self.context).await?;
+        let app = state.apps.values().find(|app| app.name.as_str() == name);
+        app.filter(|app| self.key.may_push(&app.name))
+            .cloned()
+            .with_context(|| {
+                format!(
+                    "app {name:?} does not exist, or key {} may not push to it\n\
+                 hint: git push ssh://APP@NODE:PORT/ BRANCH",
+                    self.key.name
+                )
+            })
+    }
+
+    /// The part of a push that holds the cache.
+    async fn receive(&mut self, app: &App) -> Result<Vec<(String, Updated)>> {
+        let cache = Cache::open(self.context, app).await?;
+        let repository = read(self.context).await?.repository(&app.name);
+        let request = self.client.negotiate(&repository, &cache.commits).await?;
+        cache.receive(&request, &mut self.client.io.stdin).await?;
+        let state = read(self.context).await?;
+        let mut updates = Vec::new();
+        for update in &request.updates {
+            let updated =
+                Box::pin(self.update(&state, app, &cache.repo, update, request.force)).await;
+            updates.push((update.name.clone(), updated));
+        }
+        let mut keep = request.commits();
+        for branch in repository.branches.values() {
+            keep.extend(branch.commits().map(|commit| commit.id.clone()));
+        }
+        tokio::spawn(async move {
+            if let Err(error) = cache.prune(keep).await {
+                tracing::warn!(%error, "cannot prune a Git cache");
+            }
+        });
+        Ok(updates)
+    }
+
+    async fn update(
+        &mut self,
+        state: &State,
+        app: &App,
+        repo: &Repo,
+        update: &RefUpdate,
+        force: bool,
+    ) -> Updated {
+        let name = update.name.strip_prefix("refs/heads/");
+        let branch = BranchName::parse(name.with_context(|| {
+            format!(
+                "{0} is not a branch\nhint: push '{0}^{{}}:refs/heads/BRANCH'",
+                update.name
+            )
+        })?)?;
+        let target = Target::new(state, app, branch.clone());
+        for environment in &target.environments {
+            ensure!(
+                self.key.allows(environment),
+                "branch {branch} is built for {environment}, to which key {} has no access",
+                self.key.name
+            );
+        }
+        let expected = target.expected.clone();
+        if update.new == expected {
+            return Ok(None);
+        }
+        let Some(new) = &update.new else {
+            let delete = GitChange::Update {
+                branch,
+                expected,
+                push: None,
+            };
+            propose(self.context, self.user, &app.name, delete).await?;
+            return Ok(None);
+        };
+        // Git checks for a fast-forward in the client, and does not send `--force` to the server.
+        // That check is void if the client was not shown the current tip.
+        if let Some(tip) = expected.filter(|tip| !force && update.old.as_ref() != Some(tip)) {
+            let is_ancestor = ["merge-base", "--is-ancestor", tip.as_str(), new.as_str()];
+            ensure!(
+                repo.git(&is_ancestor).await.is_ok(),
+                "branch {branch} is at {tip:.7}, which is not an ancestor of {new:.7}\n\
+                 hint: merge that commit, or overwrite it: git push --force -o force"
+            );
+        }
+        let commit = repo.commit(new.as_str()).await?;
+        ensure!(commit.id == *new, "{new} is not a commit");
+        self.client
+            .print(&format!("Building {new:.7} ({branch})"))
+            .await;
+        let id = request_id();
+        target
+            .build(self.context, repo, commit, self.user, &id.0)
+            .await
+            .map(Some)
+    }
+}

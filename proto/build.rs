@@ -5,11 +5,13 @@ use std::path::{Path, PathBuf};
 use prost::Message as _;
 
 /// What holds open keys and is printed without them (`src/silent.rs`).
-const WITH_KEYS: [&str; 8] = [
+const WITH_KEYS: &[&str] = &[
     ".fleet.v1.GetGitResponse",
     ".fleet.internal.WebhookRequest",
     ".fleet.v1.AddRegistryRequest",
     ".fleet.internal.ImageOrder",
+    ".fleet.internal.LogForwarder",
+    ".fleet.v1.LogCollector",
     ".fleet.internal.RegistryAccess",
     ".fleet.v1.AddCertificateRequest",
     ".fleet.internal.ServedCertificate",

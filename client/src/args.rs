@@ -26,7 +26,7 @@ pub use environment::{ChangeOptions, EnvironmentVerb, MaskVerb, OnOff, SetArgs, 
 pub use exec::{CopyArgs, ExecArgs, Forward, ProxyArgs};
 pub use git::{GitVerb, TrackArgs};
 pub use key::{KeyAdd, KeyVerb};
-pub use log::{LogVerb, ViewArgs};
+pub use log::{LogSettingsArgs, LogTime, LogVerb, LogsArgs, ViewArgs};
 pub use node::{LabelsVerb, NodeVerb, Role, TokenVerb};
 pub use overview::{TopArgs, WhyArgs};
 pub use registry::{RegistryAdd, RegistryVerb};
@@ -161,6 +161,8 @@ pub enum Noun {
     Ps(ProcessArgs),
     /// The history
     Events(EventArgs),
+    /// Print the output of frontends, jobs and builds
+    Logs(LogsArgs),
     /// Logs, in groups
     #[command(subcommand)]
     Log(LogVerb),

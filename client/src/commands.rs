@@ -61,6 +61,7 @@ pub(crate) async fn run(session: &mut Session, noun: Noun) -> Result<(), Failure
         Noun::Config(verb) => Box::pin(config::run(session, verb)).await,
         Noun::Ps(options) => Box::pin(processes::run(session, options)).await,
         Noun::Events(options) => Box::pin(events::run(session, options)).await,
+        Noun::Logs(options) => Box::pin(log::logs(session, options)).await,
         Noun::Log(verb) => Box::pin(log::run(session, verb)).await,
         Noun::Node(verb) => Box::pin(node::run(session, verb)).await,
         Noun::Cluster(verb) => Box::pin(cluster::run(session, verb)).await,

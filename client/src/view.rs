@@ -45,7 +45,7 @@ pub(crate) use environment::EnvironmentList;
 pub(crate) use event::EventView;
 pub(crate) use key::{HostKey, KeyList, KeyView};
 pub(crate) use local::{FoundedView, JoinedView, LocalView};
-pub(crate) use log::{LogLineView, LogList};
+pub(crate) use log::{LogLineView, LogList, LogSettingsView, OutputLine};
 pub(crate) use masking::Masking;
 pub(crate) use node::{NodeDescriptionView, NodeList};
 pub(crate) use overview::{ExplanationList, OverviewView};

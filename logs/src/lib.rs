@@ -6,6 +6,7 @@
 
 mod bucket;
 mod drops;
+pub mod forward;
 mod import;
 mod queue;
 mod reader;

@@ -30,6 +30,7 @@ pub fn violations(state: &State) -> Vec<String> {
     promotions_aim_within_bounds(state, &mut found);
     indexes_are_true(state, &mut found);
     memory_is_bounded(state, &mut found);
+    log_settings_are_valid(state, &mut found);
     build_steps_are_due(state, &mut found);
     timers_have_state(state, &mut found);
     crate::git::check(state, &mut found);
@@ -132,6 +133,13 @@ fn certificates_are_there(state: &State, found: &mut Vec<String>) {
             "there are {} certificates",
             state.certificates.len()
         ));
+    }
+}
+
+fn log_settings_are_valid(state: &State, found: &mut Vec<String>) {
+    for (key, environment) in &state.environments {
+        let violation = environment.settings.logs.violation();
+        found.extend(violation.map(|violation| format!("{key}: {violation}")));
     }
 }
 

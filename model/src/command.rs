@@ -20,6 +20,7 @@ mod git;
 mod history;
 mod job;
 mod load;
+mod logs;
 mod node;
 mod outcome;
 mod promotion;
@@ -50,6 +51,7 @@ pub use environment::Wishes;
 pub use frontend::{Action, Placement, Report, Step};
 pub use git::GitChange;
 pub use job::JobCommand;
+pub use logs::LogChange;
 pub use node::NodeChange;
 pub use outcome::{Class, Code, Detail, Outcome, Rejection};
 pub use registry::RegistryChange;
@@ -151,6 +153,7 @@ pub enum Command {
     RemoveRegistry {
         server: String,
     },
+    Logs(Box<LogChange>),
 
     // Apps, builds.
     CreateApp {

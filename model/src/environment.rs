@@ -10,6 +10,7 @@ use crate::{
     certificate::SELF_SIGNED,
     command::{Code, Rejection},
     ids::{AppName, BuildId, EnvironmentKey, EnvironmentName, ReleaseId, ServiceName},
+    logs::LogSettings,
     manifest::{Manifest, Resources},
     release::Variables,
     scaling::{Autoscaling, Past},
@@ -76,6 +77,7 @@ pub struct Settings {
     pub scale: OrdMap<ServiceName, Scaling>,
     /// How counts follow the load.
     pub autoscaling: Autoscaling,
+    pub logs: LogSettings,
 }
 
 /// What `scale` set for a service. An absent value leaves the manifest's or the environment's.
@@ -132,6 +134,7 @@ impl Settings {
             guard: DEFAULT_GUARD,
             scale: OrdMap::new(),
             autoscaling: Autoscaling::default(),
+            logs: LogSettings::default(),
         }
     }
 }

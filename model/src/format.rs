@@ -64,6 +64,7 @@ impl Command {
     pub fn format_level(&self) -> FormatLevel {
         match self {
             Self::RaiseFormatLevel { level, .. } => *level,
+            Self::Logs(_) => FormatLevel::V2,
             Self::SetRegistry(_) | Self::RemoveRegistry { .. } => FormatLevel::V2,
             Self::ChangeNode {
                 change: crate::command::NodeChange::Address(_),

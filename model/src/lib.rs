@@ -27,6 +27,7 @@ pub mod health;
 pub mod ids;
 pub mod image;
 pub mod job;
+pub mod logs;
 pub mod manifest;
 pub mod network;
 pub mod node;

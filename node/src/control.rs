@@ -26,6 +26,7 @@ mod forward;
 mod git;
 mod guard;
 mod guesses;
+mod logs;
 mod membership;
 mod metrics;
 mod monitor;
@@ -98,6 +99,7 @@ pub async fn run(node: &config::Node) -> anyhow::Result<()> {
         tokio::spawn(git::run(context.clone())),
         tokio::spawn(self_renewal::run(context.clone())),
         tokio::spawn(format::exclude_older_versions(context.clone())),
+        tokio::spawn(logs::run(context.clone())),
         tokio::spawn(copies::run(context.clone(), stopped.clone())),
         tokio::spawn(retention::run(context.clone(), stopped.clone())),
         tokio::spawn(backups::run(context.clone(), stopped.clone())),

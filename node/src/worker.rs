@@ -17,6 +17,7 @@ pub mod exec;
 mod hands;
 mod launch;
 mod ledger;
+mod log_forwarding;
 mod logs;
 mod machine;
 mod order;
@@ -128,6 +129,7 @@ pub async fn run<R: Runtime + Workshop>(
     let exec = exec::service::server(runtime.clone(), machine, supervisor.clone());
     let routes = Routes::default()
         .add_service(exec)
+        .add_service(log_forwarding::service(node, logs.clone()))
         .add_service(wire::node_logs_server::NodeLogsServer::new(logs.clone()));
 
     let session = Session {

@@ -76,7 +76,8 @@ pub enum EnvironmentVerb {
         #[arg(value_name = "ENV")]
         environment: String,
         release: String,
-        #[arg(long, hide = true)]
+        /// Also remove its lines from the logs
+        #[arg(long)]
         delete_logs: bool,
     },
     /// Reverse the rollout that is under way
@@ -128,6 +129,8 @@ pub enum EnvironmentVerb {
         #[command(flatten)]
         limits: LimitOptions,
     },
+    /// Show or change the retention and forwarding of logs
+    Logs(super::LogSettingsArgs),
     /// ON: answer 503 instead of the app
     Maintenance {
         #[arg(value_name = "ENV")]

@@ -1,7 +1,10 @@
 //! Verbs of logs.
 
-use clap::{Args, Subcommand};
-use jiff::{Timestamp, fmt::strtime};
+use std::time::Duration;
+
+use clap::{ArgGroup, Args, Subcommand};
+use fleet_proto::v1::Instant;
+use jiff::{Span, SpanRelativeTo, Timestamp, civil::DateTime, fmt::strtime, tz::Offset};
 
 #[derive(Debug, Subcommand)]
 pub enum LogVerb {
@@ -28,9 +31,117 @@ pub struct ViewArgs {
     /// Up to this moment
     #[arg(long, value_name = "YYYY-MM-DDTHH:MM:SS+ZZZZ", value_parser = moment, conflicts_with = "follow")]
     pub end_time: Option<Timestamp>,
-    /// Go on as they come
+    /// Keep printing new lines
     #[arg(short, long)]
     pub follow: bool,
+}
+
+#[derive(Debug, Args)]
+pub struct LogsArgs {
+    /// Only this service, frontend, job or log group
+    #[arg(value_name = "SERVICE|FRONTEND")]
+    pub target: Option<String>,
+    /// Only this service
+    #[arg(short, long, conflicts_with = "target")]
+    pub service: Option<String>,
+    /// Keep printing new lines
+    #[arg(short, long)]
+    pub follow: bool,
+    /// Start at this time: 10m, 2d or 2026-01-31T13:00:00Z
+    #[arg(long, value_name = "TIME", value_parser = log_time)]
+    pub since: Option<LogTime>,
+    /// Stop at this time
+    #[arg(long, value_name = "TIME", value_parser = log_time, conflicts_with = "follow")]
+    pub until: Option<LogTime>,
+    /// Start at the last N matching lines
+    #[arg(long, value_name = "N")]
+    pub tail: Option<u32>,
+    /// Only lines that match this regular expression
+    #[arg(long, value_name = "REGEX", allow_hyphen_values = true)]
+    pub grep: Option<String>,
+    /// Only lines that contain this text
+    #[arg(
+        long,
+        value_name = "TEXT",
+        allow_hyphen_values = true,
+        conflicts_with = "grep"
+    )]
+    pub filter: Option<String>,
+    /// Only this release
+    #[arg(long)]
+    pub release: Option<String>,
+    // Convox needs these two for what is the default here.
+    #[arg(long, hide = true, conflicts_with = "follow")]
+    pub no_follow: bool,
+    #[arg(long, hide = true)]
+    pub allow_previous: bool,
+}
+
+#[derive(Debug, Args)]
+#[command(group = ArgGroup::new("collector").multiple(true))]
+pub struct LogSettingsArgs {
+    #[arg(value_name = "ENV")]
+    pub environment: String,
+    /// Delete lines after this time, such as 12h or 7d
+    #[arg(long, value_name = "TIME", value_parser = duration)]
+    pub keep: Option<Duration>,
+    /// Limit the compressed size on each node, such as 500M or 1G
+    #[arg(long, value_parser = size)]
+    pub size: Option<u64>,
+    /// Forward to syslog: tcp://HOST[:PORT], tls://HOST[:PORT] or OFF
+    #[arg(long, value_name = "URL", group = "collector")]
+    pub syslog: Option<String>,
+    /// Forward to an OTLP/HTTP collector: its http or https URL, or OFF
+    #[arg(long, value_name = "URL", group = "collector")]
+    pub otlp: Option<String>,
+    /// Send this header to the OTLP collector; @FILE reads one header per line
+    #[arg(long, value_name = "NAME=VALUE", requires = "otlp")]
+    pub otlp_header: Vec<String>,
+    /// Verify the collector with these CA certificates (PEM)
+    #[arg(long, value_name = "FILE", requires = "collector")]
+    pub ca_file: Option<String>,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub enum LogTime {
+    Ago(Duration),
+    At(Timestamp),
+}
+
+impl LogTime {
+    pub(crate) fn instant(self, now_ms: u64) -> Instant {
+        let unix_ms = match self {
+            Self::Ago(span) => u128::from(now_ms)
+                .saturating_sub(span.as_millis())
+                .try_into(),
+            Self::At(time) => time.as_millisecond().try_into(),
+        };
+        Instant {
+            unix_ms: unix_ms.unwrap_or(0),
+        }
+    }
+}
+
+fn log_time(text: &str) -> Result<LogTime, &'static str> {
+    let utc = || {
+        Offset::UTC
+            .to_timestamp(text.parse::<DateTime>().ok()?)
+            .ok()
+    };
+    let absolute = moment(text).ok().or_else(utc).map(LogTime::At);
+    let time = absolute.or_else(|| duration(text).ok().map(LogTime::Ago));
+    time.ok_or("expected a time such as 10m, 2d or 2026-01-31T13:00:00Z")
+}
+
+fn duration(text: &str) -> Result<Duration, &'static str> {
+    text.parse::<Span>()
+        .and_then(|span| span.to_duration(SpanRelativeTo::days_are_24_hours()))
+        .and_then(Duration::try_from)
+        .map_err(|_| "expected a duration such as 12h or 7d")
+}
+
+fn size(text: &str) -> Result<u64, &'static str> {
+    super::whitelist::size(text).map_err(|_| "expected a size such as 500M or 1G")
 }
 
 /// The predecessor's form of a moment, or RFC 3339.

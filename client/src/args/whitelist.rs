@@ -72,7 +72,7 @@ impl std::str::FromStr for Rate {
 }
 
 /// In units of 1024, as nginx has them.
-fn size(text: &str) -> Result<u64, String> {
+pub(super) fn size(text: &str) -> Result<u64, String> {
     if text.eq_ignore_ascii_case("OFF") {
         return Ok(0);
     }

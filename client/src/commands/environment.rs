@@ -66,8 +66,9 @@ pub(super) async fn run(session: &mut Session, verb: EnvironmentVerb) -> Result<
         EnvironmentVerb::Unload {
             environment,
             release,
-            ..
-        } => unload(session, environment, release).await,
+            delete_logs,
+        } => unload(session, environment, release, delete_logs).await,
+        EnvironmentVerb::Logs(options) => super::log::settings(session, options).await,
         EnvironmentVerb::Cancel { environment } => cancel(session, environment).await,
         EnvironmentVerb::Autoscaling(verb) => autoscaling::run(session, verb).await,
         EnvironmentVerb::Recycling {
@@ -235,6 +236,7 @@ async fn unload(
     session: &mut Session,
     environment: String,
     release: String,
+    delete_logs: bool,
 ) -> Result<(), Failure> {
     let app = session.app().await?;
     let command = UnloadRequest {
@@ -248,6 +250,9 @@ async fn unload(
             EnvironmentsClient::new(c).unload(r).await
         })
         .await?;
+    if delete_logs {
+        super::log::delete_release(session, answer.receipt.clone().unwrap_or_default()).await;
+    }
     let message = |r: &Receipt| {
         format!(
             "Release {} is now being unloaded from environment {}",

@@ -1,15 +1,22 @@
 //! `log`: lines in groups, by environment and release.
 
+mod read;
+mod settings;
+
+use std::cell::Cell;
 use std::time::Duration;
 
 use fleet_proto::v1::logs_client::LogsClient;
-use fleet_proto::v1::{Instant, ListLogsRequest, LogLine, ViewLogRequest};
+use fleet_proto::v1::{Instant, ListLogsRequest, LogLine, ReadLogsRequest, ViewLogRequest};
 
-use crate::args::{LogVerb, ViewArgs};
+use crate::args::{LogTime, LogVerb, ViewArgs};
 use crate::failure::Failure;
-use crate::output::to_json;
+use crate::output::{to_json, to_json_line};
 use crate::session::Session;
-use crate::view::{LogLineView, LogList};
+use crate::view::{LogLineView, LogList, OutputLine};
+
+pub(super) use read::logs;
+pub(super) use settings::{delete_release, settings};
 
 /// What is shown without `--start-time` (surface.md A.3).
 const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
@@ -45,14 +52,21 @@ async fn list(
         page_size,
         page_token,
     };
+    let missing = Cell::new(Vec::new());
     let groups = session
         .pages(
             None,
             question,
             |c, r| async move { LogsClient::new(c).list_logs(r).await },
-            |page| (page.groups, page.next_page_token),
+            |page| {
+                missing.set(page.missing);
+                (page.groups, page.next_page_token)
+            },
         )
         .await?;
+    for source in missing.take() {
+        read::warn_missing(&mut session.console, &source);
+    }
     session
         .console
         .result(&LogList::new(&groups), LogList::text)
@@ -66,23 +80,28 @@ async fn view(session: &mut Session, options: ViewArgs) -> Result<(), Failure> {
         let usage = "fleet log view ENV RELEASE GROUP";
         return Err(Failure::usage("which environment?").hint(usage));
     }
-    let moment = |at: jiff::Timestamp| Instant {
-        unix_ms: u64::try_from(at.as_millisecond()).unwrap_or(0),
-    };
-    let yesterday = Instant {
-        unix_ms: session.surroundings.now_ms.saturating_sub(DAY_MS),
+    let now = session.surroundings.now_ms;
+    let moment = |at| LogTime::At(at).instant(now);
+    let end = options.end_time.map(moment);
+    let day_before = Instant {
+        unix_ms: end
+            .map_or(now, |end| end.unix_ms.min(now))
+            .saturating_sub(DAY_MS),
     };
     let mut question = ViewLogRequest {
         app: session.app().await?,
         environment,
         release: release.unwrap_or_default(),
         group: group.unwrap_or_default(),
-        start: Some(options.start_time.map_or(yesterday, moment)),
-        end: options.end_time.map(moment),
+        start: Some(options.start_time.map_or(day_before, moment)),
+        end,
         stale: session.globals.stale,
         page_size: 0,
         page_token: String::new(),
     };
+    if question.group != "autoscaling-logs" {
+        return view_output(session, question, options.follow).await;
+    }
     if options.follow {
         return follow(session, question).await;
     }
@@ -97,6 +116,35 @@ async fn view(session: &mut Session, options: ViewArgs) -> Result<(), Failure> {
     session.console.result(&views, |views| {
         views.iter().map(LogLineView::line).collect()
     })
+}
+
+async fn view_output(
+    session: &mut Session,
+    view: ViewLogRequest,
+    follow: bool,
+) -> Result<(), Failure> {
+    let request = ReadLogsRequest {
+        app: view.app,
+        environment: view.environment,
+        release: view.release,
+        group: view.group,
+        since: view.start,
+        until: view.end,
+        follow,
+        ..ReadLogsRequest::default()
+    };
+    if follow || !session.console.is_json() {
+        return read::print_lines(session, request).await;
+    }
+    // The array is streamed, because it may not fit into memory.
+    let mut separator = "[";
+    read::print(session, request, |line| {
+        std::mem::replace(&mut separator, ",").to_owned() + &to_json_line(&OutputLine::from(line))
+    })
+    .await?;
+    session
+        .console
+        .write(if separator == "[" { "[]\n" } else { "]\n" })
 }
 
 /// The environment of the line: its own word, or `-e`; both only if they say the same.

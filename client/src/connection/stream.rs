@@ -44,8 +44,10 @@ impl Connection {
         let mut alive = Instant::now();
         let mut pause = PAUSES.0;
         let mut tally = Tally::default();
+        let deadline =
+            |alive: Instant| end.map_or(alive + PATIENCE, |end| end.min(alive + PATIENCE));
         loop {
-            let until = end.map_or(alive + PATIENCE, |end| end.min(alive + PATIENCE));
+            let until = deadline(alive);
             match self.open_stream(until, question(state), &open).await {
                 Outcome::Refusal(failure) => return Err(*failure),
                 Outcome::Retry { why, .. } => tally.note(why, true),
@@ -80,7 +82,7 @@ impl Connection {
                 },
             }
             self.advance().await;
-            if Instant::now() + pause >= until {
+            if Instant::now() + pause >= deadline(alive) {
                 return Err(overdue(&tally));
             }
             tokio::time::sleep(pause).await;

@@ -173,7 +173,6 @@ fn documented_forms_of_later_versions_are_refused_as_such() {
         "notifications list",
         "config sql",
         "config sql list",
-        "logs",
         "builds export BABCDEFGHI",
         "run web -- ls -a",
         "services triggers",
@@ -278,6 +277,8 @@ fn other_nouns() {
         events -f                  => events -f
         log                        => log list
         log list prod active       => log list prod active
+        logs -s web --since 10m => logs -s web --since 10m
+        env prod logs --keep 7d => envs logs prod --keep 7d
         log view prod active autoscaling-logs -f => log view prod active autoscaling-logs -f
         log view --start-time 2026-01-01T00:00:00+0000 prod 8ef9d2f autoscaling-logs => log view --start-time 2026-01-01T00:00:00+0000 prod 8ef9d2f autoscaling-logs
         version                    => version

@@ -39,6 +39,7 @@ pub(super) const ENVIRONMENT_VERBS: &[Verb] = &[
          describe ENV ...",
     )
     .with(AUTOSCALING_VERBS),
+    Verb::now("logs", 1, Some(1), "env logs ENV [OPTIONS]"),
     Verb::now("cert", 2, Some(2), "env cert ENV CERT"),
     Verb::now("redirect", 2, Some(2), "env redirect ENV ON|OFF"),
     Verb::now("whitelist", 2, Some(2), "env whitelist ENV WHITELIST"),

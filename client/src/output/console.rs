@@ -19,6 +19,7 @@ pub(crate) struct Console {
     pub(crate) format: Format,
     pub(crate) input_is_terminal: bool,
     pub(crate) output_is_terminal: bool,
+    pub(crate) output_has_colour: bool,
     pub(crate) errors_are_terminal: bool,
     /// `--id`: the output holds one id and nothing else; what is told goes to the errors.
     pub(crate) id_only: bool,
@@ -37,6 +38,7 @@ impl Console {
             format,
             input_is_terminal: surroundings.input_is_terminal,
             output_is_terminal: surroundings.output_is_terminal,
+            output_has_colour: surroundings.output_is_terminal && !plain,
             errors_are_terminal: surroundings.errors_are_terminal,
             id_only: false,
             colour: surroundings.errors_are_terminal && !plain,

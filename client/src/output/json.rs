@@ -9,8 +9,17 @@ use super::escape::is_reordering;
 /// One document with a newline at its end. It may be printed to a terminal too, so characters
 /// that could act on one are written as JSON escapes; they only occur within strings.
 pub(crate) fn to_json<T: Serialize>(value: &T) -> String {
+    finish(serde_json::to_string_pretty(value))
+}
+
+/// Like [`to_json`], on one line.
+pub(crate) fn to_json_line<T: Serialize>(value: &T) -> String {
+    finish(serde_json::to_string(value))
+}
+
+fn finish(json: serde_json::Result<String>) -> String {
     // Views hold strings, numbers, lists and maps with string keys: none of these can fail.
-    let text = serde_json::to_string_pretty(value).unwrap_or_else(|_| "null".to_owned());
+    let text = json.unwrap_or_else(|_| "null".to_owned());
     let mut out = String::with_capacity(text.len() + 1);
     for c in text.chars() {
         if c != '\n' && (c.is_control() || is_reordering(c)) {

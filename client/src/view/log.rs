@@ -1,8 +1,14 @@
+mod output;
+mod settings;
+
 use fleet_proto::v1::{LogGroup, LogLine};
 use serde::Serialize;
 
 use super::left;
 use crate::output::{Columns, escape, rfc3339, stamp, to_the_second};
+
+pub(crate) use output::OutputLine;
+pub(crate) use settings::LogSettingsView;
 
 /// `log list`.
 #[derive(Debug, Serialize)]

@@ -120,6 +120,7 @@ fn said(second: u64, text: &str) -> LogLine {
         }),
         source: "autoscaling/web".to_owned(),
         text: text.to_owned(),
+        ..LogLine::default()
     }
 }
 

@@ -93,6 +93,9 @@ pub(crate) struct Script {
     pub(crate) views: Vec<fleet_proto::v1::ViewLogRequest>,
     /// The pages of a log after the first; then it is at its end.
     pub(crate) pages: VecDeque<Vec<fleet_proto::v1::LogLine>>,
+    pub(crate) log_reads: Vec<fleet_proto::v1::ReadLogsRequest>,
+    /// Each stream ends after one of these.
+    pub(crate) log_responses: VecDeque<fleet_proto::v1::ReadLogsResponse>,
     /// What was added.
     pub(crate) certificates: Vec<fleet_proto::v1::AddCertificateRequest>,
     /// How requests were limited.

@@ -13,6 +13,7 @@ mod failover;
 mod fake;
 mod gitignore;
 mod images;
+mod logs;
 mod packing;
 mod project;
 mod promotions;

@@ -37,6 +37,7 @@ mod ingress_killed;
 mod ingress_replaced;
 mod leader_killed;
 mod limits;
+mod logs;
 mod nodes_replaced;
 mod observed;
 mod overview;

@@ -65,6 +65,7 @@ impl State {
             Command::Certificate(change) => certificate::change(self, *change, actor),
             Command::Access(change) => access::change(self, *change, actor),
             Command::Key(change) => super::ssh::apply(self, change, actor),
+            Command::Logs(change) => super::logs::change(self, *change, actor),
             Command::SetRegistry(change) => registry::set(self, change, actor),
             Command::RemoveRegistry { server } => registry::remove(self, &server, actor),
             Command::CreateApp { name } => app::create(self, &name, actor),

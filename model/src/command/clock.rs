@@ -118,6 +118,11 @@ fn shift_schedules(state: &mut State, shift: Shift) {
     });
     shift.apply(state.tls.tickets.keys.iter_mut().map(|key| &mut key.made));
     shift.apply(state.backups.last.as_mut().map(|last| &mut last.at));
+    update(&mut state.environments, |environment| {
+        // A deletion must not hide lines that are written later.
+        let deleted = &mut environment.settings.logs.deleted_until;
+        update(deleted, |until| *until = shift.to.min(*until));
+    });
     update(&mut state.certificates, |certificate| {
         // The time of renewal is never before this.
         certificate.uploaded = certificate.uploaded.min(shift.to);

@@ -19,6 +19,7 @@ mod git;
 mod image;
 mod job;
 mod loaded;
+mod logs;
 mod manifest;
 mod names;
 mod node;

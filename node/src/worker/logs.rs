@@ -160,11 +160,7 @@ fn read_page(
     tail: Option<u32>,
 ) -> Result<wire::LogPage, Error> {
     let cursor = match (cursor, tail) {
-        (Some(cursor), _) => Cursor {
-            segment: cursor.segment,
-            offset: cursor.offset,
-            line: cursor.line,
-        },
+        (Some(cursor), _) => cursor_from_wire(cursor),
         (None, Some(lines)) => reader.tail(lines as usize, Instant::now() + TAIL_TIMEOUT)?,
         (None, None) => Cursor::default(),
     };
@@ -198,7 +194,15 @@ fn line_to_wire(line: &Line<'_>) -> wire::StoredLogLine {
     }
 }
 
-fn cursor_to_wire(cursor: Cursor) -> wire::LogCursor {
+pub(super) fn cursor_from_wire(cursor: wire::LogCursor) -> Cursor {
+    Cursor {
+        segment: cursor.segment,
+        offset: cursor.offset,
+        line: cursor.line,
+    }
+}
+
+pub(super) fn cursor_to_wire(cursor: Cursor) -> wire::LogCursor {
     wire::LogCursor {
         segment: cursor.segment,
         offset: cursor.offset,

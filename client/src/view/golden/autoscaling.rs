@@ -75,6 +75,7 @@ fn logs_have_groups_and_lines() {
         at: at("2015-06-09 01:55:25Z"),
         source: "autoscaling/web".to_owned(),
         text: "3 -> 4\x1b[2J".to_owned(),
+        ..LogLine::default()
     };
     assert_eq!(
         LogLineView::from(&line).line(),

@@ -1,13 +1,36 @@
 //! The logs of the fake node: pages as scripted, then the end or what refuses it.
 
 use fleet_proto::v1::*;
-use tonic::{Request, Response};
+use tonic::{Request, Response, Status};
 
 use super::Fake;
 use super::services::{Answer, seen};
 
 #[tonic::async_trait]
 impl logs_server::Logs for Fake {
+    type ReadLogsStream = tokio_stream::Once<Result<ReadLogsResponse, Status>>;
+
+    async fn read_logs(&self, request: Request<ReadLogsRequest>) -> Answer<Self::ReadLogsStream> {
+        let mut script = self.script.lock().unwrap();
+        script.log_reads.push(request.into_inner());
+        let response = script.log_responses.pop_front().unwrap();
+        Ok(Response::new(tokio_stream::once(Ok(response))))
+    }
+
+    async fn get_log_settings(
+        &self,
+        _: Request<GetLogSettingsRequest>,
+    ) -> Answer<GetLogSettingsResponse> {
+        Err(Status::unimplemented("not here"))
+    }
+
+    async fn set_log_settings(
+        &self,
+        _: Request<SetLogSettingsRequest>,
+    ) -> Answer<SetLogSettingsResponse> {
+        Err(Status::unimplemented("not here"))
+    }
+
     async fn list_logs(&self, request: Request<ListLogsRequest>) -> Answer<ListLogsResponse> {
         let asked = request.get_ref();
         let mut call = seen("list_logs", "", &asked.app, &asked.environment);
@@ -20,7 +43,7 @@ impl logs_server::Logs for Fake {
                 group: "autoscaling-logs".to_owned(),
                 ..Default::default()
             }],
-            next_page_token: String::new(),
+            ..Default::default()
         }))
     }
 

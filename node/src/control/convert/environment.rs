@@ -7,6 +7,7 @@ use fleet_model::{
     access::RequestLimits,
     environment::{Environment, Limits, Previous, Scaling, Settings},
     ids::{ReleaseId, ServiceName},
+    logs::LogSettings,
     time::Millis,
 };
 use fleet_proto::stored::{self, previous};
@@ -122,6 +123,7 @@ impl Stored for Settings {
             guard,
             scale,
             autoscaling,
+            logs,
         } = self;
         stored::Settings {
             whitelist: whitelist.clone(),
@@ -142,6 +144,8 @@ impl Stored for Settings {
                 .map(|(service, scaling)| (service.to_stored(), scaling.to_stored()))
                 .collect(),
             autoscaling: Some(autoscaling.to_stored()),
+            // Omitted by default, so that the state hash equals that of format level 1.
+            logs: (*logs != LogSettings::default()).then(|| logs.to_stored()),
         }
     }
 
@@ -162,6 +166,7 @@ impl Stored for Settings {
             requests,
             address_requests,
             body_bytes,
+            logs,
         } = wire;
         Ok(Self {
             whitelist,
@@ -189,6 +194,7 @@ impl Stored for Settings {
                 })
                 .collect::<Result<_, DecodeError>>()?,
             autoscaling: optional(autoscaling)?.unwrap_or_default(),
+            logs: optional(logs)?.unwrap_or_default(),
         })
     }
 }

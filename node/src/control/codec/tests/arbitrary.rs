@@ -7,6 +7,7 @@ mod certificates;
 mod git;
 mod images;
 mod jobs;
+mod logs;
 mod manifest;
 mod nodes;
 mod planned;
@@ -45,7 +46,7 @@ pub(super) fn command() -> impl Strategy<Value = Command> {
         2 => prop_oneof![builds::command(), jobs::command()].boxed(),
         2 => trust::command().boxed(),
         2 => certificates::command().boxed(),
-        2 => access::command().boxed(),
+        3 => prop_oneof![access::command(), logs::command()].boxed(),
         2 => promotion_command().boxed(),
         3 => planned::command().boxed(),
         2 => (node(), vec(report(), 0..3))

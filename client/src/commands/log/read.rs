@@ -1,0 +1,101 @@
+//! `fleet logs`, and the stream that `log view` shares with it.
+
+use fleet_proto::v1::apps_client::AppsClient;
+use fleet_proto::v1::logs_client::LogsClient;
+use fleet_proto::v1::{GetAppRequest, LogLine, ReadLogsRequest, ReadLogsResponse};
+
+use crate::args::LogsArgs;
+use crate::connection::Next;
+use crate::exit::Exit;
+use crate::failure::Failure;
+use crate::output::{Console, to_json_line};
+use crate::session::Session;
+use crate::view::OutputLine;
+
+pub(crate) async fn logs(session: &mut Session, options: LogsArgs) -> Result<(), Failure> {
+    let now = session.surroundings.now_ms;
+    let literal = options.filter.as_deref().map(regex::escape);
+    let request = ReadLogsRequest {
+        app: session.app().await?,
+        environment: session.environment(),
+        target: options.target.or(options.service).unwrap_or_default(),
+        release: options.release.unwrap_or_default(),
+        since: options.since.map(|time| time.instant(now)),
+        until: options.until.map(|time| time.instant(now)),
+        tail: options.tail,
+        grep: options.grep.or(literal).unwrap_or_default(),
+        follow: options.follow,
+        ..ReadLogsRequest::default()
+    };
+    print_lines(session, request).await
+}
+
+pub(super) async fn print_lines(
+    session: &mut Session,
+    request: ReadLogsRequest,
+) -> Result<(), Failure> {
+    let (json, colour) = (session.console.is_json(), session.console.output_has_colour);
+    print(session, request, |line| {
+        let line = OutputLine::from(line);
+        if json {
+            to_json_line(&line)
+        } else {
+            line.text(colour)
+        }
+    })
+    .await
+}
+
+/// Prints the lines as they arrive. A broken stream resumes on any node.
+pub(super) async fn print(
+    session: &mut Session,
+    mut request: ReadLogsRequest,
+    mut format: impl FnMut(&LogLine) -> String,
+) -> Result<(), Failure> {
+    if let Some((since, until)) = request.since.zip(request.until)
+        && since.unix_ms > until.unix_ms
+    {
+        return Err(Failure::usage("the start time is after the end time"));
+    }
+    request.stale = session.globals.stale;
+    // A stream retries for 30 s. This call reports an unreachable cluster at once.
+    let app = GetAppRequest {
+        app: request.app.clone(),
+        stale: request.stale,
+    };
+    session
+        .read(app, |c, r| async move { AppsClient::new(c).get(r).await })
+        .await?;
+
+    let connection = session.connection().await?;
+    let mut missing = Vec::new();
+    let open = |c, r| async move { LogsClient::new(c).read_logs(r).await };
+    let receive = |request: &mut ReadLogsRequest, response: ReadLogsResponse| {
+        let text: String = response.lines.iter().map(&mut format).collect();
+        session.console.write(&text)?;
+        // Without --follow the warning comes last, where it does not scroll away.
+        if request.follow || response.complete {
+            for source in response.missing.iter().filter(|s| !missing.contains(*s)) {
+                warn_missing(&mut session.console, source);
+            }
+            missing = response.missing;
+        }
+        request.resume_token = response.resume_token;
+        Ok(if response.complete {
+            Next::Stop(())
+        } else {
+            Next::More
+        })
+    };
+    let ended = connection
+        .follow(&mut request, Clone::clone, open, receive)
+        .await;
+    ended.map_err(|failure| match failure.exit {
+        Exit::TimedOut => failure.hint("to continue, repeat the command with --since"),
+        _ => failure,
+    })
+}
+
+pub(super) fn warn_missing(console: &mut Console, source: &str) {
+    console.remark(&format!("warning: logs are missing from {source}"));
+}

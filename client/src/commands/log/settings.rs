@@ -1,0 +1,102 @@
+//! `env logs`, and `env unload --delete-logs`.
+
+use std::{fs::File, io::Read as _, path::Path};
+
+use fleet_proto::v1::logs_client::LogsClient;
+use fleet_proto::v1::{GetLogSettingsRequest, LogCollector, Receipt, SetLogSettingsRequest};
+
+use crate::args::LogSettingsArgs;
+use crate::commands::receipt;
+use crate::connection::Connection;
+use crate::failure::Failure;
+use crate::session::Session;
+use crate::view::LogSettingsView;
+
+const MAX_FILE_BYTES: u64 = 16 << 10;
+
+pub(crate) async fn settings(
+    session: &mut Session,
+    options: LogSettingsArgs,
+) -> Result<(), Failure> {
+    let read = |file: &str| read_file(&session.surroundings.directory.join(file));
+    let ca_pem = options.ca_file.as_deref().map(read).transpose()?;
+    let mut headers = Vec::new();
+    for header in options.otlp_header {
+        match header.strip_prefix('@') {
+            Some(file) => headers.extend(read(file)?.lines().map(str::to_owned)),
+            None => headers.push(header),
+        }
+    }
+    headers.retain(|header| !header.trim().is_empty());
+    let collector = |url: String, headers| LogCollector {
+        url: if url.eq_ignore_ascii_case("OFF") {
+            String::new()
+        } else {
+            url
+        },
+        ca_pem: ca_pem.clone().unwrap_or_default(),
+        headers,
+    };
+    let mut request = SetLogSettingsRequest {
+        keep_seconds: options.keep.map(|keep| keep.as_secs()),
+        size_bytes: options.size,
+        syslog: options.syslog.map(|url| collector(url, Vec::new())),
+        otlp: options.otlp.map(|url| collector(url, headers)),
+        ..SetLogSettingsRequest::default()
+    };
+    if request == SetLogSettingsRequest::default() {
+        return show(session, options.environment).await;
+    }
+    (request.app, request.environment) = (session.app().await?, options.environment);
+    let receipt = set(session, request).await?;
+    let message = |r: &Receipt| format!("Changed the log settings of {}", r.environment);
+    receipt::tell(session, receipt, message).await
+}
+
+/// A failure is only a warning, because the unload has succeeded.
+pub(crate) async fn delete_release(session: &mut Session, unloaded: Receipt) {
+    let request = SetLogSettingsRequest {
+        app: unloaded.app,
+        environment: unloaded.environment,
+        delete_release: unloaded.release_id,
+        ..SetLogSettingsRequest::default()
+    };
+    if let Err(failure) = set(session, request).await {
+        let warning = format!("warning: the logs were not deleted: {}", failure.what);
+        session.console.remark(&warning);
+    }
+}
+
+async fn set(
+    session: &mut Session,
+    mut request: SetLogSettingsRequest,
+) -> Result<Option<Receipt>, Failure> {
+    request.request_id = Connection::request_id();
+    let send = |c, r| async move { LogsClient::new(c).set_log_settings(r).await };
+    Ok(session.write(request, send).await?.receipt)
+}
+
+async fn show(session: &mut Session, environment: String) -> Result<(), Failure> {
+    let request = GetLogSettingsRequest {
+        app: session.app().await?,
+        environment,
+        stale: session.globals.stale,
+    };
+    let send = |c, r| async move { LogsClient::new(c).get_log_settings(r).await };
+    let view = LogSettingsView::from(session.read(request, send).await?);
+    session.console.result(&view, LogSettingsView::text)
+}
+
+fn read_file(path: &Path) -> Result<String, Failure> {
+    let mut text = String::new();
+    File::open(path)
+        .and_then(|file| file.take(MAX_FILE_BYTES + 1).read_to_string(&mut text))
+        .map_err(|error| Failure::unreadable(path, &error))?;
+    if text.is_empty() || text.len() as u64 > MAX_FILE_BYTES {
+        return Err(Failure::invalid(format!(
+            "{} is empty or larger than 16 KiB",
+            path.display()
+        )));
+    }
+    Ok(text.trim_start_matches('\u{feff}').to_owned())
+}

@@ -1,0 +1,82 @@
+//! One line of a frontend, job or build.
+
+use std::sync::LazyLock;
+
+use fleet_proto::v1::{LogLine, LogStream};
+use regex::Regex;
+use serde::Serialize;
+
+use crate::output::{escape, rfc3339};
+
+static COLOUR_CODES: LazyLock<Regex> =
+    LazyLock::new(|| Regex::new("\x1b\\[[0-9;:]*m").expect("the pattern is valid"));
+
+#[derive(Debug, Serialize)]
+pub(crate) struct OutputLine<'a> {
+    at: String,
+    source: &'a str,
+    service: &'a str,
+    frontend: &'a str,
+    step: &'a str,
+    group: &'a str,
+    release: &'a str,
+    release_id: &'a str,
+    node: &'a str,
+    stream: &'static str,
+    text: &'a str,
+}
+
+impl<'a> From<&'a LogLine> for OutputLine<'a> {
+    fn from(line: &'a LogLine) -> Self {
+        Self {
+            at: rfc3339(line.at.as_ref()).unwrap_or_default(),
+            source: &line.source,
+            service: &line.service,
+            frontend: &line.frontend,
+            step: &line.step,
+            group: &line.group,
+            release: &line.release,
+            release_id: &line.release_id,
+            node: &line.node,
+            stream: match line.stream() {
+                LogStream::Stdout | LogStream::Unspecified => "stdout",
+                LogStream::Stderr => "stderr",
+                LogStream::Fleet => "fleet",
+            },
+            text: &line.text,
+        }
+    }
+}
+
+impl OutputLine<'_> {
+    /// `web web-12 2019-01-01T00:00:49.120Z [stderr] text`.
+    pub(crate) fn text(&self, colour: bool) -> String {
+        let paint = |code: u32, text: String| match colour {
+            true => format!("\x1b[{code}m{text}\x1b[0m"),
+            false => text,
+        };
+        let service = if self.service.is_empty() {
+            self.group
+        } else {
+            self.service
+        };
+        // Green to cyan; consecutive frontends differ.
+        let code = 32 + self.frontend.bytes().map(u32::from).sum::<u32>() % 5;
+        let label = paint(code, escape(&format!("{service} {}", self.frontend)));
+        let mut line = format!("{label} {} ", self.at);
+        for (tag, usual, code) in [
+            (self.group, service, 2),
+            (self.step, "", 2),
+            (self.stream, "stdout", 31),
+        ] {
+            if tag != usual {
+                line += &paint(code, format!("[{}]", escape(tag)));
+                line.push(' ');
+            }
+        }
+        // Stack traces are indented with tabs, and escaped colour codes would only be noise.
+        let text = COLOUR_CODES.replace_all(self.text.trim_end_matches('\r'), "");
+        let parts: Vec<_> = text.split('\t').map(escape).collect();
+        line + &parts.join("\t") + "\n"
+    }
+}

@@ -1,0 +1,82 @@
+//! Log settings of an environment (docs/logs.md).
+
+use std::{ops::RangeInclusive, sync::Arc};
+
+use imbl::OrdMap;
+
+use crate::{Time, ids::ReleaseId, time::Millis};
+
+const DAY: u64 = 86_400;
+
+const KEEP: RangeInclusive<Millis> = Millis::seconds(60)..=Millis::seconds(3_650 * DAY);
+const SIZE: RangeInclusive<u64> = 1 << 20..=64 << 30;
+
+/// Limit on the URL, certificates and headers of a collector together.
+const MAX_COLLECTOR_BYTES: usize = 16 * 1024;
+
+pub const MAX_DELETED_RELEASES: usize = 200;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LogSettings {
+    pub keep: Millis,
+    /// Bytes on each node, after compression.
+    pub size: u64,
+    pub syslog: Option<Collector>,
+    pub otlp: Option<Collector>,
+    /// The time before which the lines of a release count as deleted.
+    pub deleted_until: OrdMap<ReleaseId, Time>,
+}
+
+/// A server that receives a copy of the logs.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Collector {
+    /// Contains no credentials.
+    pub url: Arc<str>,
+    /// Empty: the system's CA certificates.
+    pub ca_pem: Arc<str>,
+    /// Encrypted with the cluster key; empty without headers.
+    pub sealed_headers: Arc<[u8]>,
+    /// When forwarding was turned on; set by `apply`. It identifies the workers' cursors, so a
+    /// clock step does not change it.
+    pub since: Time,
+}
+
+impl Default for LogSettings {
+    fn default() -> Self {
+        Self {
+            keep: Millis::seconds(7 * DAY),
+            size: 1 << 30,
+            syslog: None,
+            otlp: None,
+            deleted_until: OrdMap::new(),
+        }
+    }
+}
+
+impl LogSettings {
+    /// Each collector with the name of its protocol.
+    pub fn collectors(&self) -> impl Iterator<Item = (&'static str, &Collector)> {
+        [("syslog", &self.syslog), ("otlp", &self.otlp)]
+            .into_iter()
+            .filter_map(|(protocol, collector)| Some((protocol, collector.as_ref()?)))
+    }
+
+    /// The first limit that these settings exceed.
+    pub(crate) fn violation(&self) -> Option<&'static str> {
+        let bytes = |c: &Collector| c.url.len() + c.ca_pem.len() + c.sealed_headers.len();
+        if !KEEP.contains(&self.keep) {
+            Some("the time to keep logs must be between 1m and 3650d")
+        } else if !SIZE.contains(&self.size) {
+            Some("the size of the logs must be between 1M and 64G")
+        } else if self
+            .collectors()
+            .any(|(_, c)| bytes(c) > MAX_COLLECTOR_BYTES)
+        {
+            Some("the URL, CA certificates and headers of a collector must not exceed 16 KiB")
+        } else if self.deleted_until.len() > MAX_DELETED_RELEASES {
+            Some("too many releases have deleted logs")
+        } else {
+            None
+        }
+    }
+}

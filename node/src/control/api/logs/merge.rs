@@ -1,0 +1,216 @@
+//! Orders the lines of several sources by time. The lines of one source always keep their order.
+
+use std::collections::VecDeque;
+
+use fleet_proto::internal::{LogCursor, LogPage, StoredLogLine};
+
+/// A node whose clock is ahead would otherwise wait as long as any other node writes.
+const MAX_ROUNDS_WAITED: u32 = 5;
+
+/// The lines of one source that were fetched but not sent yet.
+#[derive(Default)]
+pub(super) struct Queue {
+    page: VecDeque<StoredLogLine>,
+    page_end: Option<LogCursor>,
+    rounds_waited: u32,
+    /// Everything before it was sent or did not match.
+    pub(super) cursor: Option<LogCursor>,
+    /// Nothing more is fetched in this round.
+    pub(super) at_end: bool,
+}
+
+impl Queue {
+    pub(super) fn start_round(&mut self) {
+        self.at_end = false;
+        self.rounds_waited = self.rounds_waited.saturating_add(1);
+    }
+
+    pub(super) fn needs_page(&self) -> bool {
+        self.page.is_empty() && !self.at_end
+    }
+
+    pub(super) fn fill(&mut self, page: LogPage) {
+        (self.page, self.page_end, self.at_end) = (page.lines.into(), page.cursor, page.at_end);
+        self.rounds_waited = 0;
+        if self.page.is_empty() {
+            self.cursor = page.cursor;
+        }
+    }
+
+    pub(super) fn pop(&mut self) -> Option<StoredLogLine> {
+        let line = self.page.pop_front()?;
+        self.cursor = if self.page.is_empty() {
+            self.page_end
+        } else {
+            line.cursor
+        };
+        Some(line)
+    }
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Step {
+    /// The queue with this index has the next line.
+    Pop(usize),
+    Fetch,
+    EndOfRound,
+}
+
+/// With `follow`, the last page of a source waits for the next round, because another source may
+/// have written an earlier line since it was asked.
+pub(super) fn next<'a>(queues: impl Iterator<Item = &'a Queue> + Clone, follow: bool) -> Step {
+    if queues.clone().any(Queue::needs_page) {
+        return Step::Fetch;
+    }
+    let heads = queues.enumerate().filter_map(|(index, queue)| {
+        let can_wait = queue.rounds_waited < MAX_ROUNDS_WAITED;
+        Some((
+            can_wait,
+            queue.page.front()?.time_us,
+            index,
+            follow && queue.at_end,
+        ))
+    });
+    match heads.min() {
+        Some((_, _, index, false)) => Step::Pop(index),
+        _ => Step::EndOfRound,
+    }
+}
+
+/// The end of one source, without the text.
+#[derive(Default)]
+pub(super) struct Tail {
+    /// The time of each line and the position after it.
+    lines: VecDeque<(u64, Option<LogCursor>)>,
+    pub(super) start: Option<LogCursor>,
+}
+
+impl Tail {
+    /// Keeps one line more than `count`, because its cursor is where the next line starts.
+    pub(super) fn add(&mut self, queue: &mut Queue, count: u32) {
+        while let Some(line) = queue.pop() {
+            if self.lines.len() > count as usize {
+                self.lines.pop_front();
+            }
+            self.lines.push_back((line.time_us, line.cursor));
+        }
+        self.start = queue.cursor;
+    }
+}
+
+/// Moves the starts back over the last `count` lines of all sources together.
+pub(super) fn rewind(tails: &mut [Tail], count: u32) {
+    for _ in 0..count {
+        let remaining = tails.iter_mut().filter(|tail| !tail.lines.is_empty());
+        let Some(latest) = remaining.max_by_key(|tail| tail.lines.back().map(|line| line.0)) else {
+            return;
+        };
+        latest.lines.pop_back();
+        latest.start = latest.lines.back().and_then(|line| line.1);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::{collection::vec, prelude::*};
+
+    use super::*;
+
+    /// Fetches up to three lines of a log that has these times.
+    fn fetch(queue: &mut Queue, times: &[u64]) {
+        let cursor = |line: usize| {
+            Some(LogCursor {
+                line: line as u32,
+                ..LogCursor::default()
+            })
+        };
+        let start = queue.cursor.map_or(0, |cursor| cursor.line as usize);
+        let end = times.len().min(start + 3);
+        let lines = (start..end).map(|index| StoredLogLine {
+            time_us: times[index],
+            cursor: cursor(index + 1),
+            ..StoredLogLine::default()
+        });
+        queue.fill(LogPage {
+            lines: lines.collect(),
+            cursor: cursor(end),
+            at_end: end == times.len(),
+            ..LogPage::default()
+        });
+    }
+
+    /// The time and source of at most `limit` lines.
+    fn round(
+        queues: &mut [Queue],
+        logs: &[Vec<u64>],
+        follow: bool,
+        limit: usize,
+    ) -> Vec<(u64, usize)> {
+        queues.iter_mut().for_each(Queue::start_round);
+        let mut lines = Vec::new();
+        while lines.len() < limit {
+            match next(queues.iter(), follow) {
+                Step::Pop(index) => lines.push((queues[index].pop().unwrap().time_us, index)),
+                Step::Fetch => {
+                    let index = queues.iter().position(Queue::needs_page).unwrap();
+                    fetch(&mut queues[index], &logs[index]);
+                }
+                Step::EndOfRound => break,
+            }
+        }
+        lines
+    }
+
+    fn at(cursor: Option<LogCursor>) -> Queue {
+        Queue {
+            cursor,
+            ..Queue::default()
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn a_tail_is_the_end_of_the_sorted_lines_even_if_it_is_resumed(
+            mut logs in vec(vec(0..20_u64, 0..12), 0..5),
+            count in 0..50_u32,
+            interrupted in 0..20_usize,
+        ) {
+            let (mut all, mut tails) = (Vec::new(), Vec::new());
+            for (index, log) in logs.iter_mut().enumerate() {
+                log.sort_unstable();
+                all.extend(log.iter().map(|time| (*time, index)));
+                let (mut queue, mut tail) = (at(None), Tail::default());
+                while queue.needs_page() {
+                    fetch(&mut queue, log);
+                    tail.add(&mut queue, count);
+                }
+                tails.push(tail);
+            }
+            all.sort_unstable();
+            rewind(&mut tails, count);
+            let mut queues: Vec<_> = tails.iter().map(|tail| at(tail.start)).collect();
+            let mut lines = round(&mut queues, &logs, false, interrupted);
+            let mut resumed: Vec<_> = queues.iter().map(|queue| at(queue.cursor)).collect();
+            lines.extend(round(&mut resumed, &logs, false, usize::MAX));
+            prop_assert_eq!(&lines[..], &all[all.len().saturating_sub(count as usize)..]);
+        }
+    }
+
+    #[test]
+    fn following_waits_for_an_earlier_line_of_another_source() {
+        let mut queues = [at(None), at(None)];
+        let mut lines = round(&mut queues, &[vec![5], vec![]], true, 9);
+        for _ in 0..2 {
+            lines.extend(round(&mut queues, &[vec![5], vec![4]], true, 9));
+        }
+        assert_eq!(lines, [(4, 1), (5, 0)]);
+    }
+
+    #[test]
+    fn a_clock_that_is_ahead_does_not_hide_a_node() {
+        let mut queues = [at(None), at(None)];
+        let mut lines =
+            (1..10).flat_map(|now| round(&mut queues, &[vec![999], (0..now).collect()], true, 9));
+        assert!(lines.any(|line| line == (999, 0)));
+    }
+}

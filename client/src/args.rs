@@ -13,6 +13,7 @@ mod node;
 mod overview;
 mod registry;
 mod release;
+mod run;
 mod service;
 mod timer;
 mod whitelist;
@@ -34,6 +35,7 @@ pub use release::{
     BuildArgs, BuildVerb, CreateFrom, DeployArgs, ImageOptions, PromoteOptions, ReleaseCreate,
     ReleaseVerb, ReleasesVerb,
 };
+pub use run::RunArgs;
 pub use service::{ProcessArgs, ProcessVerb, ScaleArgs, ServiceVerb};
 pub use timer::TimerVerb;
 pub use whitelist::{LimitOptions, Rate, WhitelistVerb};
@@ -159,6 +161,13 @@ pub enum Noun {
     Proxy(ProxyArgs),
     /// Processes: frontends and jobs
     Ps(ProcessArgs),
+    /// Run a one-off command as a job, with the code and variables of a service
+    Run(RunArgs),
+    /// Connect to a running job
+    Attach {
+        /// Its ID in fleet ps
+        job: String,
+    },
     /// The history
     Events(EventArgs),
     /// Print the output of frontends, jobs and builds

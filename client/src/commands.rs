@@ -21,6 +21,7 @@ mod receipt;
 mod registries;
 mod release;
 mod releases;
+mod run;
 mod services;
 mod source;
 mod timers;
@@ -59,6 +60,8 @@ pub(crate) async fn run(session: &mut Session, noun: Noun) -> Result<(), Failure
         Noun::Cert(verb) => Box::pin(certificate::run(session, verb)).await,
         Noun::Whitelist(verb) => Box::pin(whitelist::run(session, verb)).await,
         Noun::Config(verb) => Box::pin(config::run(session, verb)).await,
+        Noun::Run(options) => Box::pin(run::run(session, options)).await,
+        Noun::Attach { job } => Box::pin(run::attach(session, &job)).await,
         Noun::Ps(options) => Box::pin(processes::run(session, options)).await,
         Noun::Events(options) => Box::pin(events::run(session, options)).await,
         Noun::Logs(options) => Box::pin(log::logs(session, options)).await,

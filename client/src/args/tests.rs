@@ -61,6 +61,8 @@ fn canonical_words_parse() {
         "config default-env",
         "events -f",
         "ps --release 8ef9d2f -s web",
+        "ps info web-3 -a shop",
+        "run --entrypoint web --node-labels a=b,c=d ls -l --cpu-limit 5 --detach",
         "build -d -x . --id",
         "build src -m convox.yml",
         "deploy --force --no-wait",
@@ -169,7 +171,7 @@ fn grammar_knows_every_option_with_a_value() {
     fn visit(command: &clap::Command, unknown: &mut Vec<String>) {
         for arg in command
             .get_opts()
-            .filter(|arg| arg.get_action().takes_values())
+            .filter(|arg| arg.get_action().takes_values() && !arg.is_require_equals_set())
         {
             let globals = ["app", "rack", "env", "output", "timeout"];
             let long = arg.get_long().unwrap();

@@ -174,7 +174,6 @@ fn documented_forms_of_later_versions_are_refused_as_such() {
         "config sql",
         "config sql list",
         "builds export BABCDEFGHI",
-        "run web -- ls -a",
         "services triggers",
         "resources",
         "certs",
@@ -252,6 +251,7 @@ fn other_nouns() {
         services                   => services list
         services restart web       => services restart web
         ps -s web                  => ps -s web
+        run web ls -l --detach     => run web --detach -- ls -l
         ps stop web-3 -w           => --wait ps stop web-3
         cert                       => cert list
         cert add shop              => cert add shop

@@ -5,6 +5,7 @@ mod crashes;
 mod examples;
 mod full_disk;
 mod gate;
+mod jobs;
 mod lifecycle;
 mod prebuilt;
 mod resources;

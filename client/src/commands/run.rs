@@ -1,0 +1,183 @@
+//! `run` and `attach`.
+
+use std::time::Duration;
+
+use fleet_proto::v1::processes_client::ProcessesClient;
+use fleet_proto::v1::run_process_request::NodeSelector;
+use fleet_proto::v1::{Process, ProcessStatus, RunProcessRequest};
+use futures::StreamExt as _;
+use rustix::process::Signal;
+
+use super::exec::{self, signals};
+use super::processes::{self, has_ended, wait};
+use crate::args::RunArgs;
+use crate::connection::Connection;
+use crate::exit::Exit;
+use crate::failure::Failure;
+use crate::session::Session;
+use crate::view::ProcessView;
+
+/// Ends a shell that was left open.
+const ATTACHED_TIMEOUT: Duration = Duration::from_secs(3600);
+
+/// How long to wait after a session for the cluster to record why the job has ended.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
+
+pub(super) async fn run(session: &mut Session, options: RunArgs) -> Result<(), Failure> {
+    let detach = options.detach;
+    let job = create(session, options).await?;
+    if detach {
+        return detached(session, job).await;
+    }
+    // Otherwise the job could start long after its user has given up.
+    let mut signals = signals::catch(&[Signal::INT, Signal::TERM])?;
+    explain_delay(session, &job);
+    tokio::select! {
+        started = wait(session, &job.app, &job.id, has_started) => connect(session, started?).await,
+        Some(signal) = signals.next() => {
+            processes::request_stop(session, &job.app, &job.id).await?;
+            Err(signals::ended_by(signal))
+        }
+    }
+}
+
+pub(super) async fn attach(session: &mut Session, id: &str) -> Result<(), Failure> {
+    let app = session.app().await?;
+    let process = processes::get(session, &app, id).await?;
+    if process.job.is_none() {
+        let what = format!("{id} is a frontend, not a job");
+        let hint = format!("use: fleet exec {id}, or fleet logs {id} -f");
+        return Err(Failure::new(Exit::Refused, "UNSUPPORTED", what).hint(hint));
+    }
+    explain_delay(session, &process);
+    let job = wait(session, &app, id, has_started).await?;
+    connect(session, job).await
+}
+
+async fn create(session: &mut Session, options: RunArgs) -> Result<Process, Failure> {
+    let default = (!options.detach).then_some(ATTACHED_TIMEOUT);
+    let timeout = session.globals.timeout.or(default);
+    // The time limit of the job says little about how long a request may take.
+    let (shortest, longest) = (Duration::from_secs(10), Duration::from_secs(30));
+    session.globals.timeout = session
+        .globals
+        .timeout
+        .map(|time| time.clamp(shortest, longest));
+    let terminal = exec::terminal(session).filter(|_| !options.detach);
+    let term = session.surroundings.variable("TERM").unwrap_or("xterm");
+    let bytes = |mib| u64::from(mib) << 20;
+    let request = RunProcessRequest {
+        request_id: Connection::request_id(),
+        terminal,
+        terminal_type: terminal.map_or("", |_| term).to_owned(),
+        app: session.app().await?,
+        environment: session.environment(),
+        service: options.service,
+        release: options.release.unwrap_or_default(),
+        argv: exec::argv(options.command),
+        detach: options.detach,
+        timeout_ms: timeout.map(|time| time.as_millis() as u64),
+        skip_entrypoint: options.entrypoint == Some(false),
+        cpu_millicores: options.cpu,
+        memory_bytes: options.memory.map(bytes),
+        cpu_limit_millicores: options.cpu_limit,
+        memory_limit_bytes: options.memory_limit.map(bytes),
+        node_selector: options.node_labels.map(|labels| NodeSelector { labels }),
+    };
+    let send = |c, r| async move { ProcessesClient::new(c).run(r).await };
+    let response = session.write(request, send).await?;
+    Ok(response.process.unwrap_or_default())
+}
+
+fn explain_delay(session: &mut Session, job: &Process) {
+    if job.status() == ProcessStatus::Pending && !job.reason.is_empty() {
+        session.console.remark(&format!("Waiting: {}", job.reason));
+    }
+}
+
+async fn detached(session: &mut Session, mut job: Process) -> Result<(), Failure> {
+    session
+        .console
+        .line(&format!("Running detached process... OK, {}", job.id))?;
+    explain_delay(session, &job);
+    if !session.globals.wait {
+        return session.console.document(&ProcessView::from(&job));
+    }
+    job = wait(session, &job.app, &job.id, has_ended).await?;
+    session.console.document(&ProcessView::from(&job))?;
+    outcome(&job, exit_status(&job))
+}
+
+async fn connect(session: &mut Session, job: Process) -> Result<(), Failure> {
+    if has_ended(job.status()) {
+        return missed(session, &job);
+    }
+    let Process { app, id, .. } = &job;
+    let hint = format!("connect again: fleet attach {id} -a {app}");
+    let code = match exec::attach(session, app, &job.environment, id).await {
+        Ok(()) => 0,
+        Err(failure) => match failure.exit {
+            Exit::Command(code) => code,
+            Exit::NotFound => {
+                let job = wait(session, app, id, has_ended).await?;
+                return missed(session, &job);
+            }
+            _ => return Err(failure.hint(hint)),
+        },
+    };
+    // The session has only the exit status. The cluster knows about timeouts and memory limits.
+    let is_ending = |status| has_ended(status) || status == ProcessStatus::Stopping;
+    if let Ok(Ok(job)) =
+        tokio::time::timeout(REPORT_TIMEOUT, wait(session, app, id, is_ending)).await
+    {
+        return outcome(&job, code);
+    }
+    let job = processes::get(session, app, id).await.unwrap_or_default();
+    // The client also ends with the code of a signal when it detaches.
+    if code > 128 && !is_ending(job.status()) {
+        session
+            .console
+            .remark(&format!("{id} may still be running; {hint}"));
+    }
+    outcome(&job, code)
+}
+
+/// The job has ended without a session.
+fn missed(session: &mut Session, job: &Process) -> Result<(), Failure> {
+    if job.started.is_some() {
+        let Process {
+            id,
+            app,
+            environment,
+            ..
+        } = job;
+        let logs = format!("fleet logs {id} -a {app} -e {environment}");
+        session
+            .console
+            .remark(&format!("{id} has ended; see its output: {logs}"));
+    }
+    outcome(job, exit_status(job))
+}
+
+/// A job that was stopped has failed, even if it exited with 0.
+fn outcome(job: &Process, code: u8) -> Result<(), Failure> {
+    match (job.reason.as_str(), code) {
+        ("", 0) => Ok(()),
+        ("", code) => Err(exec::exit_with(code)),
+        (reason, code) => {
+            let what = format!("job {}: {reason}", job.id);
+            Err(Failure::new(Exit::Command(code.max(1)), "JOB_FAILED", what))
+        }
+    }
+}
+
+fn exit_status(job: &Process) -> u8 {
+    let status = job.job.as_ref().and_then(|job| job.exit_status);
+    status
+        .and_then(|status| status.try_into().ok())
+        .unwrap_or(1)
+}
+
+fn has_started(status: ProcessStatus) -> bool {
+    !matches!(status, ProcessStatus::Pending | ProcessStatus::Starting)
+}

@@ -9,6 +9,7 @@ mod jobs;
 mod lifecycle;
 mod prebuilt;
 mod resources;
+mod sessions;
 
 use anyhow::{Context as _, Result, ensure};
 use fleet_cluster_tests::workload::Running;

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use fleet_model::{
     Command, Entry, State, Time, check,
-    command::{Report, itself},
+    command::{Report, TimerCommand, itself},
     frontend::{Exit, Phase},
     ids::{FrontendId, NodeId},
     job::{JOBS, Job},
@@ -142,7 +142,7 @@ impl Simulation {
     }
 
     fn lead(&mut self) {
-        let mut commands = plan(&self.state, &self.load, self.now).commands;
+        let commands = plan(&self.state, &self.load, self.now).commands;
         if self.random.one_in(300) {
             let longest = if self.random.one_in(20) { 300 } else { 20 };
             self.load = Load {
@@ -154,9 +154,16 @@ impl Simulation {
             return;
         }
         self.led.insert(self.now.0 / MINUTE);
-        commands.append(&mut self.delayed);
         for command in commands {
             self.commit(command);
+        }
+        for command in std::mem::take(&mut self.delayed) {
+            // The previous leader did serve its last minute if its proposal takes effect.
+            if self.commit(command.clone())
+                && let Command::Timer(TimerCommand::Fire { last, .. }) = command
+            {
+                self.led.insert(last.0 / MINUTE);
+            }
         }
     }
 
@@ -269,14 +276,15 @@ impl Simulation {
         all.any(|process| process.timer == timer && self.now < process.ends)
     }
 
-    /// Proposals that are out of date are rejected.
-    fn commit(&mut self, command: Command) {
-        drop(self.state.apply(Entry {
+    /// Returns false if the command is out of date.
+    fn commit(&mut self, command: Command) -> bool {
+        let entry = Entry {
             index: self.state.index + 1,
             time: self.now,
             request: None,
             actor: itself(),
             command,
-        }));
+        };
+        self.state.apply(entry).is_ok()
     }
 }

@@ -11,7 +11,7 @@ use std::{
     fs::File,
     io::{self, Write as _},
     os::fd::AsFd,
-    path::Path,
+    path::{Path, PathBuf},
 };
 
 use fleet_proto::v1::SessionCommand;
@@ -74,12 +74,20 @@ fn report(message: &str) {
 fn try_run(argv: &[String]) -> io::Result<()> {
     let (input, output) = (unbuffered(io::stdin())?, unbuffered(io::stdout())?);
     match Tool::parse(argv) {
-        Some(Tool::Pack { path }) => pack(Path::new(&path), output, &mut report).map(drop),
-        Some(Tool::Unpack { path, name }) => unpack(input, Path::new(&path), &name).map(drop),
+        Some(Tool::Pack { path }) => pack(&expand_home(&path), output, &mut report).map(drop),
+        Some(Tool::Unpack { path, name }) => unpack(input, &expand_home(&path), &name).map(drop),
         Some(Tool::Connect { host, port }) => connect::run(&host, port, input, output),
         None => Err(io::Error::other(format!(
             "this fleetd has no tool {argv:?}"
         ))),
+    }
+}
+
+/// The home directory of a plain process is writable, but its path differs for each frontend.
+fn expand_home(path: &str) -> PathBuf {
+    match (path.strip_prefix('~'), std::env::var("HOME")) {
+        (Some(rest), Ok(home)) if rest.is_empty() || rest.starts_with('/') => (home + rest).into(),
+        _ => path.into(),
     }
 }
 

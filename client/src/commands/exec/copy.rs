@@ -37,7 +37,7 @@ pub(crate) async fn run(session: &mut Session, options: CopyArgs) -> Result<(), 
         }
         _ => {
             return Err(Failure::usage("cp needs one local path and one path in a frontend")
-                .hint("for example: fleet cp web:/tmp/dump . (write a local name with a colon as ./NAME)"));
+                .hint("for example: fleet cp web:~/dump . (write a local name with a colon as ./NAME)"));
         }
     };
     let Totals { files, bytes } = totals;
@@ -121,5 +121,7 @@ fn remote(text: &str) -> Option<(&str, String)> {
 /// The name of the copy in a directory. `.` copies the contents of the source.
 fn base_name(path: &str) -> String {
     let last = path.rsplit('/').find(|part| !part.is_empty());
-    last.filter(|&part| part != "..").unwrap_or(".").to_owned()
+    last.filter(|&part| !matches!(part, ".." | "~"))
+        .unwrap_or(".")
+        .to_owned()
 }

@@ -129,7 +129,8 @@ impl Cli {
             .with_context(|| format!("starting `{command}`"))
     }
 
-    fn command(&self, arguments: &[&str]) -> Result<Command> {
+    /// The command, for callers that set its standard streams.
+    pub fn command(&self, arguments: &[&str]) -> Result<Command> {
         let mut command = Command::new(&self.program);
         command
             .args(arguments)

@@ -38,6 +38,7 @@ pub mod sockets;
 pub mod ssh;
 pub mod surge;
 pub mod switches;
+pub mod terminal;
 pub mod told;
 pub mod wait;
 pub mod websocket;

@@ -33,6 +33,7 @@ mod promises;
 mod properties;
 mod scaling;
 mod scripts;
+mod sessions;
 mod singletons;
 mod ssh;
 mod survivors;

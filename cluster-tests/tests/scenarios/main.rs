@@ -53,6 +53,7 @@ mod release_sources;
 mod repeated_request;
 mod rollback;
 mod routing;
+mod sessions;
 mod stopped;
 mod systemd_unit;
 mod timers;

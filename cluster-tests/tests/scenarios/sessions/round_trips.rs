@@ -1,0 +1,58 @@
+//! `fleet exec www true` through a relay that allows three round trips: TCP, TLS and one more.
+
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use fleet_cluster_tests::cluster::Cluster;
+use fleet_cluster_tests::{app, wait};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, copy};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::time::timeout;
+
+use super::events_with;
+
+pub(super) async fn exec_takes_three(cluster: &Cluster) -> Result<()> {
+    // The relay also blocks keepalives, so an attempt can fail on a slow machine. A client that needs
+    // another round trip fails in every attempt.
+    wait::until("exec in three round trips", wait::GENEROUS, async || {
+        timeout(Duration::from_secs(10), attempt(cluster)).await?
+    })
+    .await
+}
+
+async fn attempt(cluster: &Cluster) -> Result<()> {
+    let sessions = async || anyhow::Ok(events_with(cluster, ": exec true").await?.len());
+    let before = sessions().await?;
+    let relay = TcpListener::bind("127.0.0.1:0").await?;
+    // Other commands spend a call on finding the app of the directory.
+    let cli = cluster.cli.in_dir(&cluster.path().join(app::APP));
+    let cli = cli.with("FLEET_ADDRESSES", &relay.local_addr()?.to_string());
+    let child = cli.spawn(&["exec", "www", "true"])?;
+    let (mut client, _) = relay.accept().await?;
+    let mut node = TcpStream::connect(cluster.nodes[0].api()).await?;
+
+    // The ClientHello is one TLS record. The node's response ends when the client sends again.
+    let mut hello = vec![0; 5];
+    client.read_exact(&mut hello).await?;
+    hello.resize(5 + usize::from(u16::from_be_bytes([hello[3], hello[4]])), 0);
+    client.read_exact(&mut hello[5..]).await?;
+    node.write_all(&hello).await?;
+    let ((mut from_client, mut to_client), mut byte) = (client.split(), [0]);
+    tokio::select! {
+        _ = copy(&mut node, &mut to_client) => {}
+        _ = from_client.peek(&mut byte) => {}
+    }
+
+    // Only the client sends until the session is recorded, and only the node afterwards.
+    let recorded = async || sessions().await.is_ok_and(|now| now > before);
+    tokio::select! {
+        _ = copy(&mut from_client, &mut node) => {}
+        _ = wait::until_true("the event", recorded) => {}
+    }
+    let output = tokio::select! {
+        Ok(_) = copy(&mut node, &mut to_client) => anyhow::bail!("the node closed the connection"),
+        output = child.wait_with_output() => output?,
+    };
+    ensure!(output.status.success(), "{output:?}");
+    Ok(())
+}

@@ -35,6 +35,7 @@ mod images;
 mod impostors;
 mod ingress_killed;
 mod ingress_replaced;
+mod jobs;
 mod leader_killed;
 mod limits;
 mod logs;

@@ -89,7 +89,12 @@ fn filter(
         filter.release_ids = release_ids(state, environment, stored, &request.release)?;
     }
     let services = services(state, environment);
+    let timers: BTreeSet<_> = builds::released(state, &environment.key)
+        .flat_map(|(_, build)| build.manifest.timers.keys())
+        .map(|name| format!("timer-{name}"))
+        .collect();
     let mut groups = services.clone();
+    groups.extend(timers.iter().map(String::as_str));
     groups.extend(stored.iter().map(|group| group.group.as_str()));
     groups.extend([builds::GROUP, "run"]);
     if !request.group.is_empty() && !groups.contains(&*request.group) {

@@ -7,6 +7,7 @@ const VALUE_OPTIONS: &[&str] = &[
     "--description",
     "-m",
     "--message",
+    "--interval",
     "--name",
     "--manifest",
     "--whitelist",

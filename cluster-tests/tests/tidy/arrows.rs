@@ -6,7 +6,7 @@ use crate::source::{SourceFile, Workspace};
 /// What the manifest of a crate may name under `[dependencies]`; `None` means anything but
 /// `forbidden_crates`.
 const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 3] = [
-    ("model", &["imbl", "thiserror"]),
+    ("model", &["croner", "imbl", "jiff", "thiserror"]),
     ("sim", &["fleet-model", "rand_xoshiro"]),
     ("proto", &["prost", "prost-types", "tonic", "tonic-prost"]),
 ];

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use syn::visit::Visit;
 
 /// The crates whose files and manifests the rules look at.
-const MEMBERS: [&str; 11] = [
+const MEMBERS: [&str; 14] = [
     "images",
     "builder",
     "container",
@@ -14,6 +14,9 @@ const MEMBERS: [&str; 11] = [
     "trust",
     "node",
     "package",
+    "logs",
+    "exec",
+    "ssh",
     "client",
     "sim",
     "cluster-tests",

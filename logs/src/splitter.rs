@@ -12,27 +12,29 @@ pub struct Splitter {
 impl Splitter {
     /// Calls `emit` with runs of complete lines, each of at most [`MAX_LINE`] bytes and without its
     /// last newline. Only the end of a run is searched for, so there is no cost per line.
-    pub fn push(&mut self, bytes: &[u8], mut emit: impl FnMut(&[u8])) {
+    pub fn push(&mut self, bytes: &[u8], emit: impl FnOnce(&[&[u8]])) {
         let mut joined = std::mem::take(&mut self.partial);
         let mut rest = bytes;
         if !joined.is_empty() {
             joined.extend_from_slice(bytes);
             rest = &joined;
         }
+        let mut runs = Vec::new();
         loop {
             if let Some(end) = memchr::memrchr(b'\n', &rest[..rest.len().min(MAX_LINE + 1)]) {
-                emit(&rest[..end]);
+                runs.push(&rest[..end]);
                 rest = &rest[end + 1..];
             } else if rest.len() > MAX_LINE {
                 // Not inside a UTF-8 sequence.
                 let end = (MAX_LINE - 3..=MAX_LINE).rfind(|at| rest[*at] & 0xc0 != 0x80);
                 let (line, after) = rest.split_at(end.unwrap_or(MAX_LINE));
-                emit(line);
+                runs.push(line);
                 rest = after;
             } else {
                 break;
             }
         }
+        emit(&runs);
         self.partial = rest.to_vec();
     }
 

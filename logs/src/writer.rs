@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::io;
+use std::io::{self, Read as _};
 use std::os::unix::fs::FileExt as _;
 use std::path::PathBuf;
 
@@ -30,6 +30,8 @@ pub struct Writer {
     open: BTreeMap<LogName, OpenSegment>,
     /// Logs that failed. They drop lines until [`Writer::sync`] can write the notice.
     failed: BTreeMap<LogName, Drops>,
+    /// Reused for sealing, which avoids page faults.
+    records: Vec<u8>,
 }
 
 struct OpenSegment {
@@ -47,6 +49,7 @@ impl Writer {
             store,
             open: BTreeMap::new(),
             failed: BTreeMap::new(),
+            records: Vec::new(),
         }
     }
 
@@ -106,13 +109,16 @@ impl Writer {
 
     /// Seals the open segment and creates the next. A segment of an earlier writer is never
     /// continued: after a power loss, cursors can point beyond its end.
-    fn rotate(&self, name: &LogName, now_us: u64, space: Space) -> io::Result<OpenSegment> {
+    fn rotate(&mut self, name: &LogName, now_us: u64, space: Space) -> io::Result<OpenSegment> {
         let dir = self.store.create(name)?;
         let segments = segment::list(&dir)?;
         let mut added = 0;
         for open in segments.iter().filter(|segment| segment.sealed.is_none()) {
-            let records = if_exists(open.read(&dir, 0, &mut 0))?.unwrap_or_default();
-            added += segment::write_sealed(&dir, open.number, &records)?;
+            self.records.clear();
+            if let Some(file) = if_exists(File::open(open.path(&dir)))? {
+                file.take(SEGMENT_BYTES).read_to_end(&mut self.records)?;
+            }
+            added += segment::write_sealed(&dir, open.number, &self.records)?;
             open.remove(&dir)?;
         }
         let mut limits = self.store.retention()?.remove(name).unwrap_or_default();

@@ -7,13 +7,15 @@ fn lines_do_not_depend_on_the_size_of_reads() {
     for size in [7, MAX_LINE - 1, MAX_LINE, MAX_LINE + 1, input.len()] {
         let (mut splitter, mut lines) = (Splitter::default(), Vec::new());
         for bytes in input.as_bytes().chunks(size) {
-            splitter.push(bytes, |text| {
-                assert!(text.len() <= MAX_LINE);
-                lines.extend(
-                    record("", 0, str::from_utf8(text).unwrap())
-                        .lines()
-                        .map(Vec::from),
-                );
+            splitter.push(bytes, |runs| {
+                for text in runs {
+                    assert!(text.len() <= MAX_LINE);
+                    lines.extend(
+                        record("", 0, str::from_utf8(text).unwrap())
+                            .lines()
+                            .map(Vec::from),
+                    );
+                }
             });
         }
         let expected = ["one", "", "two", &longest, &longest, "y", &euros, "€"];

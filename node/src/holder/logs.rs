@@ -75,21 +75,23 @@ impl Log {
         {
             self.target = Target::Store { source };
         }
-        self.splitters[stream as usize].push(bytes, |text| {
-            remember(&mut self.last, text);
-            match &mut self.target {
-                Target::Files(files) => files.push(stream, text, now.wall),
-                Target::Store { source } => {
-                    let record = Record {
-                        time_us: micros(now.wall),
-                        stream: match stream {
-                            Stream::Out => fleet_logs::Stream::Out,
-                            Stream::Err => fleet_logs::Stream::Err,
-                        },
-                        source,
-                        text,
-                    };
-                    queue.push(&record, now.mono);
+        self.splitters[stream as usize].push(bytes, |runs| {
+            remember(&mut self.last, runs);
+            for text in runs {
+                match &mut self.target {
+                    Target::Files(files) => files.push(stream, text, now.wall),
+                    Target::Store { source } => {
+                        let record = Record {
+                            time_us: micros(now.wall),
+                            stream: match stream {
+                                Stream::Out => fleet_logs::Stream::Out,
+                                Stream::Err => fleet_logs::Stream::Err,
+                            },
+                            source,
+                            text,
+                        };
+                        queue.push(&record, now.mono);
+                    }
                 }
             }
         });
@@ -113,9 +115,11 @@ impl Log {
     }
 }
 
-fn remember(last: &mut VecDeque<Vec<u8>>, text: &[u8]) {
-    let newest: Vec<_> = text
-        .rsplit(|byte| *byte == b'\n')
+fn remember(last: &mut VecDeque<Vec<u8>>, runs: &[&[u8]]) {
+    let newest: Vec<_> = runs
+        .iter()
+        .rev()
+        .flat_map(|text| text.rsplit(|byte| *byte == b'\n'))
         .take(LAST_LINES)
         .collect();
     last.extend(newest.into_iter().rev().map(shortened));

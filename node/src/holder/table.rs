@@ -76,6 +76,8 @@ pub(super) struct Table {
     processes: BTreeMap<ProcessId, Process>,
     records: Records,
     logs: logs::Sender,
+    /// Reused for reading output, which avoids page faults.
+    buffer: Vec<u8>,
     paths: Paths,
     place: Option<Place>,
     /// Name of this node on this machine, for cgroups and marks.
@@ -103,6 +105,7 @@ impl Table {
             listeners: Listeners::open(paths.listeners.clone()),
             capabilities,
             outbox: Vec::new(),
+            buffer: vec![0; output::LABELLED_TURN],
             processes: BTreeMap::new(),
             records: Records::open(paths.processes.clone())?,
             paths,

@@ -2,8 +2,6 @@
 
 use std::{io, time::Duration};
 
-use rustix::buffer::spare_capacity;
-
 use super::{
     super::{
         clock::Now,
@@ -20,7 +18,7 @@ use super::{
 const TURN: usize = 64 << 10;
 
 /// The same for the log store, which has no cost per line.
-const LABELLED_TURN: usize = 256 << 10;
+pub(super) const LABELLED_TURN: usize = 256 << 10;
 
 /// What a process may say of its readiness before it is no longer listened to.
 const LONGEST_SAYING: usize = 4 << 10;
@@ -66,14 +64,17 @@ impl Table {
         let pause = labelled
             && !process.reads.take(1, now.mono)
             && rustix::pipe::fcntl_getpipe_size(fd) == Ok(fifos::CAPACITY);
-        let mut buffer = Vec::with_capacity(if labelled { LABELLED_TURN } else { TURN });
-        match rustix::io::read(fd, spare_capacity(&mut buffer)) {
+        let turn = if labelled { LABELLED_TURN } else { TURN };
+        match rustix::io::read(fd, &mut self.buffer[..turn]) {
             Ok(0) => {
                 // Nobody has it open any more, which epoll would report for ever.
                 self.poll.forget(fd, *token);
                 process.outputs[stream as usize] = None;
             }
-            Ok(_) => process.log.take(stream, &buffer, now, &mut self.logs.queue),
+            Ok(length) => {
+                let bytes = &self.buffer[..length];
+                process.log.take(stream, bytes, now, &mut self.logs.queue);
+            }
             Err(_) => {}
         }
         if pause {

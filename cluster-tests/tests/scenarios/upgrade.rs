@@ -66,6 +66,7 @@ async fn three_nodes_are_upgraded_and_downgraded_under_load() -> Result<()> {
             cluster.agreed_state(3).await?;
         }
         if direction == "upgrade" {
+            earlier_output_is_kept(&cluster.cli, frontends.len()).await?;
             installed.replace(&released)?;
         }
     }
@@ -193,6 +194,24 @@ async fn a_changed_address_is_recorded_in_a_cluster_at_level_1() -> Result<()> {
     })
     .await?;
     cluster.end()
+}
+
+/// Each frontend printed one line when the released version started it.
+async fn earlier_output_is_kept(cli: &Cli, frontends: usize) -> Result<()> {
+    // Without root, the old holder may have stayed.
+    if !rustix::process::geteuid().is_root() {
+        return Ok(());
+    }
+    wait::until("the imported logs", wait::GENEROUS, async || {
+        let output = cli.ok(&["logs", "-a", app::APP, "--since", "1h"]).await?;
+        // A frontend that was replaced may have printed it too.
+        ensure!(
+            output.stdout.matches("listens on").count() >= frontends,
+            "{output}"
+        );
+        Ok(())
+    })
+    .await
 }
 
 async fn two_upgraded_nodes(installed: &Installed) -> Result<Cluster> {

@@ -269,14 +269,14 @@ fn manual_runs_obey_forbid_and_leave_the_schedule() {
 #[test]
 fn a_run_beyond_the_job_limit_is_skipped_as_a_whole() {
     let wide = Timer {
-        parallelism: Parallelism::Count(70),
+        parallelism: Parallelism::Count(40),
         ..timer("* * * * *")
     };
     let mut fleet = cluster(0, &[("wide", wide)]);
     for minute in 2..=4 {
         plan_at(&mut fleet, minute * MINUTE);
     }
-    assert_eq!(minutes(&fleet).len(), 140);
+    assert_eq!(minutes(&fleet).len(), 80);
     let wide = timer::find(&fleet.checked.state, &prod(), "wide").unwrap();
     assert_eq!(wide.state.skipped[0].scheduled, Time(4 * MINUTE));
     assert_eq!(fleet.said("timer wide did not run"), 1);

@@ -7,7 +7,7 @@ use crate::{
     State, Time,
     event::Kind,
     ids::{EnvironmentKey, FrontendId, LoadedKey, NodeId, TimerName},
-    job::{JobOptions, JobSpec, Origin},
+    job::{JobOptions, JobSpec, MAX_ACTIVE_PER_ENVIRONMENT, Origin},
     manifest::{Concurrency, Parallelism},
     time::Millis,
     timer::{self, ActiveTimer, KEPT_SKIPPED, Skipped, Timers},
@@ -15,6 +15,9 @@ use crate::{
 
 /// The longest that a timer pauses after the clock was set back. cron has the same limit.
 const MAX_PAUSE: Millis = Millis::seconds(3 * 3600);
+
+/// A timer whose command hangs must leave room for the other jobs of its environment.
+const MAX_OVERLAPPING_JOBS: usize = MAX_ACTIVE_PER_ENVIRONMENT / 2;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TimerCommand {
@@ -155,6 +158,14 @@ fn start(
             &timer.loaded.release,
             actor,
         )?);
+    }
+    if timer.spec.concurrency == Concurrency::Allow
+        && timer::running(&changed, key, name.as_str()).count()
+            > MAX_OVERLAPPING_JOBS.max(jobs.len())
+    {
+        let message = format!("a timer can have at most {MAX_OVERLAPPING_JOBS} unfinished jobs");
+        let hint = "wait, or stop one: fleet ps stop ID";
+        return Err(Rejection::new(Code::LimitReached, message).hint(hint));
     }
     *state = changed;
     Ok(jobs)

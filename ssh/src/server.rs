@@ -32,6 +32,7 @@ pub trait Backend: Send + Sync + 'static {
     fn may_forward(&self, login: &Login) -> Result<(), String>;
 
     /// Returns the exit status. The future is dropped when the channel or the connection closes.
+    /// A forward whose channel closes first gets time to deliver its input.
     fn run(
         &self,
         login: &Login,

@@ -10,6 +10,7 @@ mod lifecycle;
 mod prebuilt;
 mod resources;
 mod sessions;
+mod ssh;
 
 use anyhow::{Context as _, Result, ensure};
 use fleet_cluster_tests::workload::Running;

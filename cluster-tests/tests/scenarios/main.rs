@@ -55,6 +55,7 @@ mod repeated_request;
 mod rollback;
 mod routing;
 mod sessions;
+mod ssh;
 mod stopped;
 mod systemd_unit;
 mod timers;

@@ -1,6 +1,7 @@
 //! Accepts SSH connections, on the node's own port and from relays.
 
 mod connection;
+mod session;
 
 use std::{
     net::IpAddr,

@@ -1,6 +1,6 @@
 //! Handles the messages of one connection. Each started channel has a task that runs its program.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use russh::{
     ChannelId, ChannelOpenFailure, ChannelWriteHalf, Error, Pty, Sig,
@@ -9,13 +9,14 @@ use russh::{
 };
 use rustix::process::Signal;
 use tokio::sync::{mpsc, oneshot};
-use tokio_util::task::AbortOnDropHandle;
+use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 
 use super::{Backend, Event, Login, Program, Session, Size, Stdio, input};
 use crate::key::fingerprint;
 
 const MAX_CHANNELS: usize = 64;
 const MAX_VARIABLES: usize = 32;
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
 /// Of a user name, a host name, and a variable with its value.
 const MAX_NAME_BYTES: usize = 255;
 /// The type of extended data (RFC 4254, section 5.2).
@@ -28,6 +29,8 @@ pub(super) struct Handler<B> {
     login: Option<Login>,
     logged_in: Option<oneshot::Sender<Login>>,
     channels: BTreeMap<ChannelId, Channel>,
+    /// Closed forwarding channels that still deliver their input.
+    draining: TaskTracker,
     budget: input::Budget,
 }
 
@@ -35,6 +38,7 @@ struct Channel {
     /// Moves to the task when the program starts.
     setup: Option<(Session, ChannelWriteHalf<Msg>)>,
     task: Option<AbortOnDropHandle<()>>,
+    is_forward: bool,
     stdin: Option<input::Sender>,
     events: mpsc::Sender<Event>,
 }
@@ -46,6 +50,7 @@ impl<B: Backend> Handler<B> {
             login: None,
             logged_in: Some(logged_in),
             channels: BTreeMap::new(),
+            draining: TaskTracker::new(),
             budget: input::Budget::new(),
         }
     }
@@ -69,7 +74,7 @@ impl<B: Backend> Handler<B> {
         // russh does not report the end of a channel that the server closed first.
         self.channels
             .retain(|_, channel| channel.task.as_ref().is_none_or(|task| !task.is_finished()));
-        if self.channels.len() >= MAX_CHANNELS {
+        if self.channels.len() + self.draining.len() >= MAX_CHANNELS {
             return reply.reject(ChannelOpenFailure::ResourceShortage).await;
         }
         // The read half would get a copy of each message and block the connection when full.
@@ -90,6 +95,7 @@ impl<B: Backend> Handler<B> {
         let channel = Channel {
             setup: Some((session, writer)),
             task: None,
+            is_forward: false,
             stdin: Some(stdin),
             events,
         };
@@ -113,6 +119,7 @@ impl<B: Backend> Handler<B> {
     fn start(&mut self, id: ChannelId, program: Program) -> Option<()> {
         let channel = self.channels.get_mut(&id)?;
         let (session, writer) = channel.setup.take()?;
+        channel.is_forward = matches!(program, Program::Forward { .. });
         let task = run(
             self.backend.clone(),
             self.login.clone()?,
@@ -359,7 +366,15 @@ impl<B: Backend> server::Handler for Handler<B> {
     }
 
     async fn channel_close(&mut self, id: ChannelId, _: &mut server::Session) -> Result<(), Error> {
-        self.channels.remove(&id);
+        // A client closes a forwarding channel as soon as it has sent its last byte.
+        let forward = self
+            .channels
+            .remove(&id)
+            .filter(|channel| channel.is_forward);
+        if let Some(task) = forward.and_then(|channel| channel.task) {
+            self.draining
+                .spawn(tokio::time::timeout(DRAIN_TIMEOUT, task));
+        }
         Ok(())
     }
 }

@@ -2,14 +2,17 @@
 
 use std::{net::IpAddr, sync::Arc};
 
+use fleet_exec::tools::Tool;
 use fleet_model::{
     State,
     ssh::{Denied, Destination},
 };
+use fleet_proto::v1::SessionCommand;
 use fleet_ssh::{Backend, Login, Program, Session};
 use tokio::sync::OnceCell;
 
-use crate::control::Context;
+use super::session;
+use crate::control::{Context, exec, git};
 
 pub(super) struct Connection {
     context: Arc<Context>,
@@ -86,9 +89,15 @@ impl Backend for Connection {
         // A session can last for days, and must not keep an old state in memory.
         drop(state);
         let user = format!("{}@{}", key.name, self.client);
-        match program {
+        let is_forward = matches!(program, Program::Forward { .. });
+        let command = |argv, tool| SessionCommand {
+            argv,
+            tool,
+            ..SessionCommand::default()
+        };
+        let command = match program {
             Program::ReceivePack(path) => {
-                let push = crate::control::git::receive_pack(
+                let push = git::receive_pack(
                     &self.context,
                     &key,
                     &login.user,
@@ -98,7 +107,30 @@ impl Backend for Connection {
                 );
                 return Ok(push.await);
             }
-            _ => Err("SSH sessions are not available yet".into()),
+            Program::Shell => SessionCommand::default(),
+            Program::Command(line) => command(vec!["sh".into(), "-c".into(), line], false),
+            Program::Sftp => command(vec!["sftp".into()], true),
+            Program::Scp(arguments) => command([vec!["scp".into()], arguments].concat(), true),
+            Program::Forward { host, port } => Tool::Connect { host, port }.into(),
+        };
+        let Destination {
+            environment,
+            target,
+        } = destination?;
+        let request = exec::Request {
+            user: user.into(),
+            environment,
+            target,
+            via: "ssh",
+            id: if is_forward {
+                self.forward_id.clone()
+            } else {
+                random_id()
+            },
+        };
+        tokio::select! {
+            status = session::run(self.context.clone(), request, command, session, is_forward) => status,
+            denied = self.denied(login) => denied,
         }
     }
 }

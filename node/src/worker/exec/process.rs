@@ -194,7 +194,12 @@ fn tool(spec: &ProcessSpec, keeper: Option<&Path>) -> anyhow::Result<u8> {
         env = container.env.into_iter().chain(env).collect();
     }
     child::set_environment(&env)?;
-    Ok(fleet_exec::tools::run(&spec.argv))
+    match &spec.argv[..] {
+        [name] if name == "sftp" => fleet_ssh::sftp::serve_stdio()?,
+        [name, arguments @ ..] if name == "scp" => fleet_ssh::scp::serve_stdio(arguments)?,
+        argv => return Ok(fleet_exec::tools::run(argv)),
+    }
+    Ok(0)
 }
 
 fn fail(error: impl Display, exit_code: u8) -> u8 {

@@ -1,5 +1,8 @@
 //! The client side of a session. It reconnects, and loses or repeats no input or output.
 
+#[cfg(test)]
+mod tests;
+
 use std::{collections::VecDeque, error::Error as _, time::Duration};
 
 use bytes::Bytes;
@@ -68,6 +71,8 @@ pub enum Error {
     Closed,
     #[error("another client attached to the job")]
     Replaced,
+    #[error("missed {0} bytes of output while disconnected; read them with fleet logs")]
+    MissedOutput(u64),
 }
 
 impl From<Status> for Error {
@@ -88,7 +93,9 @@ impl From<Error> for Status {
         match error {
             Error::Refused(status) => status,
             Error::Disconnected(reason) => Self::unavailable(reason),
-            Error::Closed | Error::Replaced => Self::aborted(error.to_string()),
+            Error::Closed | Error::Replaced | Error::MissedOutput(_) => {
+                Self::aborted(error.to_string())
+            }
         }
     }
 }
@@ -185,7 +192,10 @@ impl<T: Transport> Client<T> {
             mode: Some(mode),
             output_offset: 0,
         };
+        // After that time the node may have forgotten the session, and would start it again.
+        let within = within.min(RECONNECT_TIMEOUT);
         let connection = Connection::open(&mut transport, &open, within).await?;
+        open.output_offset = connection.opened.output_offset;
         if matches!(open.mode, Some(Mode::Start(_))) {
             // If the session is lost, the command must not start again.
             open.mode = Some(Mode::Resume(SessionMarker {}));
@@ -224,6 +234,11 @@ impl<T: Transport> Client<T> {
             self.connection.requests.close_channel();
             self.connection =
                 Connection::open(&mut self.transport, &self.resume, RECONNECT_TIMEOUT).await?;
+            // A job does not wait long for its client. A gap would corrupt redirected output.
+            let next = self.connection.opened.output_offset;
+            if next > self.resume.output_offset && !self.has_terminal() {
+                return Err(Error::MissedOutput(next - self.resume.output_offset));
+            }
             for input in &self.unacknowledged {
                 self.connection.send(Request::Input(input.clone()));
             }

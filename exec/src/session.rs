@@ -219,18 +219,19 @@ impl Session {
 
     /// Closes the previous connection. A replaced client gets the reason when it reconnects.
     fn open(&mut self, mut connection: Connection, open: SessionOpen) {
+        let terminal = self.command.streams.terminal.is_some();
         match self.clients.iter().position(|id| *id == open.id) {
             Some(0) => {}
             Some(_) => return connection.send(Response::Replaced(SessionMarker {})),
             None => {
                 self.clients.push_front(open.id);
                 self.clients.truncate(REMEMBERED_CLIENTS);
-                self.input = Input::default();
+                self.input.restart(terminal);
             }
         }
         connection.send(Response::Opened(SessionOpened {
             output_offset: self.output.acknowledge(open.output_offset),
-            terminal: self.command.streams.terminal.is_some(),
+            terminal,
         }));
         self.client = Client::Connected(connection);
     }

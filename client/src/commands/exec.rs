@@ -140,7 +140,9 @@ impl From<Error> for Failure {
                 Self::new(Exit::TimedOut, "OUTCOME_UNKNOWN", error.to_string())
                     .hint("the command may have run; see fleet events and fleet node list")
             }
-            Error::Closed | Error::Replaced => Self::failed(error.to_string()),
+            Error::Closed | Error::Replaced | Error::MissedOutput(_) => {
+                Self::failed(error.to_string())
+            }
         }
     }
 }

@@ -18,22 +18,32 @@ pub(super) struct Input {
 }
 
 impl Input {
-    /// Fails if the client leaves a gap or exceeds the window.
+    /// Fails if the client leaves a gap or exceeds the window. Data after the end is discarded.
     pub(super) fn push(&mut self, input: &SessionInput) -> io::Result<()> {
         let known = self.received.checked_sub(input.offset);
         let known = known.ok_or(io::ErrorKind::InvalidData)?;
         let new = &input.data[known.min(input.data.len() as u64) as usize..];
-        if self.pending.len() + new.len() > WINDOW {
-            return Err(io::ErrorKind::InvalidData.into());
+        if !self.ended {
+            if self.pending.len() + new.len() > WINDOW {
+                return Err(io::ErrorKind::InvalidData.into());
+            }
+            self.pending.extend_from_slice(new);
         }
-        self.pending.extend_from_slice(new);
         self.received += new.len() as u64;
         self.ended |= input.end;
         Ok(())
     }
 
+    /// Prepares for a new client. Complete input for a pipe is still delivered.
+    pub(super) fn restart(&mut self, terminal: bool) {
+        self.received = 0;
+        if terminal || !self.ended {
+            *self = Self::default();
+        }
+    }
+
     pub(super) fn consumed(&self) -> u64 {
-        self.received - self.pending.len() as u64
+        self.received.saturating_sub(self.pending.len() as u64)
     }
 }
 

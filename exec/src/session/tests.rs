@@ -211,3 +211,20 @@ fn the_latest_client_has_the_job() {
     job.terminate.write_all(b"x").unwrap();
     assert_eq!(second.finish().0, 143);
 }
+
+#[test]
+fn attaching_keeps_the_complete_input_of_the_previous_client() {
+    let script = "trap 'exec wc -c' TERM; echo; while :; do sleep 0.05; done";
+    let job = start(script, Some(true), LONG);
+    let mut first = job.connect("a", 0);
+    first.output();
+    for offset in (0..WINDOW).step_by(MAX_CHUNK) {
+        first.input(offset, &[0; MAX_CHUNK], offset + MAX_CHUNK == WINDOW);
+    }
+    first.send(Request::Close(SessionMarker {}));
+    first.0.read_to_end(&mut Vec::new()).unwrap();
+    let mut second = job.connect("b", 1);
+    second.input(0, b"late", true);
+    second.send(Request::Signal(15));
+    assert_eq!(second.finish().1[0], format!("{WINDOW}\n"));
+}

@@ -303,6 +303,13 @@ async fn sessions_of_plain_processes() {
     }]) {
         assert!(matches!(frontend.open(open).await, Err(Error::Invalid(_))));
     }
+    // What a power cut leaves of a session.
+    let retry = new_session(Mode::Start(command(&["true"])));
+    let directory = format!("node/worker/sessions/x-{}", retry.id);
+    fs::create_dir(node.dir.path().join(directory)).unwrap();
+    let error = frontend.open(&retry).await.err().unwrap().to_string();
+    assert!(error.contains("is not started again"), "{error}");
+
     check_commands(&frontend).await;
     check_jobs(&node.runtime, new).await;
     node.finish().await;
@@ -438,7 +445,8 @@ async fn a_tool_loads_no_library_of_the_image() {
     let spec = node.spec(main, |c| c.layers.push(layer));
     let keeper = node.launch(spec.clone()).await.pid.unwrap();
     node.printed(spec.id, "ready").await;
-    let connect = tool(&["connect", "localhost", "8000"]);
+    // In lower case, the tool would not call the resolver.
+    let connect = tool(&["connect", "LOCALHOST", "8000"]);
     let mut proxy = Frontend(&node.runtime, &spec).start(connect).await;
     proxy.write("echo\n", false).await;
     proxy.expect("echo\n").await;

@@ -54,8 +54,19 @@ fn run() -> anyhow::Result<ExitStatus> {
     let terminate = child::catch_sigterm()?;
     let config = Config::of_this_process()?;
     let path = super::directory(&config.data_dir, &config.id);
+    // The holder does not sync its records, so after a power cut only the directory may be left.
+    anyhow::ensure!(
+        !path.exists(),
+        "the command may have run before the node restarted, and is not started again"
+    );
     let (directory, listener) =
         listen(&path).with_context(|| format!("cannot create a socket in {}", path.display()))?;
+    // A tool changes nothing before it gets input, and jobs are recorded in the worker's ledger.
+    if let (Kind::Exec { tool: false, .. }, Some(parent)) = (&config.kind, path.parent()) {
+        File::open(parent)
+            .and_then(|parent| parent.sync_all())
+            .with_context(|| format!("cannot sync {}", parent.display()))?;
+    }
     let mut options = Options {
         listener,
         terminate,

@@ -23,6 +23,8 @@ const ATTACHED_TIMEOUT: Duration = Duration::from_secs(3600);
 /// How long to wait after a session for the cluster to record why the job has ended.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 
+const INTERRUPTS: [Signal; 3] = [Signal::HUP, Signal::INT, Signal::TERM];
+
 pub(super) async fn run(session: &mut Session, options: RunArgs) -> Result<(), Failure> {
     let detach = options.detach;
     let job = create(session, options).await?;
@@ -30,10 +32,12 @@ pub(super) async fn run(session: &mut Session, options: RunArgs) -> Result<(), F
         return detached(session, job).await;
     }
     // Otherwise the job could start long after its user has given up.
-    let mut signals = signals::catch(&[Signal::INT, Signal::TERM])?;
+    let mut signals = signals::catch(&INTERRUPTS)?;
     explain_delay(session, &job);
     tokio::select! {
-        started = wait(session, &job.app, &job.id, has_started) => connect(session, started?).await,
+        started = wait(session, &job.app, &job.id, has_started) => {
+            connect(session, started?, true).await
+        }
         Some(signal) = signals.next() => {
             processes::request_stop(session, &job.app, &job.id).await?;
             Err(signals::ended_by(signal))
@@ -51,7 +55,7 @@ pub(super) async fn attach(session: &mut Session, id: &str) -> Result<(), Failur
     }
     explain_delay(session, &process);
     let job = wait(session, &app, id, has_started).await?;
-    connect(session, job).await
+    connect(session, job, false).await
 }
 
 async fn create(session: &mut Session, options: RunArgs) -> Result<Process, Failure> {
@@ -108,9 +112,10 @@ async fn detached(session: &mut Session, mut job: Process) -> Result<(), Failure
     outcome(&job, exit_status(&job))
 }
 
-async fn connect(session: &mut Session, job: Process) -> Result<(), Failure> {
+/// With `needs_output`, a job whose output was not received is a failure: it may be redirected to a file.
+async fn connect(session: &mut Session, job: Process, needs_output: bool) -> Result<(), Failure> {
     if has_ended(job.status()) {
-        return missed(session, &job);
+        return missed(session, &job, needs_output);
     }
     let Process { app, id, .. } = &job;
     let hint = format!("connect again: fleet attach {id} -a {app}");
@@ -119,8 +124,13 @@ async fn connect(session: &mut Session, job: Process) -> Result<(), Failure> {
         Err(failure) => match failure.exit {
             Exit::Command(code) => code,
             Exit::NotFound => {
-                let job = wait(session, app, id, has_ended).await?;
-                return missed(session, &job);
+                // The session has replaced the default actions of these signals.
+                let mut signals = signals::catch(&INTERRUPTS)?;
+                let job = tokio::select! {
+                    job = wait(session, app, id, has_ended) => job?,
+                    Some(signal) = signals.next() => return Err(signals::ended_by(signal)),
+                };
+                return missed(session, &job, needs_output);
             }
             _ => return Err(failure.hint(hint)),
         },
@@ -143,7 +153,7 @@ async fn connect(session: &mut Session, job: Process) -> Result<(), Failure> {
 }
 
 /// The job has ended without a session.
-fn missed(session: &mut Session, job: &Process) -> Result<(), Failure> {
+fn missed(session: &mut Session, job: &Process, needs_output: bool) -> Result<(), Failure> {
     if job.started.is_some() {
         let Process {
             id,
@@ -156,7 +166,12 @@ fn missed(session: &mut Session, job: &Process) -> Result<(), Failure> {
             .console
             .remark(&format!("{id} has ended; see its output: {logs}"));
     }
-    outcome(job, exit_status(job))
+    outcome(job, exit_status(job))?;
+    if needs_output {
+        let what = format!("job {} succeeded, but its output is incomplete", job.id);
+        return Err(Failure::failed(what));
+    }
+    Ok(())
 }
 
 /// A job that was stopped has failed, even if it exited with 0.

@@ -18,7 +18,7 @@ pub use destination::{Destination, InvalidDestination};
 const BUFFER_BYTES: usize = 8 << 20;
 const BATCH_BYTES: usize = 512 << 10;
 
-/// How long a full buffer waits for a working collector before it drops lines.
+/// How long a full buffer waits for the collector before it drops lines.
 const FULL_TIMEOUT: Duration = Duration::from_secs(2);
 const SEND_TIMEOUT: Duration = Duration::from_secs(20);
 const MIN_BACKOFF: Duration = Duration::from_millis(100);
@@ -93,6 +93,8 @@ impl SendError {
 struct Buffer {
     records: VecDeque<Record>,
     bytes: usize,
+    /// A wait for space has timed out, and the collector has not taken a batch since.
+    stalled: bool,
     progress: Progress,
 }
 
@@ -138,9 +140,14 @@ impl Forwarder {
     /// Adds lines. If they do not fit, the oldest lines are dropped and counted.
     pub async fn push(&self, records: Vec<Record>) {
         let bytes: usize = records.iter().map(Record::bytes).sum();
-        let ready = |b: &Buffer| b.bytes + bytes <= BUFFER_BYTES || b.progress.error.is_some();
-        drop(timeout(FULL_TIMEOUT, self.0.subscribe().wait_for(ready)).await);
+        // A single error must not end the wait: a backlog would be dropped as fast as it is read.
+        let is_down = |b: &Buffer| b.stalled && b.progress.error.is_some();
+        let ready = |b: &Buffer| b.bytes + bytes <= BUFFER_BYTES || is_down(b);
+        let timed_out = timeout(FULL_TIMEOUT, self.0.subscribe().wait_for(ready))
+            .await
+            .is_err();
         self.0.send_modify(|buffer| {
+            buffer.stalled |= timed_out;
             buffer.records.extend(records);
             buffer.bytes += bytes;
             let dropped = buffer.take(buffer.bytes.saturating_sub(BUFFER_BYTES));
@@ -170,6 +177,7 @@ impl Forwarder {
             };
             self.0.send_modify(|buffer| {
                 buffer.count(&batch, rejected);
+                buffer.stalled = false;
                 buffer.progress.error = error;
             });
         }

@@ -122,6 +122,8 @@ async fn following_continues_when_agent_control_or_holder_is_killed() -> Result<
     let mut cluster = Cluster::start(3).await?;
     deploy(&cluster).await?;
     let cli = cluster.cli_to(&[1]);
+    // A tail omits the earlier lines of a worker that is not connected to this node yet.
+    until_printed(&cli, "logs www", "started", 3).await?;
     let mut follower = cli.spawn(&["logs", "-f", "--tail", "3", "--grep", "^line"])?;
     let mut stdout = follower.stdout.take().context("no output")?;
     let victims = [

@@ -130,6 +130,19 @@ async fn an_outage_drops_the_oldest_lines_and_counts_them() {
     .await;
 }
 
+#[tokio::test]
+async fn a_full_buffer_waits_after_a_single_error() {
+    let forwarder = Forwarder::new(Progress {
+        error: Some("the collector rejected some lines".into()),
+        ..Progress::default()
+    });
+    let large = || vec![record(1, &"x".repeat(BUFFER_BYTES / 2))];
+    forwarder.push(large()).await;
+    let take_batch = async { forwarder.0.send_modify(|b| drop(b.take(BATCH_BYTES))) };
+    tokio::join!(biased; forwarder.push(large()), take_batch);
+    assert_eq!(forwarder.progress().dropped, 0);
+}
+
 /// Responds to one OTLP request and returns its body.
 async fn respond(listener: &TcpListener, status: u16, response: &str) -> Value {
     let mut stream = BufReader::new(listener.accept().await.unwrap().0);

@@ -1,6 +1,6 @@
 //! Presents the log of a finished build like the log of a worker.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use fleet_model::{
     State,
@@ -9,10 +9,14 @@ use fleet_model::{
     release::Release,
 };
 use fleet_proto::internal::{LogCursor, LogPage, ReadLogRequest, StoredLogGroup, StoredLogLine};
+use tokio::time::timeout;
 
 use crate::control::{Context, builds::log::Reader};
 
 pub(super) const GROUP: &str = "build";
+
+/// The log may have to be copied from a control node that does not respond.
+const READ_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The releases of an environment that have a build.
 pub(super) fn released<'a>(
@@ -82,9 +86,9 @@ pub(super) async fn read(
     let mut lines = Vec::new();
     if offset < size {
         let pattern = fleet_logs::pattern(&request.grep).map_err(|error| error.to_string())?;
-        let read = Reader::new(context.clone(), id.clone(), offset)
-            .next(&state)
-            .await;
+        let mut reader = Reader::new(context.clone(), id.clone(), offset);
+        let read = timeout(READ_TIMEOUT, reader.next(&state)).await;
+        let read = read.map_err(|_| "reading its log timed out")?;
         if read.is_empty() && offset == 0 {
             return Err("cannot read its log".to_owned());
         }

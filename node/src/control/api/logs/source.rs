@@ -22,6 +22,10 @@ use crate::control::{Context, logs::call};
 /// Longer than a worker searches for a tail.
 const PAGE_TIMEOUT: Duration = Duration::from_secs(25);
 
+const RETRY_NODE: Duration = Duration::from_secs(1);
+/// Each attempt asks the other control nodes for the log, which delays the lines of all sources.
+const RETRY_BUILD: Duration = Duration::from_secs(60);
+
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Origin {
     Build(BuildId),
@@ -97,7 +101,10 @@ impl Source {
                 self.queue.fill(page);
             }
             Err(reason) => {
-                let pause = started.elapsed().max(Duration::from_secs(1));
+                let pause = match self.origin {
+                    Origin::Build(_) => RETRY_BUILD,
+                    Origin::Node { .. } => started.elapsed().max(RETRY_NODE),
+                };
                 self.failure = Some((reason, Instant::now() + pause));
                 self.queue.at_end = true;
             }

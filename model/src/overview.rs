@@ -11,6 +11,7 @@ use crate::{
     rollout,
     scaling::Signals,
     time::Millis,
+    timer,
 };
 
 /// Request rates are averages over this time.
@@ -105,7 +106,25 @@ pub fn problems(state: &State, waiting: &[Waiting], environment: &Environment) -
     }
     let blocked = |w: &&Waiting| w.environment.as_ref() == Some(key) && is_problem(&w.reason);
     problems.extend(waiting.iter().filter(blocked).map(|w| w.reason.to_string()));
+    let timers = timer::active(state, key);
+    problems.extend(timers.filter_map(|timer| timer_failure(state, key, timer.name.as_str())));
     problems
+}
+
+/// A failure in the latest run of which a job has ended. The jobs of a run are created together.
+fn timer_failure(state: &State, key: &EnvironmentKey, name: &str) -> Option<String> {
+    let jobs = || {
+        let ended = state.jobs.ended();
+        ended.filter(|job| job.timer() == Some(name) && job.spec.environment == *key)
+    };
+    let latest = jobs().last()?.created;
+    jobs().filter(|job| job.created == latest).find_map(|job| {
+        let end = job.end.as_ref().filter(|end| !end.is_success())?;
+        Some(format!(
+            "the last run of timer {name} failed: {} {end}",
+            job.name()
+        ))
+    })
 }
 
 fn is_problem(reason: &Reason) -> bool {

@@ -6,9 +6,11 @@ use fleet_model::{
     Command, Time,
     command::{Code, Recovered, TimerCommand},
     format::FormatLevel,
+    frontend::Exit,
     ids::TimerName,
-    job::{Job, Origin},
+    job::{End, Job, Origin},
     manifest::{Concurrency, Manifest, Parallelism, Run, Timer},
+    overview,
     time::Millis,
     timer::{self, Schedule},
 };
@@ -100,6 +102,31 @@ fn run(fleet: &mut Fleet, name: &str) -> Result<(), Code> {
     });
     let result = fleet.checked.commit(fleet.now, command);
     result.map(drop).map_err(|rejection| rejection.code)
+}
+
+#[test]
+fn status_reports_a_failed_run_until_one_succeeds() {
+    let mut fleet = every_minute();
+    plan_at(&mut fleet, 2 * MINUTE);
+    plan_at(&mut fleet, 3 * MINUTE);
+    let mut state = fleet.checked.state.clone();
+    let mut end_oldest = |code| {
+        let mut job = state.jobs.active().next().unwrap().clone();
+        job.end = Some(End {
+            at: state.now,
+            exit: Some(Exit {
+                code: Some(code),
+                signal: None,
+                out_of_memory: false,
+                output: Vec::new(),
+            }),
+            reason: String::new(),
+        });
+        state.jobs.put(job);
+        overview::problems(&state, &[], &state.environments[&prod()]).concat()
+    };
+    assert!(end_oldest(3).starts_with("the last run of timer tick failed: web-"));
+    assert_eq!(end_oldest(0), "");
 }
 
 #[test]

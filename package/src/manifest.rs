@@ -15,6 +15,8 @@ const NAMES: [&str; 2] = ["fleet.yml", "convox.yml"];
 
 /// How many parent directories are searched for a hint.
 const MAX_PARENTS: usize = 8;
+/// How many top-level names are searched for a hint. In a commit, each lookup runs `git`.
+const MAX_CHILDREN: usize = 200;
 
 pub(super) struct Manifest {
     /// Relative to the source.
@@ -167,7 +169,7 @@ fn nearby(tree: &impl Tree) -> Option<String> {
     }
     let parents = (1..=MAX_PARENTS).map(|levels| PathBuf::from("../".repeat(levels)));
     let elsewhere = parents
-        .chain(top_level)
+        .chain(top_level.into_iter().take(MAX_CHILDREN))
         .flat_map(|directory| NAMES.map(|name| directory.join(name)))
         .filter(|path| matches!(tree.read(path), Ok(Some(_))));
     names(elsewhere).map(|names| format!("found {names}: run the command in that directory"))

@@ -33,6 +33,11 @@ impl Caches {
         drop(locks);
         lock.lock_owned().await
     }
+
+    async fn remove(&self, path: PathBuf) -> std::io::Result<()> {
+        let _lock = self.lock(path.clone()).await;
+        tokio::fs::remove_dir_all(path).await
+    }
 }
 
 /// Exclusive access to the cache of one app.
@@ -145,7 +150,7 @@ pub(super) async fn remove_unused(context: &Context) {
                 && super::read(context)
                     .await
                     .is_ok_and(|state| unused(&state, &cache))
-                && let Err(error) = tokio::fs::remove_dir_all(&cache).await
+                && let Err(error) = context.git.remove(cache.clone()).await
             {
                 tracing::warn!(%error, path = %cache.display(), "cannot remove a Git cache");
             }

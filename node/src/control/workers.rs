@@ -46,9 +46,18 @@ impl Workers {
         self.0.subscribe()
     }
 
-    fn add(&self, node: NodeId, channel: Arc<Channel>) {
-        self.0
-            .send_modify(|tunnels| drop(tunnels.insert(node, channel)));
+    /// Runs until dropped. A newer tunnel of the node replaces this one only while it is open.
+    async fn register(&self, node: NodeId, channel: &Arc<Channel>) {
+        let mut connected = self.connected();
+        loop {
+            self.0
+                .send_modify(|tunnels| drop(tunnels.insert(node, channel.clone())));
+            drop(
+                connected
+                    .wait_for(|tunnels| !tunnels.contains_key(&node))
+                    .await,
+            );
+        }
     }
 
     fn remove(&self, node: NodeId, channel: &Arc<Channel>) {
@@ -76,11 +85,11 @@ impl Tunnels for Service {
         let (node, context) = (NodeId(shown(&request)?), self.0.clone());
         let (connection, outgoing, mut receiver) = tunnel::new();
         let channel = Arc::new(client(connection).await?);
-        context.workers.add(node, channel.clone());
         tokio::spawn(async move {
             let mut state = context.state.clone();
             tokio::select! {
                 _ = receiver.receive(request.into_inner()) => {}
+                () = context.workers.register(node, &channel) => {}
                 // The guard checks only the start of a stream.
                 _ = state.wait_for(|state| !state.may_call(node)) => {}
             }

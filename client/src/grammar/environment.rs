@@ -10,7 +10,7 @@ use super::nearest::nearest;
 use super::positionals::Line;
 use super::words::{
     AUTOSCALING_VERBS, DESCRIBE, ENVIRONMENT_VERBS, VARIABLE_VERBS, Verb, find, has_name_shape,
-    is_environment_name, is_release_reference,
+    is_environment_name, is_release_reference, is_reserved_verb,
 };
 
 /// `env ...`, after the word `env`.
@@ -23,11 +23,17 @@ pub(super) fn dispatch(line: Line, flags: &mut Lifted) -> Result<Vec<String>, Mi
     };
     if find(VARIABLE_VERBS, first).is_some() {
         variables(line)
-    } else if find(ENVIRONMENT_VERBS, first).is_some() {
+    } else if find(ENVIRONMENT_VERBS, first).is_some() && !is_used_as_name(first, &line, flags) {
         verb_first(line, flags)
     } else {
         name_first(line, flags)
     }
+}
+
+/// A verb that is also a valid name is the name before another verb, and on its own.
+fn is_used_as_name(verb: &str, line: &Line, flags: &Lifted) -> bool {
+    let alone = || line.clone().into_tokens().len() == 1 && flags.environment().is_none();
+    !is_reserved_verb(verb) && line.positional(1).map_or_else(alone, is_reserved_verb)
 }
 
 /// `VERB ENV ...`, also what follows `envs`.

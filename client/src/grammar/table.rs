@@ -79,6 +79,10 @@ fn documented_environment_forms() {
         env unload qa 8ef9d2f                      => envs unload qa 8ef9d2f
         env qa unload 8ef9d2f --delete-logs        => envs unload qa 8ef9d2f --delete-logs
         env prod recycling ON                      => envs recycling prod ON
+        env create logs                            => envs create logs
+        env logs                                   => envs describe logs
+        env logs load 8ef9d2f                      => envs load logs 8ef9d2f
+        env track track main                       => envs track track main
         env prod track main --deploy               => envs track prod main --deploy
         env guard prod 60                          => envs guard prod 60
         env prod guard 0                           => envs guard prod 0

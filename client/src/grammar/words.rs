@@ -188,10 +188,13 @@ pub(super) fn find<'a>(verbs: &'a [Verb], word: &str) -> Option<&'a Verb> {
 /// grammar, and nothing that could be a git name.
 #[must_use]
 pub fn is_environment_name(word: &str) -> bool {
-    has_name_shape(word)
-        && find(VARIABLE_VERBS, word).is_none()
-        && find(ENVIRONMENT_VERBS, word).is_none()
-        && !RESERVED_NAMES.contains(&word)
+    has_name_shape(word) && !is_reserved_verb(word) && !RESERVED_NAMES.contains(&word)
+}
+
+/// `logs` and `track` are not reserved: version 0.1.0 allowed them as names of environments.
+pub(super) fn is_reserved_verb(word: &str) -> bool {
+    let verb = find(VARIABLE_VERBS, word).or(find(ENVIRONMENT_VERBS, word));
+    verb.is_some() && !matches!(word, "logs" | "track")
 }
 
 /// The shape alone: a name that an older version allowed may since have become a verb.

@@ -8,8 +8,6 @@ use fleet_model::{
     timer::Schedule,
 };
 
-use super::{ManifestError, error::Position};
-
 /// Always true here, because only the timers of the active release run.
 const ACTIVE_CHECKS: [&str; 2] = [
     "/usr/local/bin/is-fleet-node-active",
@@ -19,12 +17,13 @@ const ACTIVE_CHECKS: [&str; 2] = [
 const CODE_PATHS: [&str; 2] = ["/home/deploy/app/public", "/home/deploy/.fleet-webroot"];
 /// Each timer stores a copy of the assignments before it.
 const MAX_VARIABLE_BYTES: usize = 4096;
+const MAX_WARNINGS: usize = 10;
 
-/// Adds a timer for each entry of the crontab `file`.
-///
-/// # Errors
-/// The first invalid line.
-pub fn add_crontab(manifest: &mut Manifest, file: &str, bytes: &[u8]) -> Result<(), ManifestError> {
+/// Adds a timer for each entry of the crontab `file`, and returns warnings about invalid lines.
+/// They are not errors, because fleet 0.1.0 deployed such sources.
+#[must_use]
+pub fn add_crontab(manifest: &mut Manifest, file: &str, bytes: &[u8]) -> Vec<String> {
+    let mut warnings = Vec::new();
     let mut reader = Reader {
         manifest,
         name: file.trim_start_matches('.'),
@@ -34,10 +33,19 @@ pub fn add_crontab(manifest: &mut Manifest, file: &str, bytes: &[u8]) -> Result<
     // Comments may be in any encoding.
     let text = String::from_utf8_lossy(bytes);
     for (line, text) in (1..).zip(text.trim_start_matches('\u{feff}').lines()) {
-        let read = reader.line(text.trim());
-        read.map_err(|problem| ManifestError::at(Position { line, column: 1 }, problem))?;
+        let Err(problem) = reader.line(text.trim()) else {
+            continue;
+        };
+        // Without an assignment, later entries could run at the wrong time or on the wrong data.
+        if assignment(text.trim()).is_some() || warnings.len() == MAX_WARNINGS {
+            warnings.push(format!(
+                "{file}: line {line} and all later lines are ignored: {problem}"
+            ));
+            break;
+        }
+        warnings.push(format!("{file}: line {line} is ignored: {problem}"));
     }
-    Ok(())
+    warnings
 }
 
 struct Reader<'a> {
@@ -105,10 +113,11 @@ impl Reader<'_> {
         if self.manifest.timers.len() == MAX_TIMERS {
             return Err(format!("an app can have at most {MAX_TIMERS} timers"));
         }
-        match self.manifest.timers.insert(name.clone(), timer) {
-            Some(_) => Err(format!("the manifest also has a timer {name}; rename it")),
-            None => Ok(()),
+        if self.manifest.timers.contains_key(&name) {
+            return Err(format!("the manifest also has a timer {name}; rename it"));
         }
+        self.manifest.timers.insert(name, timer);
+        Ok(())
     }
 }
 

@@ -23,8 +23,8 @@ pub struct Inspection {
     pub manifest_name: String,
     /// As written; [`crate::manifest`] reads it.
     pub manifest: String,
-    /// Content by file name.
-    pub crontabs: BTreeMap<&'static str, Vec<u8>>,
+    /// Content by file name; `None` if it is not a regular file.
+    pub crontabs: BTreeMap<&'static str, Option<Vec<u8>>>,
     pub listing: Listing,
 }
 
@@ -42,7 +42,7 @@ pub fn inspect(reader: impl Read, limits: &Limits) -> Result<Inspection, Error> 
         .iter()
         .find_map(|name| look.files.remove_entry(name));
     look.files.retain(|name, _| CRONTABS.contains(name));
-    let Some((name, text)) = found else {
+    let Some((name, Some(text))) = found else {
         return Err(Error::NoManifest {
             below: look.top.manifest(),
         });
@@ -63,7 +63,7 @@ pub fn inspect(reader: impl Read, limits: &Limits) -> Result<Inspection, Error> 
 struct Look {
     limits: Limits,
     /// The manifests and crontabs at the root.
-    files: BTreeMap<&'static str, Vec<u8>>,
+    files: BTreeMap<&'static str, Option<Vec<u8>>>,
     top: Top,
     listing: Listing,
 }
@@ -80,6 +80,10 @@ impl Look {
     fn not_a_manifest(&mut self, name: &Name) -> Result<(), Error> {
         self.top.see(name);
         match known(name.bytes()) {
+            Some(found) if CRONTABS.contains(&found) => {
+                self.files.insert(found, None);
+                Ok(())
+            }
             Some(found) => Err(Error::ManifestNotAFile {
                 name: found.to_owned(),
             }),
@@ -115,7 +119,7 @@ impl Sink for Look {
                 });
             }
         }
-        self.files.insert(found, text);
+        self.files.insert(found, Some(text));
         Ok(())
     }
 

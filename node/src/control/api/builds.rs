@@ -49,14 +49,14 @@ impl Builds for Api {
         let key = resolve::environment_or_default(&state, app.as_str(), named.unwrap_or_default())?;
         let environment = named.map(|_| key.clone());
         let size = self.obtain(&state, &digest).await?;
-        let (manifest, listing) = self.inspect(&digest, &asked.manifest_path).await?;
+        let source = self.inspect(&digest, &asked.manifest_path).await?;
         let options = images::options(asked.options)?;
         let selection = images::accept(
             &state,
             &BuildInput {
                 environment: &key,
-                manifest: &manifest,
-                tree: &listing,
+                manifest: &source.manifest,
+                tree: &source.listing,
                 options: &options,
             },
         )?;
@@ -101,7 +101,7 @@ impl Builds for Api {
                     .map(ToString::to_string)
                     .unwrap_or_default(),
                 wait: Some(wait),
-                notices: selection.notices,
+                notices: [source.warnings, selection.notices].concat(),
                 ..v1::Receipt::default()
             }),
             build: state.builds.get(&id).map(|found| build(&state, found)),
@@ -227,11 +227,7 @@ impl Api {
     }
 
     /// Reads the artefact without trusting it.
-    async fn inspect(
-        &self,
-        digest: &Digest,
-        manifest: &str,
-    ) -> Result<(Manifest, Listing), Status> {
+    async fn inspect(&self, digest: &Digest, manifest: &str) -> Result<Source, Status> {
         let (store, digest) = (self.0.blobs.clone(), digest.clone());
         let manifest = manifest.trim_start_matches("./").to_owned();
         let inspected =
@@ -240,11 +236,13 @@ impl Api {
     }
 }
 
-fn inspect(
-    store: &blobs::Store,
-    digest: &Digest,
-    wanted: &str,
-) -> Result<(Manifest, Listing), Status> {
+struct Source {
+    manifest: Manifest,
+    listing: Listing,
+    warnings: Vec<String>,
+}
+
+fn inspect(store: &blobs::Store, digest: &Digest, wanted: &str) -> Result<Source, Status> {
     let file = store
         .open_verified(digest)
         .map_err(|error| unreadable(digest, &error))?
@@ -263,11 +261,18 @@ fn inspect(
     }
     let mut manifest = manifest::parse(&inspection.manifest)
         .map_err(|error| invalid(format!("{name}: {error}"), MANIFEST_HINT))?;
+    let mut warnings = Vec::new();
     for (file, bytes) in &inspection.crontabs {
-        manifest::add_crontab(&mut manifest, file, bytes)
-            .map_err(|error| invalid(format!("{file}: {error}"), "see docs/timers.md"))?;
+        match bytes {
+            Some(bytes) => warnings.extend(manifest::add_crontab(&mut manifest, file, bytes)),
+            None => warnings.push(format!("{file} is ignored: it is not a regular file")),
+        }
     }
-    Ok((manifest, inspection.listing))
+    Ok(Source {
+        manifest,
+        listing: inspection.listing,
+        warnings,
+    })
 }
 
 fn missing(digest: &Digest) -> Status {

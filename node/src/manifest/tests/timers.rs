@@ -15,8 +15,9 @@ fn only_timer(manifest: Manifest) -> Timer {
 
 fn crontab(text: &[u8]) -> Result<Manifest, String> {
     let mut manifest = parse(SERVICES).unwrap();
-    add_crontab(&mut manifest, ".crontab-admin", text).map_err(|error| error.to_string())?;
-    Ok(manifest)
+    add_crontab(&mut manifest, ".crontab-admin", text)
+        .pop()
+        .map_or(Ok(manifest), Err)
 }
 
 #[test]
@@ -100,16 +101,27 @@ fn crontab_commands_behave_as_under_cron() {
 }
 
 #[test]
-fn refuses_invalid_crontabs() {
+fn skips_an_invalid_entry_and_stops_at_an_invalid_assignment() {
+    let mut manifest = parse(SERVICES).unwrap();
+    let text = b"@reboot a\n@daily b\nCRON_TZ=Asia/Tokyo\n@hourly c";
+    assert_eq!(add_crontab(&mut manifest, ".crontab-fe", text).len(), 2);
+    assert_eq!(only_timer(manifest).schedule.as_str(), "@daily");
+}
+
+#[test]
+fn warns_about_invalid_crontabs() {
     for (text, expected) in [
-        ("\n@reboot x", "line 2, column 1: schedule is not supported"),
+        (
+            "\n@reboot x",
+            "line 2 is ignored: schedule is not supported",
+        ),
         ("* * * * ./x", "invalid weekday"),
         ("* * *", "five fields"),
         ("* * * * *", "no command"),
         ("@daily a\0", "not UTF-8 text"),
         ("CRON_TZ=Europe/Paris", "in UTC"),
         (&format!("A={}", "x".repeat(4096)), "exceed 4096 bytes"),
-        (&"@daily x\n".repeat(101), "line 101, column 1: an app can"),
+        (&"@daily x\n".repeat(101), "line 101 is ignored: an app can"),
     ] {
         let error = crontab(text.as_bytes()).unwrap_err();
         assert!(error.contains(expected), "{error}");

@@ -58,7 +58,14 @@ pub(super) fn words(
     let Command::Line(line) = command else {
         return argv(command, environment);
     };
-    let words = shlex::split(&brace_port(line)).ok_or_else(|| {
+    let mut braced = brace(line, "PORT");
+    if environment
+        .get("TIMER_INDEX")
+        .is_some_and(|index| index.parse::<u32>().is_ok())
+    {
+        braced = brace(&braced, "TIMER_INDEX");
+    }
+    let words = shlex::split(&braced).ok_or_else(|| {
         Error::Impossible(format!(
             "the command {line:?} has an unclosed quote or ends with a backslash"
         ))
@@ -66,14 +73,19 @@ pub(super) fn words(
     argv(&Command::Words(words), environment)
 }
 
-/// Rewrites `$PORT` to `${PORT}`. It is a number, so unlike other values it cannot become code in a
+/// Rewrites `$NAME` to `${NAME}`. Only for numbers: other values could become code in a
 /// quoted `sh -c` script.
-fn brace_port(line: &str) -> String {
-    let mut parts = line.split("$PORT");
+fn brace(line: &str, name: &str) -> String {
+    let (bare, braced) = (format!("${name}"), format!("${{{name}}}"));
+    let mut parts = line.split(&bare);
     let first = parts.next().unwrap_or_default().to_owned();
     parts.fold(first, |line, rest| {
         let longer_name = rest.starts_with(|c: char| c.is_ascii_alphanumeric() || c == '_');
-        line + if longer_name { "$PORT" } else { "${PORT}" } + rest
+        line + if longer_name {
+            bare.as_str()
+        } else {
+            braced.as_str()
+        } + rest
     })
 }
 
@@ -132,6 +144,13 @@ mod tests {
             words(&line, &environment).unwrap(),
             ["serve", "-b", ":80", "$PORTS", "80"]
         );
+    }
+
+    #[test]
+    fn a_line_for_a_container_gets_its_timer_index() {
+        let environment = [("TIMER_INDEX".to_owned(), "2".to_owned())].into();
+        let line = Command::Line("work --shard=$TIMER_INDEX".into());
+        assert_eq!(words(&line, &environment).unwrap(), ["work", "--shard=2"]);
     }
 
     #[test]

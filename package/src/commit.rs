@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use tar::EntryType;
 
 use super::Scratch;
+use super::checks::MAX_BYTES;
 use super::git::Commit;
 use super::report::{Report, names};
 use super::selection::Selection;
@@ -37,6 +38,19 @@ impl<'a> CommitTree<'a> {
         tree: Option<&str>,
         selection: &Selection,
     ) -> Result<Entries, Error> {
+        // Each link is exported again, so a small push could otherwise fill the disk of a node.
+        let linked = self
+            .archives
+            .iter()
+            .skip(1)
+            .filter_map(|archive| archive.path().metadata().ok());
+        if linked.map(|metadata| metadata.len()).sum::<u64>() > MAX_BYTES {
+            let what = format!(
+                "build paths that are links lead to more than {} GiB",
+                MAX_BYTES >> 30
+            );
+            return Err(Error::invalid(what).hint("set build.path to the targets of the links"));
+        }
         let (scratch, file) = Scratch::create()?;
         self.commit.archive(tree, file)?;
         let exported = index(scratch.path()).map_err(|error| {

@@ -120,7 +120,12 @@ pub fn resolve<'a>(
         let process = Process::by_name(state, name).filter(|found| found.environment() == key);
         let kind = format!("service or process of {key}");
         return process.ok_or_else(|| {
-            Rejection::unknown(Code::UnknownService, &kind, name, services.into_iter())
+            let unknown =
+                Rejection::unknown(Code::UnknownService, &kind, name, services.iter().copied());
+            match services.is_empty() {
+                true => unknown.hint("no release is loaded; run: fleet deploy"),
+                false => unknown,
+            }
         });
     }
     let wanted = |frontend: &Frontend| name.is_empty() || frontend.service.as_str() == name;

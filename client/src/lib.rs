@@ -9,6 +9,7 @@ pub mod args;
 mod commands;
 mod connection;
 mod context;
+mod dotenv;
 mod exit;
 mod failure;
 pub mod grammar;

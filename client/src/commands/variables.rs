@@ -104,13 +104,19 @@ async fn set(session: &mut Session, options: SetArgs) -> Result<(), Failure> {
     // `--replace` asks for all there shall be: they may come as lines and as words together.
     let from_input = (replace || named.is_empty()) && !session.console.input_is_terminal;
     let mut variables = if from_input {
-        text::lines(&session.console.read_all()?)?
+        let input = session.console.read_all()?;
+        text::lines(&mut session.console, &input)?
     } else {
         BTreeMap::new()
     };
     variables.extend(named);
-    if variables.is_empty() && !replace {
-        return Err(Failure::usage("no variable to set").hint("fleet env set NAME=VALUE..."));
+    // Also with `--replace`: the program before the pipe may have failed.
+    if variables.is_empty() {
+        let hint = match replace {
+            true => "nothing was changed; to remove variables: fleet env unset NAME...",
+            false => "fleet env set NAME=VALUE...",
+        };
+        return Err(Failure::usage("no variable to set").hint(hint));
     }
     let mut command = SetVariablesRequest {
         variables,
@@ -118,11 +124,7 @@ async fn set(session: &mut Session, options: SetArgs) -> Result<(), Failure> {
         ..SetVariablesRequest::default()
     };
     let names: Vec<&str> = command.variables.keys().map(String::as_str).collect();
-    let step = if names.is_empty() {
-        "Unsetting all... ".to_owned()
-    } else {
-        format!("Setting {}... ", names.join(", "))
-    };
+    let step = format!("Setting {}... ", names.join(", "));
     begin(session, &mut command, &change).await?;
     let answer = send(session, command, &step).await?;
     finish(session, answer, change).await

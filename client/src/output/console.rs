@@ -11,6 +11,8 @@ use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::surroundings::Surroundings;
 
+const MAX_INPUT_BYTES: u64 = 8 << 20;
+
 /// The two streams and the manner of writing to them.
 pub(crate) struct Console {
     input: Box<dyn Read + Send>,
@@ -208,12 +210,35 @@ impl Console {
             .to_owned())
     }
 
-    /// Reads all of the input, at most 1 MiB.
+    /// Reads all of the input as text.
     pub(crate) fn read_all(&mut self) -> Result<String, Failure> {
-        let mut text = String::new();
-        let limited = (&mut self.input).take(1 << 20).read_to_string(&mut text);
-        limited.map(|_| text).map_err(|error| unreadable(&error))
+        let mut bytes = Vec::new();
+        let mut limited = (&mut self.input).take(MAX_INPUT_BYTES + 1);
+        limited
+            .read_to_end(&mut bytes)
+            .map_err(|error| unreadable(&error))?;
+        if limited.limit() == 0 {
+            return Err(Failure::usage(format!(
+                "standard input has more than {} MiB",
+                MAX_INPUT_BYTES >> 20
+            )));
+        }
+        decode(bytes).ok_or_else(|| {
+            Failure::failed("standard input is not valid text").hint("save the file as UTF-8")
+        })
     }
+}
+
+/// UTF-8, or UTF-16 with a byte order mark, which Windows PowerShell writes.
+fn decode(bytes: Vec<u8>) -> Option<String> {
+    let (unit, pairs): (fn([u8; 2]) -> u16, _) = match bytes.as_chunks::<2>() {
+        ([[0xff, 0xfe], pairs @ ..], []) => (u16::from_le_bytes, pairs),
+        ([[0xfe, 0xff], pairs @ ..], []) => (u16::from_be_bytes, pairs),
+        _ => return String::from_utf8(bytes).ok(),
+    };
+    char::decode_utf16(pairs.iter().copied().map(unit))
+        .map(Result::ok)
+        .collect()
 }
 
 fn unwritable(error: &io::Error) -> Failure {
@@ -238,4 +263,16 @@ fn json_failure(failure: &Failure) -> impl Serialize + use<> {
             "candidates": failure.candidates,
         }
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn decodes_utf_16_with_a_byte_order_mark() {
+        assert_eq!(decode(b"\xff\xfeA\0\xe9\0".into()).unwrap(), "Aé");
+        assert_eq!(decode(b"\xfe\xff\0A\0\xe9".into()).unwrap(), "Aé");
+        assert_eq!(decode(b"A\xe9".into()), None);
+    }
 }

@@ -4,6 +4,7 @@ use fleet_proto::v1::{ChangeVariablesResponse, ListVariablesResponse};
 use serde::Serialize;
 
 use super::{Masking, PromotionView};
+use crate::dotenv;
 use crate::output::escape;
 
 /// Bare `env`.
@@ -29,12 +30,12 @@ impl From<&ListVariablesResponse> for VariablesView {
 }
 
 impl VariablesView {
-    /// One line for each. A pipe wants the values as they are, as `env set` reads them.
+    /// One line for each. A pipe gets the format that `env set` reads.
     pub(crate) fn text(&self, masking: &Masking, on_terminal: bool) -> String {
-        let line = |(name, value): (&String, &String)| {
-            let pair = masking.pair(name, value);
-            (if on_terminal { escape(&pair) } else { pair }) + "\n"
-        };
+        if !on_terminal {
+            return dotenv::write(&self.variables);
+        }
+        let line = |(name, value): (&String, &String)| escape(&masking.pair(name, value)) + "\n";
         self.variables.iter().map(line).collect()
     }
 }

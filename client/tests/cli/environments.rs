@@ -90,12 +90,26 @@ async fn setting_a_variable_prints_its_release() {
 }
 
 #[tokio::test]
+async fn empty_malformed_or_oversized_input_changes_no_variable() {
+    let fake = Fake::default();
+    let address = fake.serve().await;
+    let oversized = "A=1\n".repeat((2 << 20) + 1);
+    for input in ["", "# none\n", "A=1\nB='s3cret", &oversized] {
+        let set = line("env set --replace -a shop", &[&address]);
+        let refused = set.input(input).run().await;
+        assert_eq!(refused.exit, Exit::Usage);
+        assert!(!refused.errors.contains("s3cret"), "{}", refused.errors);
+    }
+    assert!(fake.seen().is_empty());
+}
+
+#[tokio::test]
 async fn values_are_raw_in_pipes_and_harmless_on_terminals() {
     let address = Fake::default().serve().await;
     let piped = line("env get KEY -a shop", &[&address]).run().await;
     assert_eq!(piped.output, "a\x1b\nb\n");
     let all = line("env -a shop", &[&address]).run().await;
-    assert_eq!(all.output, "FOO=bar\nKEY=a\x1b\nb\n");
+    assert_eq!(all.output, "FOO=bar\nKEY=\"a\x1b\\nb\"\n");
     let shown = line("env get KEY -a shop", &[&address])
         .terminal()
         .run()

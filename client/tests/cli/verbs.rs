@@ -200,7 +200,8 @@ async fn variables_are_edited_as_a_text_of_ones_own() {
 
     let odd = script("printf 'A=1\\ns3cret\\n' > \"$2\"").await;
     assert_eq!(odd.exit, Exit::Usage);
-    let said = "error: line 2 is no NAME=VALUE\nhint: your text is kept in ";
+    let said = "error: line 2 is no NAME=VALUE\nhint: names have letters, digits, _, . and -; \
+                a value of several lines needs quotes; your text is kept in ";
     let kept = odd.errors.strip_prefix(said).expect(&odd.errors);
     let kept = std::path::Path::new(kept.trim_end());
     assert_eq!(std::fs::read_to_string(kept).unwrap(), "A=1\ns3cret\n");

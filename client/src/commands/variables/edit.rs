@@ -9,6 +9,7 @@ use fleet_proto::v1::{ChangeVariablesResponse, SetVariablesRequest};
 
 use super::{asked, begin, finish, send, text};
 use crate::args::ChangeOptions;
+use crate::dotenv;
 use crate::failure::Failure;
 use crate::session::Session;
 
@@ -55,7 +56,7 @@ async fn sent(
 ) -> Result<Option<ChangeVariablesResponse>, Failure> {
     let edited = std::fs::read_to_string(file)
         .map_err(|error| Failure::failed(format!("cannot read what was edited: {error}")))?;
-    let mut after = text::lines(&edited)?;
+    let mut after = text::lines(&mut session.console, &edited)?;
     for (name, value) in kept {
         after.entry(name).or_insert(value);
     }
@@ -84,7 +85,7 @@ fn kept_at(file: &Path, mut failure: Failure) -> Failure {
     failure
 }
 
-/// The text to edit, and the variables that no line can hold; they stay as they are.
+/// The text to edit, and the variables of several lines; they stay as they are.
 fn written(variables: &BTreeMap<String, String>) -> (String, BTreeMap<String, String>) {
     let mut text = String::new();
     let mut kept = BTreeMap::new();
@@ -93,7 +94,7 @@ fn written(variables: &BTreeMap<String, String>) -> (String, BTreeMap<String, St
             text.push_str(&format!("# {name} has several lines and stays as it is\n"));
             kept.insert(name.clone(), value.clone());
         } else {
-            text.push_str(&format!("{name}={value}\n"));
+            text.push_str(&dotenv::line(name, value));
         }
     }
     (text, kept)

@@ -2,8 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use crate::dotenv;
 use crate::failure::Failure;
 use crate::grammar::is_environment_name;
+use crate::output::Console;
 
 /// Words `NAME=VALUE`; of a name given twice the last counts.
 pub(super) fn pairs(words: &[String]) -> Result<BTreeMap<String, String>, Failure> {
@@ -13,35 +15,39 @@ pub(super) fn pairs(words: &[String]) -> Result<BTreeMap<String, String>, Failur
         .collect()
 }
 
-/// Lines `NAME=VALUE`; empty ones and those that begin with # are skipped. Values are taken as they
-/// stand, quotes and all.
-pub(super) fn lines(text: &str) -> Result<BTreeMap<String, String>, Failure> {
-    let numbered = text.lines().map(str::trim_start).enumerate();
-    numbered
-        .filter(|(_, line)| !line.is_empty() && !line.starts_with('#'))
-        .map(|(index, line)| pair(line).ok_or_else(|| odd("line", index)))
-        .collect()
+/// Reads a `.env` file and prints its warnings.
+pub(super) fn lines(
+    console: &mut Console,
+    text: &str,
+) -> Result<BTreeMap<String, String>, Failure> {
+    let file = dotenv::File::parse(text).map_err(|error| {
+        Failure::usage(error.to_string())
+            .hint("names have letters, digits, _, . and -; a value of several lines needs quotes")
+    })?;
+    for warning in file.warnings() {
+        console.remark(&format!("warning: {warning}"));
+    }
+    Ok(file.variables)
 }
 
 fn pair(text: &str) -> Option<(String, String)> {
     let (name, value) = text.split_once('=')?;
-    (!name.is_empty()).then(|| (name.to_owned(), value.to_owned()))
+    dotenv::is_name(name).then(|| (name.to_owned(), value.to_owned()))
 }
 
+/// Gives only the position: the word may be part of a secret.
 fn odd_word(index: usize, word: &str) -> Failure {
-    let failure = odd("pair", index);
+    let failure = Failure::usage(format!("pair {} is no NAME=VALUE", index + 1));
     match index {
+        _ if word.contains('=') => {
+            failure.hint("a name has letters, digits, _, . and -, and begins with a letter or _")
+        }
         0 if is_environment_name(word) => {
             failure.hint("for one environment: fleet env ENV set NAME=VALUE")
         }
         0 => failure,
         _ => failure.hint("a value with spaces needs quotes"),
     }
-}
-
-/// Says where it stands and not what: it may be part of a secret.
-fn odd(what: &str, index: usize) -> Failure {
-    Failure::usage(format!("{what} {} is no NAME=VALUE", index + 1))
 }
 
 #[cfg(test)]
@@ -52,12 +58,13 @@ mod tests {
 
     #[test]
     fn what_is_no_pair_is_told_by_its_place_alone() {
-        let text = lines("# mine\n\nA=1\n  s3cret\n").unwrap_err();
-        assert_eq!(text.what, "line 4 is no NAME=VALUE");
         let words = ["PASSWORD=correct", "horse"].map(str::to_owned);
         let split = pairs(&words).unwrap_err();
         assert_eq!(split.what, "pair 2 is no NAME=VALUE");
-        assert_eq!(lines("=s3cret").unwrap_err().hint, None);
+        assert_eq!(
+            pairs(&["s3/cret=".to_owned()]).unwrap_err().what,
+            "pair 1 is no NAME=VALUE"
+        );
         let name = pairs(&["prod".to_owned()]).unwrap_err();
         assert!(name.hint.unwrap().contains("env ENV set"));
     }

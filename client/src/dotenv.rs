@@ -1,0 +1,238 @@
+//! Reads and writes `.env` files (docs/cli.md). Messages give line numbers and never text, because a
+//! malformed line can be part of a secret.
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+
+/// Line numbers in one warning.
+const MAX_LISTED: usize = 5;
+
+type Escapes = &'static [(&'static str, char)];
+
+const DOUBLE_QUOTED: Escapes = &[
+    ("\\n", '\n'),
+    ("\\r", '\r'),
+    ("\\t", '\t'),
+    ("\\\"", '"'),
+    ("\\$", '$'),
+    ("\\\\", '\\'),
+];
+const SINGLE_QUOTED: Escapes = &[("'\\''", '\''), ("\\'", '\'')];
+
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum Error {
+    #[error("line {0} is no NAME=VALUE")]
+    NoPair(usize),
+    #[error("the quote in line {0} is not closed at the end of a line")]
+    Unclosed(usize),
+    #[error("line {0} looks like the rest of the value before it")]
+    Wrapped(usize),
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct File {
+    pub(crate) variables: BTreeMap<String, String>,
+    /// Where other tools would read something else: lines by message.
+    warnings: BTreeMap<&'static str, Vec<usize>>,
+}
+
+impl File {
+    pub(crate) fn parse(text: &str) -> Result<Self, Error> {
+        let text = text.replace("\r\n", "\n").replace('\r', "\n");
+        let (mut file, mut rest, mut number, mut previous) = (Self::default(), &*text, 1, "");
+        while !rest.is_empty() {
+            // Concatenated files have a byte order mark each.
+            rest = rest.trim_start_matches('\u{feff}');
+            let (line, mut after) = split_line(rest);
+            if is_base64_end(line) && ends_with_base64(previous) {
+                return Err(Error::Wrapped(number));
+            }
+            if !is_comment(line) {
+                after = file.assignment(rest, number)?;
+            }
+            number += rest[..rest.len() - after.len()].matches('\n').count();
+            (rest, previous) = (after, line);
+        }
+        Ok(file)
+    }
+
+    pub(crate) fn warnings(&self) -> impl Iterator<Item = String> {
+        self.warnings.iter().map(|(message, lines)| {
+            let listed: Vec<_> = lines
+                .iter()
+                .take(MAX_LISTED)
+                .map(usize::to_string)
+                .collect();
+            let plural = if lines.len() > 1 { "s" } else { "" };
+            let more = if lines.len() > MAX_LISTED {
+                ", ..."
+            } else {
+                ""
+            };
+            format!("line{plural} {}{more}: {message}", listed.join(", "))
+        })
+    }
+
+    /// Reads the assignment at the start of `text` and returns the lines after it.
+    fn assignment<'a>(&mut self, text: &'a str, line: usize) -> Result<&'a str, Error> {
+        let (left, _) = split_line(text)
+            .0
+            .split_once('=')
+            .ok_or(Error::NoPair(line))?;
+        let name = match left.split_whitespace().collect::<Vec<_>>()[..] {
+            [name] | ["export", name] if is_name(name) => name,
+            _ => return Err(Error::NoPair(line)),
+        };
+        let (value, rest) = self.value(&text[left.len() + 1..], line)?;
+        let earlier = self.variables.insert(name.to_owned(), value);
+        if earlier.is_some_and(|earlier| earlier != self.variables[name]) {
+            self.warn(line, "the name is repeated; the last value is used");
+        }
+        Ok(rest)
+    }
+
+    fn value<'a>(&mut self, text: &'a str, line: usize) -> Result<(String, &'a str), Error> {
+        let start = text.trim_start_matches([' ', '\t']);
+        let (first_line, later_lines) = split_line(text);
+        let Some(quote) = start.chars().next().filter(|c| "\"'`".contains(*c)) else {
+            return Ok((self.unquoted(first_line, line), later_lines));
+        };
+        let body = &start[1..];
+        let read = match quote {
+            '"' => quoted(body, quote, DOUBLE_QUOTED),
+            // Without escapes first, for 'C:\dir\'.
+            '\'' => quoted(body, quote, &[]).or_else(|| quoted(body, quote, SINGLE_QUOTED)),
+            _ => quoted(body, quote, &[]),
+        };
+        let Some((value, rest)) = read else {
+            if !split_line(body).0.contains(quote) {
+                return Err(Error::Unclosed(line));
+            }
+            self.warn(
+                line,
+                "the quotes are kept, because they do not enclose the value",
+            );
+            return Ok((first_line.trim().to_owned(), later_lines));
+        };
+        match quote {
+            '"' => self.check_references(&body[..body.len() - rest.len()], line),
+            '`' => self.warn(line, "backticks are read as quotes; no command is run"),
+            _ => {}
+        }
+        Ok((value, rest))
+    }
+
+    fn unquoted(&mut self, text: &str, line: usize) -> String {
+        let mut hashes = text.match_indices('#').map(|(at, _)| &text[..at]);
+        let value = hashes.find(|before| before.ends_with([' ', '\t']));
+        if value.is_some() {
+            self.warn(
+                line,
+                "# after a space starts a comment; quote the value to keep it",
+            );
+        }
+        let value = value.unwrap_or(text).trim_matches([' ', '\t']);
+        if value.contains('#') {
+            self.warn(line, "# without a space before it is part of the value");
+        }
+        self.check_references(value, line);
+        value.to_owned()
+    }
+
+    fn check_references(&mut self, text: &str, line: usize) {
+        let starts_name = |c: char| c.is_ascii_alphabetic() || "_{(".contains(c);
+        let mut dollars = text.match_indices('$').map(|(at, _)| text.split_at(at));
+        if dollars
+            .any(|(before, after)| !before.ends_with('\\') && after[1..].starts_with(starts_name))
+        {
+            self.warn(line, "$NAME is kept as text; variables are not expanded");
+        }
+    }
+
+    fn warn(&mut self, line: usize, message: &'static str) {
+        self.warnings.entry(message).or_default().push(line);
+    }
+}
+
+/// One line for each variable, which [`File::parse`] reads back unchanged.
+pub(crate) fn write(variables: &BTreeMap<String, String>) -> String {
+    variables
+        .iter()
+        .map(|(name, value)| line(name, value))
+        .collect()
+}
+
+/// Quotes only where needed, for scripts that split the line at `=`.
+pub(crate) fn line(name: &str, value: &str) -> String {
+    let plain = format!("{name}={value}");
+    let survives = |file: File| file.variables.get(name).is_some_and(|read| read == value);
+    // An opening quote could be closed by a later line.
+    if !value.starts_with(['"', '\'', '`'])
+        && !is_base64_end(&plain)
+        && File::parse(&plain).is_ok_and(survives)
+    {
+        return plain + "\n";
+    }
+    let mut line = format!("{name}=\"");
+    for c in value.chars() {
+        match DOUBLE_QUOTED.iter().find(|(_, escaped)| *escaped == c) {
+            Some((escape, _)) => line.push_str(escape),
+            None => line.push(c),
+        }
+    }
+    line + "\"\n"
+}
+
+/// The cluster checks names too, but its error repeats them.
+pub(crate) fn is_name(name: &str) -> bool {
+    name.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_')
+        && name
+            .chars()
+            .all(|c| c.is_ascii_alphanumeric() || "_.-".contains(c))
+}
+
+/// The value up to `quote`, and the lines after it. `None` unless the quote ends its line.
+fn quoted(mut text: &str, quote: char, escapes: Escapes) -> Option<(String, &str)> {
+    let mut value = String::new();
+    loop {
+        if let Some((escape, c)) = escapes.iter().find(|(escape, _)| text.starts_with(escape)) {
+            value.push(*c);
+            text = &text[escape.len()..];
+            continue;
+        }
+        let c = text.chars().next()?;
+        text = &text[c.len_utf8()..];
+        if c == quote {
+            let (end, rest) = split_line(text);
+            return is_comment(end).then_some((value, rest));
+        }
+        value.push(c);
+    }
+}
+
+fn split_line(text: &str) -> (&str, &str) {
+    text.split_once('\n').unwrap_or((text, ""))
+}
+
+/// Blank text counts as a comment.
+fn is_comment(text: &str) -> bool {
+    matches!(text.trim_start().chars().next(), None | Some('#'))
+}
+
+/// The padded last line of wrapped base64 is a valid assignment. As a name, it would appear in events.
+fn is_base64_end(line: &str) -> bool {
+    let data = line.trim_end_matches('=');
+    line.len().is_multiple_of(4)
+        && matches!(line.len() - data.len(), 1 | 2)
+        && data.chars().all(|c| c.is_ascii_alphanumeric())
+        && data.contains(char::is_lowercase)
+        && data.contains(char::is_uppercase)
+}
+
+/// Tools wrap base64 after 64 or 76 characters.
+fn ends_with_base64(line: &str) -> bool {
+    let is_digit = |c: &char| c.is_ascii_alphanumeric() || "+/".contains(*c);
+    matches!(line.chars().rev().take_while(is_digit).count(), 64 | 76)
+}

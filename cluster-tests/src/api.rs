@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
 use fleet_proto::v1;
-use fleet_trust::{Whom, connector, pinned};
+use fleet_trust::{ExpectedPeer, connector, pinned};
 use tonic::metadata::{Ascii, MetadataValue};
 use tonic::service::Interceptor;
 use tonic::service::interceptor::InterceptedService;
@@ -37,7 +37,7 @@ impl Api {
         let tls = pinned(&[keys.ca_fingerprint.parse()?])?;
         let endpoint = Endpoint::from_shared(format!("https://{address}"))?
             .connect_timeout(Duration::from_secs(2));
-        let connector = connector(Whom::Control, move || tls.clone());
+        let connector = connector(ExpectedPeer::Control, move || tls.clone());
         let patient = endpoint.connect_with_connector_lazy(connector.clone());
         let patient = InterceptedService::new(patient, bearer.clone());
         let channel = endpoint

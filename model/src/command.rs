@@ -48,7 +48,7 @@ pub use acme::{Change as AcmeChange, Failed as AcmeFailed, NewManaged, NewPlaced
 pub use anew::{Recovered, Restored, SKIPPED};
 pub use backup::BackupResult;
 pub use certificate::{Change as CertificateChange, NewCertificate};
-pub use environment::Wishes;
+pub use environment::EnvironmentOptions;
 pub use frontend::{Action, Placement, Report, Step};
 pub use git::GitChange;
 pub use job::JobCommand;
@@ -201,7 +201,7 @@ pub enum Command {
     CreateEnvironment {
         app: AppName,
         name: String,
-        wishes: Wishes,
+        wishes: EnvironmentOptions,
     },
     DestroyEnvironment {
         environment: EnvironmentKey,

@@ -3,7 +3,7 @@
 use fleet_model::{
     Command, Outcome, Rejection, Time,
     access::{ALLOW_ALL, LARGEST_LIMIT, Limit, MOST_RULES, Rate, RequestLimits},
-    command::{AccessChange as Change, Code, LimitChange, Wishes},
+    command::{AccessChange as Change, Code, EnvironmentOptions, LimitChange},
     network::Network,
     route,
 };
@@ -24,7 +24,7 @@ pub fn cluster() -> Checked {
     let staging = Command::CreateEnvironment {
         app: app("shop"),
         name: "staging".to_owned(),
-        wishes: Wishes::default(),
+        wishes: EnvironmentOptions::default(),
     };
     let register = Command::RegisterNode(registration(1, Some(1)));
     for command in [register, init, create, staging] {
@@ -63,10 +63,10 @@ fn an_environment_is_closed_from_its_first_moment_or_not_there() {
     let create = |whitelist: &str| Command::CreateEnvironment {
         app: app("shop"),
         name: "closed".to_owned(),
-        wishes: Wishes {
+        wishes: EnvironmentOptions {
             protected: true,
             whitelist: whitelist.to_owned(),
-            ..Wishes::default()
+            ..EnvironmentOptions::default()
         },
     };
     let refused = checked.commit(Time(0), create("office")).unwrap_err();

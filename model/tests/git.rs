@@ -2,7 +2,7 @@
 
 use fleet_model::{
     Command, Outcome, Rejection,
-    command::{Code, GitChange, Wishes},
+    command::{Code, EnvironmentOptions, GitChange},
     git::{Action, Branch, BranchName, Commit, CommitId, MAX_BRANCHES, Push, Remote, Repository},
     ids::BuildId,
 };
@@ -205,7 +205,7 @@ fn deleting_an_environment_or_app_removes_its_git_state() {
     shop.0.commit(Command::CreateEnvironment {
         app: app("shop"),
         name: "qa".to_owned(),
-        wishes: Wishes::default(),
+        wishes: EnvironmentOptions::default(),
     });
     let environment = environment("shop/qa");
     shop.change(GitChange::Track(

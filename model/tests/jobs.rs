@@ -3,7 +3,8 @@
 use fleet_model::{
     Command, Detail, Rejection,
     command::{
-        Code, JobCommand, KEPT_RELEASES, NodeChange, Recovered, Report, VariableChange, Wishes,
+        Code, EnvironmentOptions, JobCommand, KEPT_RELEASES, NodeChange, Recovered, Report,
+        VariableChange,
     },
     frontend::{Exit, Phase},
     ids::{FrontendId, NodeId},
@@ -235,7 +236,7 @@ fn a_job_keeps_its_release_build_and_environment() {
     fleet.commit(Command::CreateEnvironment {
         app: app("shop"),
         name: "qa".into(),
-        wishes: Wishes::default(),
+        wishes: EnvironmentOptions::default(),
     });
     fleet.build("bbbb222", &[("task", count(0, |_| {}))]);
     let reference = || "bbbb222".to_owned();

@@ -2,7 +2,7 @@
 
 use fleet_model::{
     Command, Time,
-    command::{Advance, Report, Wishes},
+    command::{Advance, EnvironmentOptions, Report},
     environment::LoadedStatus,
     frontend::Phase,
     ids::{FrontendId, NodeId},
@@ -231,7 +231,7 @@ fn an_environment_that_ends_is_nobodys_default() {
     let create = Command::CreateEnvironment {
         app: app("shop"),
         name: "staging".to_owned(),
-        wishes: Wishes::default(),
+        wishes: EnvironmentOptions::default(),
     };
     checked.commit(Time(11), create).unwrap();
     let load = Command::Load {

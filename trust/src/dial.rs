@@ -18,14 +18,14 @@ use crate::name::{CONTROL_HOST, node_host};
 
 /// Who must answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Whom {
+pub enum ExpectedPeer {
     /// Any control node.
     Control,
     /// This very node, by its id.
     Node(u64),
 }
 
-impl Whom {
+impl ExpectedPeer {
     fn host(self) -> io::Result<ServerName<'static>> {
         let host = match self {
             Self::Control => CONTROL_HOST.to_owned(),
@@ -37,7 +37,7 @@ impl Whom {
 
 /// Connects to the host and port of whatever URI it is given; `config` is asked anew each time, so
 /// that a channel that reconnects shows the certificate of that moment.
-pub fn connector<C>(whom: Whom, config: C) -> Connector
+pub fn connector<C>(whom: ExpectedPeer, config: C) -> Connector
 where
     C: Fn() -> Arc<ClientConfig> + Send + Sync + 'static,
 {
@@ -50,7 +50,7 @@ where
 /// See [`connector`].
 #[derive(Clone)]
 pub struct Connector {
-    whom: Whom,
+    whom: ExpectedPeer,
     config: Arc<dyn Fn() -> Arc<ClientConfig> + Send + Sync>,
 }
 

@@ -23,7 +23,7 @@ mod web;
 pub use accept::{Caller, Incoming, Peer, TlsIo};
 pub use authority::{Authority, AuthorityError, LIFETIME, Signed};
 pub use credentials::{Credentials, CredentialsError};
-pub use dial::{Connector, Whom, connector};
+pub use dial::{Connector, ExpectedPeer, connector};
 pub use fingerprint::Fingerprint;
 pub use key::{NodeKey, Proof, PublicKey};
 pub use name::NodeName;

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use fleet_trust::{
-    Authority, Caller, ClientConfig, Credentials, Fingerprint, Incoming, LIFETIME, NodeKey, Whom,
-    connector, pinned,
+    Authority, Caller, ClientConfig, Credentials, ExpectedPeer, Fingerprint, Incoming, LIFETIME,
+    NodeKey, connector, pinned,
 };
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpListener;
@@ -53,7 +53,11 @@ async fn serve(server: Credentials) -> (String, mpsc::UnboundedReceiver<Caller>)
 }
 
 /// Dials `whom` at a server that shows `server`; whom it saw, or why there was no connection.
-async fn call(server: Credentials, whom: Whom, tls: Arc<ClientConfig>) -> Result<Caller, String> {
+async fn call(
+    server: Credentials,
+    whom: ExpectedPeer,
+    tls: Arc<ClientConfig>,
+) -> Result<Caller, String> {
     let (uri, mut callers) = serve(server).await;
     let mut connector = connector(whom, move || tls.clone());
     let connection = connector.call(uri.parse().unwrap()).await;
@@ -70,7 +74,7 @@ async fn nodes_of_one_authority_know_each_other() {
     let (authority, now) = (found(), SystemTime::now());
     let server = || node(&authority, 1, &["control"], now, &[&authority]);
     let worker = node(&authority, 7, &["worker"], now, &[&authority]);
-    for whom in [Whom::Control, Whom::Node(1)] {
+    for whom in [ExpectedPeer::Control, ExpectedPeer::Node(1)] {
         let caller = call(server(), whom, worker.client()).await.unwrap();
         let peer = caller.peer.unwrap();
         assert_eq!(
@@ -87,7 +91,10 @@ async fn whoever_is_not_meant_is_not_spoken_to() {
     let client = node(&authority, 7, &["worker"], now, &[&authority]).client();
     let control = node(&authority, 1, &["control"], now, &[&authority]);
     let worker = node(&authority, 2, &["worker"], now, &[&authority]);
-    for (server, whom) in [(control, Whom::Node(2)), (worker, Whom::Control)] {
+    for (server, whom) in [
+        (control, ExpectedPeer::Node(2)),
+        (worker, ExpectedPeer::Control),
+    ] {
         let error = call(server, whom, client.clone()).await.unwrap_err();
         assert!(error.contains("not valid for name"), "{error}");
     }
@@ -98,13 +105,13 @@ async fn another_authority_is_believed_by_neither_side() {
     let (ours, theirs, now) = (found(), found(), SystemTime::now());
     let server = || node(&ours, 1, &["control"], now, &[&ours]);
     let stranger = node(&theirs, 7, &["control"], now, &[&theirs]);
-    let error = call(server(), Whom::Control, stranger.client())
+    let error = call(server(), ExpectedPeer::Control, stranger.client())
         .await
         .unwrap_err();
     assert!(error.contains("certificate"), "{error}");
     // One that believes us all the same is let in by its own side only.
     let stranger = node(&theirs, 7, &["control"], now, &[&theirs, &ours]);
-    let error = call(server(), Whom::Control, stranger.client())
+    let error = call(server(), ExpectedPeer::Control, stranger.client())
         .await
         .unwrap_err();
     assert!(
@@ -127,9 +134,9 @@ async fn certificates_are_valid_until_they_expire() {
     ] {
         // It can be started with; whom it calls and who calls it decides.
         let odd = || node(&authority, 2, &["control"], signed, &[&authority]);
-        let calls = call(good(), Whom::Control, odd().client()).await;
+        let calls = call(good(), ExpectedPeer::Control, odd().client()).await;
         assert_eq!(calls.is_ok(), fits, "{calls:?}");
-        let called = call(odd(), Whom::Control, good().client()).await;
+        let called = call(odd(), ExpectedPeer::Control, good().client()).await;
         assert_eq!(called.is_ok(), fits, "{called:?}");
     }
 }
@@ -142,17 +149,17 @@ async fn a_pinned_fingerprint_is_all_a_stranger_needs() {
         let prints: Vec<Fingerprint> = authorities.iter().map(|a| a.fingerprint()).collect();
         pinned(&prints).unwrap()
     };
-    let caller = call(server(), Whom::Control, by(&[&authority]))
+    let caller = call(server(), ExpectedPeer::Control, by(&[&authority]))
         .await
         .unwrap();
     assert_eq!(caller.peer, None, "it has shown nothing");
-    call(server(), Whom::Control, by(&[&other, &authority]))
+    call(server(), ExpectedPeer::Control, by(&[&other, &authority]))
         .await
         .unwrap();
     for (whom, wrong) in [
-        (Whom::Control, by(&[&other])),
-        (Whom::Control, by(&[])),
-        (Whom::Node(2), by(&[&authority])),
+        (ExpectedPeer::Control, by(&[&other])),
+        (ExpectedPeer::Control, by(&[])),
+        (ExpectedPeer::Node(2), by(&[&authority])),
     ] {
         let error = call(server(), whom, wrong).await.unwrap_err();
         assert!(error.contains("certificate"), "{error}");
@@ -164,6 +171,8 @@ async fn a_node_is_believed_by_the_old_authority_and_the_new() {
     let (old, new, now) = (found(), found(), SystemTime::now());
     let server = node(&new, 1, &["control"], now, &[&old, &new]);
     let client = node(&old, 7, &["worker"], now, &[&old, &new]);
-    let caller = call(server, Whom::Control, client.client()).await.unwrap();
+    let caller = call(server, ExpectedPeer::Control, client.client())
+        .await
+        .unwrap();
     assert_eq!(caller.peer.unwrap().authority, old.fingerprint());
 }

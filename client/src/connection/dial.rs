@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use fleet_trust::{ClientConfig, Whom, connector};
+use fleet_trust::{ClientConfig, ExpectedPeer, connector};
 use hyper_util::rt::TokioIo;
 use tokio::net::UnixStream;
 use tokio::time::Instant;
@@ -33,7 +33,8 @@ pub(super) async fn tcp(
         .keep_alive_timeout(KEEPALIVE)
         .keep_alive_while_idle(true);
     let tls = tls.clone();
-    let connected = endpoint.connect_with_connector(connector(Whom::Control, move || tls.clone()));
+    let connected =
+        endpoint.connect_with_connector(connector(ExpectedPeer::Control, move || tls.clone()));
     match tokio::time::timeout_at(deadline, connected).await {
         Ok(Ok(channel)) => Ok(channel),
         Ok(Err(error)) => Err(match root_cause(&error) {

@@ -17,7 +17,7 @@ use crate::{
 
 /// How an environment shall be from its first moment on. Empty names leave what is usual.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Wishes {
+pub struct EnvironmentOptions {
     pub protected: bool,
     pub certificate: String,
     pub whitelist: String,
@@ -27,7 +27,7 @@ pub(super) fn create(
     state: &mut State,
     app: &AppName,
     name: &str,
-    wishes: &Wishes,
+    wishes: &EnvironmentOptions,
     actor: &Arc<str>,
 ) -> Result<Detail, Rejection> {
     if !state.apps.contains_key(app) {
@@ -48,7 +48,7 @@ pub(super) fn create(
     }
     new_environment(state, key.clone());
     settings::record(state, &key, format!("environment {name} created"), actor);
-    let Wishes {
+    let EnvironmentOptions {
         protected,
         certificate,
         whitelist,

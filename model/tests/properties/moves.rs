@@ -7,7 +7,8 @@ pub use strategies::one;
 use fleet_model::{
     Command, Time,
     command::{
-        Advance, BuildReport, Built, NewBuild, NodeChange, Report, VariableChange, Verdict, Wishes,
+        Advance, BuildReport, Built, EnvironmentOptions, NewBuild, NodeChange, Report,
+        VariableChange, Verdict,
     },
     environment::Limits,
     frontend::{Exit, Phase},
@@ -106,7 +107,7 @@ impl Life {
         beginning.push(Command::CreateEnvironment {
             app: app("shop"),
             name: "staging".to_owned(),
-            wishes: Wishes::default(),
+            wishes: EnvironmentOptions::default(),
         });
         beginning.extend([build("037205f", 1, false), build("8ef9d2f", 2, true)]);
         beginning.extend([source("dddd444", 4), source("eeee555", 5)]);

@@ -3,8 +3,8 @@
 use fleet_model::{
     Command, Outcome, Rejection, Time,
     command::{
-        AccessChange, CertificateChange, NewBuild, NodeChange, Report, Scale, VariableChange,
-        Wishes,
+        AccessChange, CertificateChange, EnvironmentOptions, NewBuild, NodeChange, Report, Scale,
+        VariableChange,
     },
     environment::Limits,
     frontend::{Desired, Exit, Frontend, Phase},
@@ -268,7 +268,7 @@ fn command(words: &[&str]) -> Command {
         ["env", "create", name] => Command::CreateEnvironment {
             app: app("shop"),
             name: reference(name),
-            wishes: Wishes::default(),
+            wishes: EnvironmentOptions::default(),
         },
         ["env", "destroy", name] => Command::DestroyEnvironment {
             environment: key(name),

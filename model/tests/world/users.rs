@@ -2,7 +2,7 @@
 
 use fleet_model::{
     Command, Detail,
-    command::{self, NewBuild, VariableChange, Wishes},
+    command::{self, EnvironmentOptions, NewBuild, VariableChange},
     environment::{Limits, LoadedStatus},
     frontend::Phase,
     ids::{EnvironmentKey, LoadedKey, NodeId, ServiceName},
@@ -27,7 +27,7 @@ impl World {
             Command::CreateEnvironment {
                 app: app("shop"),
                 name: "staging".to_owned(),
-                wishes: Wishes::default(),
+                wishes: EnvironmentOptions::default(),
             },
         ];
         commands.extend((1..).zip(BUILDS).map(|(number, name)| build(name, number)));

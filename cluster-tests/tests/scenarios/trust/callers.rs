@@ -13,8 +13,8 @@ use fleet_proto::internal::worker_sessions_client::WorkerSessionsClient;
 use fleet_proto::internal::{self as wire, RaftVoteRequest, worker_report::Report};
 use fleet_proto::v1;
 use fleet_trust::{
-    Authority, CertificateDer, Credentials, NodeKey, Whom, certificates_from_pem, connector,
-    key_from_pem, pinned,
+    Authority, CertificateDer, Credentials, ExpectedPeer, NodeKey, certificates_from_pem,
+    connector, key_from_pem, pinned,
 };
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
@@ -82,7 +82,7 @@ async fn plain_text_is_not_answered(address: SocketAddr) -> Result<()> {
 /// the public API and nothing else.
 async fn strangers_are_refused(address: SocketAddr, cluster: &Cluster) -> Result<()> {
     let tls = pinned(&[cluster.keys.ca_fingerprint.parse()?])?;
-    let connector = connector(Whom::Control, move || tls.clone());
+    let connector = connector(ExpectedPeer::Control, move || tls.clone());
     let channel = endpoint(address)?.connect_with_connector(connector).await?;
     let mut caller = Caller {
         channel,
@@ -248,7 +248,7 @@ impl Caller {
     /// A node that begins by saying what its certificate says.
     async fn node(address: SocketAddr, credentials: Credentials) -> Result<Self> {
         let name = credentials.name().clone();
-        let connector = connector(Whom::Control, move || credentials.client());
+        let connector = connector(ExpectedPeer::Control, move || credentials.client());
         let channel = endpoint(address)?.connect_with_connector(connector).await;
         Ok(Self {
             channel: channel.with_context(|| format!("connecting to {address}"))?,

@@ -103,7 +103,7 @@ fn command() -> impl Strategy<Value = Command> {
         select(vec!["staging", "prod", "set"]).prop_map(|name| Command::CreateEnvironment {
             app: app("shop"),
             name: name.to_owned(),
-            wishes: Wishes::default(),
+            wishes: EnvironmentOptions::default(),
         }),
         key().prop_map(|environment| Command::DestroyEnvironment { environment }),
         key().prop_map(|key| Command::SetDefaultEnvironment {

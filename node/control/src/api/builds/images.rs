@@ -1,0 +1,113 @@
+//! The images of a build in the API: options, selection, and what is shown.
+
+use std::collections::BTreeSet;
+
+use fleet_model::{
+    Rejection, State,
+    build::Build,
+    command::Code,
+    ids::Digest,
+    image::{BuildImage, BuildInput, BuildOptions, ImageSource, Selection, select},
+};
+use fleet_proto::v1::{self, build_options};
+use tonic::Status;
+
+use crate::{
+    Context, copies,
+    refusal::{invalid, rejected},
+};
+use fleet_blobs::image;
+
+pub(super) fn options(wire: Option<v1::BuildOptions>) -> Result<BuildOptions, Status> {
+    let wire = wire.unwrap_or_default();
+    let (source, uploaded) = match wire.image {
+        None => (None, None),
+        Some(build_options::Image::Reference(reference)) => {
+            (Some(ImageSource::Registry { reference }), None)
+        }
+        Some(build_options::Image::Uploaded(v1::UploadedImage { name, config })) => {
+            let image = image::from_config(&config, None)
+                .map_err(|error| invalid(format!("{name}: {error}"), "export the image again"))?;
+            (Some(ImageSource::Upload { name }), Some(image))
+        }
+    };
+    Ok(BuildOptions {
+        args: wire.args,
+        no_cache: wire.no_cache,
+        source,
+        uploaded,
+    })
+}
+
+/// The layers of an uploaded image that no build has yet.
+pub(super) fn new_layers<'a>(
+    context: &Context,
+    state: &State,
+    options: &'a BuildOptions,
+) -> BTreeSet<&'a Digest> {
+    let Some(image) = &options.uploaded else {
+        return BTreeSet::new();
+    };
+    let stored = copies::available_layers(context, state);
+    let layers = image.layers.iter();
+    layers.filter(|layer| !stored.contains(layer)).collect()
+}
+
+/// The images of a new build, or its problems.
+pub(super) fn accept(state: &State, input: &BuildInput<'_>) -> Result<Selection, Status> {
+    let mut selection = select_valid(state, input);
+    if let Some(problem) = super::check::combine(&selection.problems) {
+        return Err(rejected(&problem));
+    }
+    // Building images can take minutes; the user may want to stop now.
+    if let Some(reason) = input
+        .manifest
+        .unsupported()
+        .filter(|_| !selection.images.is_empty())
+    {
+        selection
+            .notices
+            .push(format!("this build cannot be deployed: {reason}"));
+    }
+    Ok(selection)
+}
+
+/// Adds malformed references to the problems; the model does not know their grammar.
+pub(super) fn select_valid(state: &State, input: &BuildInput<'_>) -> Selection {
+    let mut selection = select(state, input);
+    for image in &selection.images {
+        if let ImageSource::Registry { reference } = &image.source
+            && let Err(error) = fleet_images::check_reference(reference)
+        {
+            let message = format!("service {}: {error}", image.users().join(", "));
+            let problem = Rejection::new(Code::InvalidValue, message);
+            selection
+                .problems
+                .push(problem.hint("correct the name of the image"));
+        }
+    }
+    selection
+}
+
+pub(super) fn shown(build: &Build) -> Vec<v1::BuildImage> {
+    let one = |of: &BuildImage| {
+        let pending = v1::BuildImage {
+            services: of.users(),
+            source: of.source.to_string(),
+            ..v1::BuildImage::default()
+        };
+        let Some(image) = &of.image else {
+            return pending;
+        };
+        let layers = image.layers.iter().filter_map(|layer| build.layer(layer));
+        v1::BuildImage {
+            services: pending.services,
+            source: image.pinned.clone().unwrap_or(pending.source),
+            id: image.id.to_string(),
+            architecture: image.architecture.clone(),
+            layers: image.layers.len() as u32,
+            size: layers.map(|layer| layer.size).sum(),
+        }
+    };
+    build.images.iter().map(one).collect()
+}

@@ -1,0 +1,114 @@
+//! `fleet.v1.Exec`: relays sessions between clients and workers.
+
+use std::sync::Arc;
+
+use fleet_exec::{client::Responses, tools::Tool};
+use fleet_model::session::environment_for;
+use fleet_proto::v1::{self, exec_response::Kind, exec_server::Exec, session_request};
+use tokio::{sync::mpsc, time::timeout};
+use tokio_stream::{StreamExt as _, wrappers::ReceiverStream};
+use tonic::{Request, Response, Status, Streaming};
+
+use super::{actor, request_id, resolve};
+use crate::{
+    Context, exec,
+    refusal::{invalid, rejected, unread},
+};
+
+pub(crate) struct Api(pub(super) Arc<Context>);
+
+#[tonic::async_trait]
+impl Exec for Api {
+    type SessionStream = ReceiverStream<Result<v1::ExecResponse, Status>>;
+
+    async fn session(
+        &self,
+        request: Request<Streaming<v1::ExecRequest>>,
+    ) -> Result<Response<Self::SessionStream>, Status> {
+        let mut requests = request.into_inner();
+        let (mut target, mut open) = split(requests.message().await?.unwrap_or_default())?;
+        let process = match target.process.take() {
+            // Reads no state, so sessions continue without a quorum.
+            Some(process) if !exec::starts(&open) => process,
+            _ => {
+                let request = self.request(target, &open).await?;
+                exec::admit(&self.0, &request, &mut open).await?
+            }
+        };
+        let requests = requests.map_while(|request| request.ok()?.request);
+        let responses = exec::connect(&self.0, &process, open, Box::pin(requests)).await?;
+        let (sender, receiver) = mpsc::channel(4);
+        tokio::spawn(relay(process, responses, sender));
+        Ok(Response::new(ReceiverStream::new(receiver)))
+    }
+
+    async fn resolve(
+        &self,
+        request: Request<v1::ExecRequest>,
+    ) -> Result<Response<v1::ExecProcess>, Status> {
+        let (target, mut open) = split(request.into_inner())?;
+        let request = self.request(target, &open).await?;
+        let state = self.0.snapshot();
+        let process = exec::locate(&state, exec::select(&state, &request, &mut open)?);
+        process.map(Response::new).map_err(|error| rejected(&error))
+    }
+}
+
+impl Api {
+    async fn request(
+        &self,
+        target: v1::ExecTarget,
+        open: &v1::SessionOpen,
+    ) -> Result<exec::Request, Status> {
+        request_id(&target.request_id)?;
+        let state = self.0.read(false).await.map_err(unread)?;
+        let mut apps = state.apps.keys().map(|app| app.as_str());
+        let app = apps
+            .find(|app| *app == target.preferred_app)
+            .unwrap_or(&target.app);
+        let mut environment = resolve::environment_or_default(&state, app, &target.environment)?;
+        if target.environment.is_empty() {
+            environment = environment_for(&state, environment, &target.name);
+            if let Some(Tool::Connect { host, .. }) = exec::tool(open) {
+                environment = environment_for(&state, environment, &host);
+            }
+        }
+        Ok(exec::Request {
+            user: actor(),
+            environment,
+            target: target.name,
+            via: "",
+            id: target.request_id,
+        })
+    }
+}
+
+fn split(first: v1::ExecRequest) -> Result<(v1::ExecTarget, v1::SessionOpen), Status> {
+    match (first.target, first.request.and_then(|request| request.kind)) {
+        (Some(target), Some(session_request::Kind::Open(open))) => Ok((target, open)),
+        _ => Err(invalid(
+            "the first message needs target and request.open",
+            "see fleet/v1/exec.proto",
+        )),
+    }
+}
+
+async fn relay(
+    process: v1::ExecProcess,
+    worker: Responses,
+    client: mpsc::Sender<Result<v1::ExecResponse, Status>>,
+) {
+    let session = worker.map(|response| response.map(Kind::Session));
+    let mut responses = tokio_stream::once(Ok(Kind::Process(process))).chain(session);
+    let mut forward = std::pin::pin!(async {
+        while let Some(kind) = responses.next().await {
+            let response = kind.map(|kind| v1::ExecResponse { kind: Some(kind) });
+            drop(client.send(response).await);
+        }
+    });
+    tokio::select! {
+        () = &mut forward => {}
+        // Clients exit right after sending `close`. Cancelling the call now could discard that message.
+        () = client.closed() => drop(timeout(exec::CLOSE_TIMEOUT, forward).await),
+    }
+}

@@ -1,0 +1,135 @@
+//! `fleet.v1.Git`.
+
+use std::sync::Arc;
+
+use fleet_model::{
+    Command, State,
+    command::GitChange,
+    git::{Action, BranchName, Remote},
+    ids::AppName,
+    reference,
+};
+use fleet_proto::{
+    WEBHOOK_PATH,
+    v1::{self, GitCredential, TrackAction, git_server::Git, update_git_request::Change},
+};
+use tonic::{Request, Response, Status};
+
+use super::{actor, message, request_id, resolve};
+use crate::{
+    Context,
+    git::credentials::Credentials,
+    refusal::{invalid_field, refused, rejected, unread},
+};
+
+pub(crate) struct Api(pub(super) Arc<Context>);
+
+#[tonic::async_trait]
+impl Git for Api {
+    async fn get(
+        &self,
+        request: Request<v1::GetGitRequest>,
+    ) -> Result<Response<v1::GetGitResponse>, Status> {
+        let asked = message(request);
+        let state = self.0.read(asked.stale).await.map_err(unread)?;
+        let app = resolve::app(&state, &asked.app)?;
+        let credentials = Credentials::of(&self.0, &state, &app)?;
+        let remote = state.repository(&app).remote;
+        Ok(Response::new(v1::GetGitResponse {
+            remote: remote.map(|remote| v1::GitRemote {
+                url: remote.url,
+                host_key: remote.host_key.unwrap_or_default(),
+            }),
+            public_key: format!("{} fleet-{app}", credentials.deploy_key().public_openssh()),
+            webhook_path: format!("{WEBHOOK_PATH}{app}"),
+            webhook_secret: credentials.webhook_secret,
+            tracking: tracking(&state, &app, asked.environment)?,
+        }))
+    }
+
+    async fn update(
+        &self,
+        request: Request<v1::UpdateGitRequest>,
+    ) -> Result<Response<v1::UpdateGitResponse>, Status> {
+        let asked = message(request);
+        let id = request_id(&asked.request_id)?;
+        let state = self.0.read(false).await.map_err(unread)?;
+        let app = resolve::app(&state, &asked.app)?;
+        let change = change(&state, &app, asked.change)?;
+        let environment = match &change {
+            GitChange::Track(name, ..) | GitChange::Untrack(name) => name.to_string(),
+            _ => String::new(),
+        };
+        let command = Command::Git(app.clone(), Box::new(change));
+        let done = self.0.ask(&id, &actor(), &command).await.map_err(refused)?;
+        let receipt = Some(v1::Receipt {
+            log_index: done.index,
+            repeated_request: done.repeated,
+            app: app.to_string(),
+            environment,
+            ..v1::Receipt::default()
+        });
+        Ok(Response::new(v1::UpdateGitResponse { receipt }))
+    }
+}
+
+fn tracking(
+    state: &State,
+    app: &AppName,
+    environment: String,
+) -> Result<Option<v1::GitTracking>, Status> {
+    if environment.is_empty() {
+        return Ok(None);
+    }
+    let key = resolve::environment(state, app.as_str(), &environment)?;
+    reference::environment(state, &key).map_err(|r| rejected(&r))?;
+    let tracker = state.repository(app).trackers.remove(&key.name);
+    Ok(tracker.map(|tracker| v1::GitTracking {
+        environment,
+        branch: tracker.branch.to_string(),
+        action: i32::from(match tracker.action {
+            Action::Build => TrackAction::Build,
+            Action::Load => TrackAction::Load,
+            Action::Deploy => TrackAction::Deploy,
+        }),
+    }))
+}
+
+fn change(state: &State, app: &AppName, change: Option<Change>) -> Result<GitChange, Status> {
+    let environment =
+        |name: &str| resolve::environment(state, app.as_str(), name).map(|key| key.name);
+    let unknown = || {
+        invalid_field(
+            "change",
+            "the change is missing or unknown",
+            "see fleet.v1.UpdateGitRequest",
+        )
+    };
+    Ok(match change.ok_or_else(unknown)? {
+        Change::Track(track) => {
+            let action = match track.action() {
+                TrackAction::Unspecified | TrackAction::Build => Action::Build,
+                TrackAction::Load => Action::Load,
+                TrackAction::Deploy => Action::Deploy,
+            };
+            let branch = BranchName::parse(track.branch.trim_start_matches("refs/heads/"));
+            GitChange::Track(
+                environment(&track.environment)?,
+                branch.map_err(|r| rejected(&r))?,
+                action,
+            )
+        }
+        Change::Untrack(name) => GitChange::Untrack(environment(&name)?),
+        Change::SetRemote(remote) => {
+            // Checked before it is proposed, so that a password in a URL does not reach the log.
+            let remote = Remote::parse(&remote.url, &remote.host_key).map_err(|r| rejected(&r))?;
+            GitChange::SetRemote(Some(remote))
+        }
+        Change::UnsetRemote(_) => GitChange::SetRemote(None),
+        Change::Rotate(credential) => match GitCredential::try_from(credential) {
+            Ok(GitCredential::DeployKey) => GitChange::RotateKey,
+            Ok(GitCredential::WebhookSecret) => GitChange::RotateSecret,
+            _ => return Err(unknown()),
+        },
+    })
+}

@@ -1,0 +1,164 @@
+//! Resolves the names in a request. Logs outlive frontends and releases, so a name that the state
+//! does not know is looked up in the groups that the workers store.
+
+use std::collections::BTreeSet;
+
+use fleet_model::{
+    Rejection, State,
+    command::Code,
+    environment::Environment,
+    ids::{FrontendId, ReleaseId},
+    reference,
+};
+use fleet_proto::{
+    internal::{ReadLogRequest, StoredLogGroup},
+    v1,
+};
+use tonic::Status;
+
+use super::{builds, environment, groups};
+use crate::{
+    Context,
+    api::resolve,
+    logs::to_wire,
+    refusal::{detail, invalid, rejected, with_detail},
+};
+
+pub(super) async fn resolve(
+    context: &Context,
+    state: &State,
+    request: &v1::ReadLogsRequest,
+) -> Result<ReadLogRequest, Status> {
+    if let Err(error) = fleet_logs::pattern(&request.grep) {
+        let hint = "to search for plain text, use --filter";
+        return Err(invalid(error.to_string(), hint));
+    }
+    let environment = select_environment(state, request)?;
+    // The name of a release can also belong to earlier releases.
+    if matches!(request.release.as_str(), "" | "active" | "previous")
+        && let Ok(filter) = filter(state, environment, &[], request)
+    {
+        return Ok(filter);
+    }
+    let stored = groups::stored(context, state, environment).await;
+    filter(state, environment, &stored.groups, request)
+}
+
+/// Without a named environment, a frontend or job selects its own.
+fn select_environment<'a>(
+    state: &'a State,
+    request: &v1::ReadLogsRequest,
+) -> Result<&'a Environment, Status> {
+    let app = resolve::app(state, &request.app)?;
+    let named = environment(state, app.as_str(), &request.environment)?;
+    if !request.environment.is_empty() || services(state, named).contains(&*request.target) {
+        return Ok(named);
+    }
+    let own = split_process(&request.target).and_then(|(_, id)| {
+        let frontend = state.frontends.get(&id).map(|f| &f.loaded.environment);
+        let key = frontend.or_else(|| Some(&state.jobs.get(id)?.spec.environment))?;
+        state.environments.get(key).filter(|_| key.app == app)
+    });
+    Ok(own.unwrap_or(named))
+}
+
+fn split_process(name: &str) -> Option<(&str, FrontendId)> {
+    let (service, id) = name.rsplit_once('-')?;
+    Some((service, FrontendId(id.parse().ok()?)))
+}
+
+fn services<'a>(state: &'a State, environment: &'a Environment) -> BTreeSet<&'a str> {
+    builds::released(state, &environment.key)
+        .flat_map(|(_, build)| build.manifest.services.keys())
+        .map(|name| name.as_str())
+        .collect()
+}
+
+fn filter(
+    state: &State,
+    environment: &Environment,
+    stored: &[StoredLogGroup],
+    request: &v1::ReadLogsRequest,
+) -> Result<ReadLogRequest, Status> {
+    let micros = |at: v1::Instant| at.unix_ms.saturating_mul(1_000).max(1);
+    let mut filter = ReadLogRequest {
+        environment: Some(to_wire(environment)),
+        group: request.group.clone(),
+        since_us: request.since.map_or(0, micros),
+        until_us: request.until.map_or(0, micros),
+        grep: request.grep.clone(),
+        ..ReadLogRequest::default()
+    };
+    if !request.release.is_empty() {
+        filter.release_ids = release_ids(state, environment, stored, &request.release)?;
+    }
+    let services = services(state, environment);
+    let timers: BTreeSet<_> = builds::released(state, &environment.key)
+        .flat_map(|(_, build)| build.manifest.timers.keys())
+        .map(|name| format!("timer-{name}"))
+        .collect();
+    let mut groups = services.clone();
+    groups.extend(timers.iter().map(String::as_str));
+    groups.extend(stored.iter().map(|group| group.group.as_str()));
+    groups.extend([builds::GROUP, "run"]);
+    if !request.group.is_empty() && !groups.contains(&*request.group) {
+        let message = format!("there is no log group {:?}", request.group);
+        let hint = format!("list them: fleet log list {}", environment.key.name);
+        return Err(with_detail(
+            tonic::Code::NotFound,
+            &message,
+            &detail("UNKNOWN_LOG", &hint),
+        ));
+    }
+    let target = request.target.as_str();
+    if target.is_empty() || services.contains(target) {
+        filter.service = target.to_owned();
+    } else if request.group.is_empty() && groups.contains(target) {
+        filter.group = target.to_owned();
+    } else if let Some((service, id)) = split_process(target)
+        && groups.contains(service)
+    {
+        (filter.service, filter.process) = (service.to_owned(), Some(id.0));
+    } else {
+        let kind = format!("service or frontend of {}", environment.key.name);
+        let unknown = Rejection::unknown(Code::UnknownService, &kind, target, groups.into_iter());
+        return Err(rejected(&unknown));
+    }
+    Ok(filter)
+}
+
+/// The releases that `name` refers to. For a build without a release, such as a failed one, this is
+/// the id of the build, which matches no line of a worker.
+pub(super) fn release_ids(
+    state: &State,
+    environment: &Environment,
+    stored: &[StoredLogGroup],
+    name: &str,
+) -> Result<Vec<String>, Status> {
+    let named = stored
+        .iter()
+        .filter(|g| g.release_name == name || g.release_id == name);
+    let mut ids: BTreeSet<_> = named.map(|group| group.release_id.clone()).collect();
+    if let Ok(loaded) = reference::loaded(state, environment, name) {
+        ids.insert(loaded.release.to_string());
+    }
+    if ids.is_empty() {
+        ids.insert(match reference::release(state, environment, name) {
+            Ok(release) => release.to_string(),
+            // A filter can match all of them.
+            Err(several)
+                if several
+                    .candidates
+                    .iter()
+                    .any(|id| ReleaseId::parse(id).is_some()) =>
+            {
+                return Ok(several.candidates);
+            }
+            Err(unknown) => {
+                let build = reference::build(state, &environment.key.app, name);
+                build.map_err(|_| rejected(&unknown))?.id.to_string()
+            }
+        });
+    }
+    Ok(ids.into_iter().collect())
+}

@@ -1,0 +1,110 @@
+//! Lists the log groups of an app.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use fleet_model::{State, Time, environment::Environment};
+use fleet_proto::{
+    internal::{StoredLogGroup, node_logs_client::NodeLogsClient},
+    v1,
+};
+use futures::future::join_all;
+use tonic::Status;
+
+use super::{autoscaling, builds, environment, filter, workers};
+use crate::{
+    Context,
+    api::{instant, page, resolve},
+    logs::to_wire,
+    refusal::unread,
+};
+
+/// The groups of one environment. A group appears once for each source that has it.
+pub(super) struct Groups {
+    pub(super) groups: Vec<StoredLogGroup>,
+    pub(super) missing: Vec<String>,
+}
+
+pub(super) async fn stored(context: &Context, state: &State, environment: &Environment) -> Groups {
+    let list = |channel| async move {
+        let mut client = NodeLogsClient::new(channel);
+        client.list_groups(to_wire(environment)).await
+    };
+    let (mut groups, mut missing) = (builds::groups(state, &environment.key), Vec::new());
+    for (node, response) in workers::call_all(context, state, list).await {
+        match response {
+            Ok(response) => groups.extend(response.groups),
+            Err(reason) => missing.push(format!("node {node}: {reason}")),
+        }
+    }
+    Groups { groups, missing }
+}
+
+pub(super) async fn list(
+    context: &Context,
+    request: v1::ListLogsRequest,
+) -> Result<v1::ListLogsResponse, Status> {
+    let state = context.read(request.stale).await.map_err(unread)?;
+    let app = resolve::app(&state, &request.app)?;
+    let environments: Vec<_> = match request.environment.as_str() {
+        "" => state.environments_of(&app).collect(),
+        name => vec![environment(&state, app.as_str(), name)?],
+    };
+    let found = join_all(environments.iter().map(|e| stored(context, &state, e))).await;
+    let (mut rows, mut missing) = (Vec::new(), BTreeSet::new());
+    for (environment, found) in environments.into_iter().zip(found) {
+        match combine(&state, environment, found.groups, &request.release) {
+            Ok(groups) => rows.extend(groups),
+            // The release may be in another environment.
+            Err(_) if request.environment.is_empty() => {}
+            Err(unknown) => return Err(unknown),
+        }
+        missing.extend(found.missing);
+    }
+    let key = |g: &v1::LogGroup| format!("{}\u{1}{}\u{1}{}", g.environment, g.release, g.group);
+    let rows = rows.into_iter().map(|group| (key(&group), group));
+    let (groups, next_page_token) = page::cut(rows, request.page_size, &request.page_token);
+    Ok(v1::ListLogsResponse {
+        groups,
+        next_page_token,
+        missing: missing.into_iter().collect(),
+    })
+}
+
+/// One row for each release name and group, sorted.
+fn combine(
+    state: &State,
+    environment: &Environment,
+    mut stored: Vec<StoredLogGroup>,
+    release: &str,
+) -> Result<Vec<v1::LogGroup>, Status> {
+    let mut scaled = autoscaling::groups(state);
+    scaled.retain(|(key, _), _| *key == environment.key);
+    if !release.is_empty() {
+        let name = autoscaling::release(state, &environment.key, release).ok();
+        let ids = match filter::release_ids(state, environment, &stored, release) {
+            Err(unknown) if name.is_none() => return Err(unknown),
+            ids => ids.unwrap_or_default(),
+        };
+        stored.retain(|group| ids.contains(&group.release_id));
+        scaled.retain(|(_, release), _| Some(release) == name.as_ref());
+    }
+    let mut spans = BTreeMap::new();
+    for ((_, release), span) in scaled {
+        spans.insert((release, autoscaling::GROUP.to_owned()), span);
+    }
+    for group in stored {
+        let (first, last) = (Time(group.first_us / 1_000), Time(group.last_us / 1_000));
+        let span = spans.entry((group.release_name, group.group)).or_default();
+        *span = Some(span.map_or((first, last), |(a, b)| (a.min(first), b.max(last))));
+    }
+    let rows = spans
+        .into_iter()
+        .map(|((release, group), span)| v1::LogGroup {
+            environment: environment.key.name.to_string(),
+            release,
+            group,
+            first: span.map(|(first, _)| instant(first)),
+            last: span.map(|(_, last)| instant(last)),
+        });
+    Ok(rows.collect())
+}

@@ -1,0 +1,34 @@
+//! Calls to all workers.
+
+use std::time::Duration;
+
+use fleet_model::{State, ids::NodeId, node::Role};
+use futures::future::join_all;
+use tonic::{Response, Status, transport::Channel};
+
+use crate::{Context, logs::call};
+
+/// Clients wait 5 s for a unary call.
+const TIMEOUT: Duration = Duration::from_secs(4);
+
+pub(super) async fn channel(context: &Context, node: NodeId) -> Result<Channel, Status> {
+    let channel = context.workers.channel(node).await;
+    channel.map_err(|_| Status::unavailable("not connected"))
+}
+
+/// Returns the name of each worker with its response, or the reason why there is none.
+pub(super) async fn call_all<T, F>(
+    context: &Context,
+    state: &State,
+    send: impl Fn(Channel) -> F,
+) -> Vec<(String, Result<T, String>)>
+where
+    F: Future<Output = Result<Response<T>, Status>>,
+{
+    let mut calls = Vec::new();
+    for node in state.nodes_with(Role::Worker) {
+        let request = async { send(channel(context, node.id).await?).await };
+        calls.push(async { (node.name.clone(), call(TIMEOUT, request).await) });
+    }
+    join_all(calls).await
+}

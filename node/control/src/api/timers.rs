@@ -1,0 +1,160 @@
+//! `fleet.v1.Timers`.
+
+use std::sync::Arc;
+
+use fleet_model::{
+    Command, Detail, State,
+    command::TimerCommand,
+    ids::{EnvironmentKey, TimerName},
+    job::{Job, Origin},
+    manifest::Parallelism,
+    timer::{self, ActiveTimer},
+};
+use fleet_proto::v1::{self, ProcessStatus, timers_server::Timers};
+use tonic::{Request, Response, Status};
+
+use super::{actor, instant, message, page, processes, request_id, resolve};
+use crate::{
+    Context,
+    refusal::{invalid_field, refused, rejected, unread},
+};
+
+pub(crate) struct Api(pub(super) Arc<Context>);
+
+#[tonic::async_trait]
+impl Timers for Api {
+    async fn list(
+        &self,
+        request: Request<v1::ListTimersRequest>,
+    ) -> Result<Response<v1::ListTimersResponse>, Status> {
+        let asked = message(request);
+        let state = self.0.read(asked.stale).await.map_err(unread)?;
+        let key = resolve::environment_or_default(&state, &asked.app, &asked.environment)?;
+        let history = history(&state, &key);
+        let timers = timer::active(&state, &key)
+            .map(|timer| shown(timer, &history))
+            .collect();
+        Ok(Response::new(v1::ListTimersResponse { timers }))
+    }
+
+    async fn run(
+        &self,
+        request: Request<v1::RunTimerRequest>,
+    ) -> Result<Response<v1::RunTimerResponse>, Status> {
+        let asked = message(request);
+        let id = request_id(&asked.request_id)?;
+        let state = self.0.read(false).await.map_err(unread)?;
+        let key = resolve::environment_or_default(&state, &asked.app, &asked.environment)?;
+        let command = Command::Timer(TimerCommand::Run {
+            environment: key.clone(),
+            name: TimerName::parse(&asked.name).map_err(|error| {
+                invalid_field("name", error.to_string(), "list the timers: fleet timers")
+            })?,
+        });
+        let done = self.0.ask(&id, &actor(), &command).await.map_err(refused)?;
+        let Detail::Placed(jobs) = done.detail else {
+            return Err(Status::internal("the timer returned no jobs"));
+        };
+        let state = self.0.read(false).await.map_err(unread)?;
+        let runs = jobs
+            .iter()
+            .filter_map(|id| run(&state, state.jobs.get(*id)?));
+        Ok(Response::new(v1::RunTimerResponse {
+            runs: runs.collect(),
+            receipt: Some(v1::Receipt {
+                log_index: done.index,
+                repeated_request: done.repeated,
+                app: key.app.to_string(),
+                environment: key.name.to_string(),
+                ..v1::Receipt::default()
+            }),
+        }))
+    }
+
+    async fn history(
+        &self,
+        request: Request<v1::TimerHistoryRequest>,
+    ) -> Result<Response<v1::TimerHistoryResponse>, Status> {
+        let asked = message(request);
+        let state = self.0.read(asked.stale).await.map_err(unread)?;
+        let key = resolve::environment_or_default(&state, &asked.app, &asked.environment)?;
+        let mut runs = history(&state, &key);
+        if !asked.name.is_empty() {
+            runs.retain(|run| run.timer == asked.name);
+            // A timer that was removed can still have a history.
+            if runs.is_empty() {
+                timer::find(&state, &key, &asked.name).map_err(|error| rejected(&error))?;
+            }
+        }
+        let rows = runs.into_iter().map(|run| (sort_key(&run), run));
+        let (runs, next_page_token) = page::cut(rows, asked.page_size, &asked.page_token);
+        Ok(Response::new(v1::TimerHistoryResponse {
+            runs,
+            next_page_token,
+        }))
+    }
+}
+
+fn shown(timer: ActiveTimer<'_>, history: &[v1::TimerRun]) -> v1::Timer {
+    let runs = history
+        .iter()
+        .filter(|run| run.timer == timer.name.as_str());
+    let newest = runs.clone().next().and_then(|run| run.time);
+    let last = runs.take_while(|run| run.time == newest).min_by_key(|run| {
+        run.process.as_ref().map(v1::Process::status) == Some(ProcessStatus::Complete)
+    });
+    v1::Timer {
+        name: timer.name.to_string(),
+        schedule: timer.spec.schedule.as_str().to_owned(),
+        service: timer.spec.service.to_string(),
+        command: timer.spec.command.to_string(),
+        concurrency: timer.spec.concurrency.as_str().to_owned(),
+        parallel_count: match timer.spec.parallelism {
+            Parallelism::Count(count) => Some(count),
+            Parallelism::EachNode => None,
+        },
+        next: timer.next().map(instant),
+        last: last.cloned(),
+    }
+}
+
+fn history(state: &State, key: &EnvironmentKey) -> Vec<v1::TimerRun> {
+    let jobs = state.jobs.all().filter(|job| job.spec.environment == *key);
+    let mut runs: Vec<_> = jobs.filter_map(|job| run(state, job)).collect();
+    for (name, timer) in state.timers.get(key).into_iter().flatten() {
+        runs.extend(timer.skipped.iter().map(|skipped| v1::TimerRun {
+            timer: name.to_string(),
+            time: Some(instant(skipped.scheduled)),
+            skip_reason: skipped.reason.clone(),
+            ..v1::TimerRun::default()
+        }));
+    }
+    runs.sort_by_cached_key(sort_key);
+    runs
+}
+
+/// Newest first.
+fn sort_key(run: &v1::TimerRun) -> String {
+    let age = page::key(u64::MAX - run.time.map_or(0, |time| time.unix_ms));
+    let job = run.process.as_ref().map_or("", |process| &process.id);
+    format!("{age} {} {:05} {job}", run.timer, run.index)
+}
+
+fn run(state: &State, job: &Job) -> Option<v1::TimerRun> {
+    let Origin::Timer {
+        name,
+        scheduled,
+        index,
+    } = &job.spec.origin
+    else {
+        return None;
+    };
+    Some(v1::TimerRun {
+        timer: name.clone(),
+        time: Some(instant(scheduled.unwrap_or(job.created))),
+        manual: scheduled.is_none(),
+        index: *index,
+        process: Some(processes::job::process(state, job)),
+        skip_reason: String::new(),
+    })
+}

@@ -1,0 +1,105 @@
+//! Keeps this node's cluster time in line with the log and, on the leader, with the wall clock.
+//!
+//! Only the reconciler changes the time, between two plans. So no plan compares times from both sides of
+//! a step.
+
+use std::time::Duration;
+
+use fleet_model::{
+    Command, Time,
+    format::FormatLevel,
+    plan::clock::{self as rules, Adjustment},
+};
+
+use super::{Context, context::Refused, format::raise};
+use fleet_local::clock::{self, Steady};
+
+/// Between two comparisons with the wall clock, and between retries.
+const INTERVAL: Duration = Duration::from_secs(1);
+
+/// Between two checks whether the format level prevents a step.
+const LEVEL_INTERVAL: Duration = Duration::from_secs(20);
+
+/// Takes the time from the leader's entries, so that it continues if this node is elected.
+pub(super) async fn follow(context: &Context) {
+    let before = context.snapshot().now;
+    // Entries that are replayed at the start do not carry the current time.
+    while context.consensus.read_barrier().await.is_err() {
+        tokio::time::sleep(INTERVAL).await;
+    }
+    let mut state = context.state.clone();
+    // A step back that was applied meanwhile still counts as a change.
+    let mut last = state.borrow().now.max(before);
+    while let Ok(stamp) = state.wait_for(|s| s.now != last).await.map(|s| s.now) {
+        context.clock.set(rules::follow(stamp, clock::wall()));
+        last = stamp;
+    }
+}
+
+/// Raises the format level if a step back needs it. Runs beside the plans, because it waits for every
+/// control node. Never returns.
+pub(super) async fn enable_steps(context: &Context) {
+    loop {
+        tokio::time::sleep(LEVEL_INTERVAL).await;
+        let state = context.snapshot();
+        if clock::wall().is_some_and(|wall| rules::needs_level_2(&state, context.now(), wall))
+            && let Err(error) = raise(context, &state, "fleet", FormatLevel::V2).await
+        {
+            tracing::warn!(%error, "cluster time is ahead of the clock and cannot be set back yet");
+        }
+    }
+}
+
+/// Resolves when [`adjust`] has something to do.
+pub(super) async fn adjustment_due(context: &Context) {
+    while adjustment(context).is_none() {
+        tokio::time::sleep(INTERVAL).await;
+    }
+}
+
+/// Makes the adjustments that are due on the leader.
+pub(super) async fn adjust(context: &Context) {
+    while let Some(adjustment) = adjustment(context) {
+        match adjustment {
+            Adjustment::Advance(to) => {
+                let by = to.since(context.now());
+                if by > rules::TOLERANCE {
+                    tracing::warn!(%by, "advancing cluster time to the log or the wall clock");
+                }
+                context.clock.set(to);
+            }
+            Adjustment::Step(to) => step(context, to).await,
+        }
+        context.board.restart(context.now());
+    }
+}
+
+fn adjustment(context: &Context) -> Option<Adjustment> {
+    rules::adjustment(&context.state.borrow(), context.now(), clock::wall())
+}
+
+/// Other entries are stamped meanwhile. `apply` ignores a stamp that is too low, but one that is too
+/// high expires timers. So the clock is set back before the commit, and forward after it.
+async fn step(context: &Context, to: Time) {
+    let target = Steady::new();
+    target.set(to);
+    // The step is measured from the last entry, which is old in an idle cluster. An empty batch is
+    // rejected, but its stamp counts.
+    let no_op = || Command::Step(Vec::new());
+    commit(context, no_op).await;
+    if target.now() < context.now() {
+        context.clock.set(target.now());
+        // Lets proposals that already have their stamp reach the log first.
+        commit(context, no_op).await;
+    }
+    commit(context, || Command::SetClock { to: target.now() }).await;
+    context.clock.set(target.now());
+}
+
+/// Retries for as long as this node leads: an attempt that timed out may still be committed.
+async fn commit(context: &Context, command: impl Fn() -> Command) {
+    while let Err(Refused::NotProposed(error)) = context.act(&command()).await {
+        tracing::warn!(%error, "failed setting cluster time; retrying");
+        tokio::time::sleep(INTERVAL).await;
+    }
+}

@@ -1,0 +1,244 @@
+//! Fetches the copies of artefacts this node should hold, also those that its disk has lost, and
+//! collects what nothing refers to.
+
+use std::{
+    collections::BTreeSet,
+    sync::Arc,
+    time::{Duration, SystemTime},
+};
+
+use fleet_model::{
+    Command, State,
+    ids::{Digest, NodeId},
+    node::{Node, Role},
+    plan::copies::{self, Lacking},
+};
+use fleet_proto::internal::{HasRequest, blobs_client::BlobsClient};
+use fleet_trust::ExpectedPeer;
+use tokio::sync::watch;
+
+use super::{Context, chore::REST, forward};
+
+/// Rest before a copy that could not be had is tried again.
+const RETRY: Duration = Duration::from_secs(1);
+/// How often the store is compared with the state, from the start on. No state change announces what
+/// is found then: an upload that never became a build leaves no trace in the log, nor does a copy that
+/// was damaged.
+const COMPARE: Duration = Duration::from_secs(600);
+/// An upload younger than this may still become a build.
+const GRACE: Duration = Duration::from_secs(3600);
+
+pub(super) async fn run(context: Arc<Context>, mut stopped: watch::Receiver<bool>) {
+    let mut state = context.state.clone();
+    let mut compare = tokio::time::interval(COMPARE);
+    let mut lacking = Lacking::default();
+    let mut lost = Vec::new();
+    loop {
+        let snapshot = state.borrow_and_update().clone();
+        let full_disks = context.monitor.full_disks(&snapshot);
+        let due = lacking.due(&snapshot, context.id(), &full_disks, context.now());
+        // What others are to fetch may become this node's to fetch.
+        let missing = fetch_all(&context, &snapshot, due).await || !lacking.is_empty();
+        // One at a time, for new builds wait for the others.
+        if let Some(digest) = lost.pop() {
+            replace(&context, &snapshot, &digest).await;
+            continue;
+        }
+        tokio::select! {
+            _ = stopped.changed() => return,
+            changed = state.changed() => if changed.is_err() { return },
+            () = tokio::time::sleep(RETRY), if missing => {}
+            _ = compare.tick() => match self::compare(&context).await {
+                Some(found) => lost = found,
+                None => compare.reset_after(REST),
+            },
+        }
+    }
+}
+
+/// Answers whether something is still missing.
+async fn fetch_all(context: &Context, state: &State, due: BTreeSet<Digest>) -> bool {
+    let mut missing = false;
+    for digest in due {
+        match fetch(context, state, &digest).await {
+            Ok(()) => {
+                let command = Command::RecordCopy {
+                    digest: digest.clone(),
+                    node: context.id(),
+                };
+                if let Err(error) = context.act(&command).await {
+                    tracing::warn!(%error, %digest, "a copy could not be reported");
+                    missing = true;
+                }
+            }
+            Err(error) => {
+                tracing::warn!(%error, %digest, "an artefact could not be copied yet");
+                missing = true;
+            }
+        }
+    }
+    missing
+}
+
+/// Makes sure that this node holds a verified copy.
+pub(super) async fn fetch(
+    context: &Context,
+    state: &State,
+    digest: &Digest,
+) -> Result<(), CopyError> {
+    let known = copies::known(state, digest);
+    let others = state
+        .nodes_with(Role::Control)
+        .filter(|node| node.id != context.id());
+    // Those that said they hold it first, then anybody: a copy may be ahead of the log.
+    let holds = |node: &&Node| known.is_some_and(|(_, holders)| holders.contains(&node.id));
+    let (holders, rest): (Vec<_>, Vec<_>) = others.partition(holds);
+    let addresses: Vec<String> = holders
+        .iter()
+        .chain(&rest)
+        .map(|node| node.address.clone())
+        .collect();
+    let size = match known {
+        Some((size, _)) => size,
+        None => size_at(context, &addresses, digest).await?,
+    };
+    let object = fleet_blobs::Object {
+        digest: digest.clone(),
+        size,
+    };
+    let client = fleet_blobs::Client::new(context.node.trust.clone());
+    client.fetch(&object, &addresses, &context.blobs).await?;
+    Ok(())
+}
+
+/// The layers that a new build need not send.
+pub(super) fn available_layers<'a>(context: &Context, state: &'a State) -> BTreeSet<&'a Digest> {
+    copies::available_layers(state, context.id(), |digest| context.blobs.has(digest))
+}
+
+/// Asks who has an object that no build names yet, for its size.
+async fn size_at(
+    context: &Context,
+    addresses: &[String],
+    digest: &Digest,
+) -> Result<u64, CopyError> {
+    for address in addresses {
+        let Ok(peer) = forward::connect(context, address, ExpectedPeer::Control).await else {
+            continue;
+        };
+        let asked = HasRequest {
+            digests: vec![digest.to_string()],
+        };
+        let answer = BlobsClient::new(peer).has(asked).await;
+        let held = answer
+            .ok()
+            .and_then(|answer| answer.into_inner().held.pop());
+        if let Some(held) = held {
+            return Ok(held.size);
+        }
+    }
+    Err(CopyError::Nowhere)
+}
+
+/// Why a copy could not be had.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum CopyError {
+    #[error("no control node that answers holds it")]
+    Nowhere,
+    #[error(transparent)]
+    Fetch(#[from] fleet_blobs::client::Error),
+}
+
+/// Removes what nothing refers to, and says what is lost; `None` when that is not known now. Only a state that a
+/// quorum confirms counts: a node that was cut off would remove what newer builds refer to.
+async fn compare(context: &Context) -> Option<Vec<Digest>> {
+    let state = context.read(false).await.ok()?;
+    collect(context, &state).await;
+    Some(lost(&context.blobs, &state, context.id()))
+}
+
+async fn replace(context: &Context, state: &State, digest: &Digest) {
+    match fetch(context, state, digest).await {
+        Ok(()) => tracing::info!(%digest, "a lost copy of an artefact was replaced"),
+        Err(error) => {
+            tracing::error!(%error, %digest, "a lost copy of an artefact could not be replaced");
+        }
+    }
+}
+
+/// What a node should hold by the state and does not: it was damaged, or somebody deleted it.
+fn lost(store: &fleet_blobs::Store, state: &State, node: NodeId) -> Vec<Digest> {
+    let held = copies::held(state, node).into_iter();
+    held.filter(|digest| !store.has(digest)).collect()
+}
+
+async fn collect(context: &Context, state: &State) {
+    let referenced = copies::referenced(state);
+    let store = context.blobs.clone();
+    let collected =
+        tokio::task::spawn_blocking(move || store.collect(&referenced, GRACE, SystemTime::now()))
+            .await;
+    match collected {
+        Ok(Ok(collected)) => tracing::debug!(?collected, "artefacts collected"),
+        Ok(Err(error)) => tracing::warn!(%error, "artefacts could not be collected"),
+        Err(error) => tracing::error!(%error, "collecting artefacts panicked"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+
+    use fleet_model::{
+        Time,
+        build::{Build, BuildStatus},
+        ids::{AppName, BuildId},
+        manifest::Manifest,
+    };
+
+    use super::*;
+
+    fn build(index: u64, content: &[u8], holder: NodeId) -> (BuildId, Build) {
+        let id = BuildId::from_index(index);
+        let build = Build {
+            id: id.clone(),
+            app: AppName::parse("shop").unwrap(),
+            name: "8ef9d2f".to_owned(),
+            message: String::new(),
+            digest: fleet_blobs::digest::of(content),
+            size: content.len() as u64,
+            manifest: Arc::new(Manifest::default()),
+            status: BuildStatus::Complete,
+            step: None,
+            log: None,
+            images: Vec::new(),
+            layers: Vec::new(),
+            builder: None,
+            holders: std::iter::once(holder).collect(),
+            created: Time::default(),
+            updated: Time::default(),
+            revision: index,
+        };
+        (id, build)
+    }
+
+    #[test]
+    fn a_copy_that_was_damaged_is_to_be_fetched_again() {
+        let dir = tempfile::tempdir().unwrap();
+        let store = fleet_blobs::Store::open(dir.path(), 1 << 20).unwrap();
+        for content in [b"whole", b"holed"] {
+            store.put(&content[..]).unwrap();
+        }
+        let (own, other) = (NodeId(1), NodeId(2));
+        let mut state = State::genesis();
+        state.builds.extend([
+            build(1, b"whole", own),
+            build(2, b"holed", own),
+            build(3, b"never here", other),
+        ]);
+        assert_eq!(lost(&store, &state, own), Vec::<Digest>::new());
+        let holed = fleet_blobs::digest::of(b"holed");
+        store.quarantine(&holed).unwrap();
+        assert_eq!(lost(&store, &state, own), [holed]);
+    }
+}

@@ -1,0 +1,65 @@
+//! The fingerprint of the current API request, which `apply` compares when it sees a request id again.
+
+use std::cell::Cell;
+
+use fleet_model::state::RequestFingerprint;
+use http::Uri;
+use sha2::{Digest as _, Sha256};
+use tokio::task::futures::TaskLocalFuture;
+
+use fleet_local::{config, trust::read_cluster_key};
+
+tokio::task_local! {
+    static CALL: Call;
+}
+
+pub(super) struct Call {
+    uri: Uri,
+    digest: Cell<Option<[u8; 32]>>,
+}
+
+pub(super) type Scoped<F> = TaskLocalFuture<Call, F>;
+
+/// Runs the handler of the method at `uri`.
+pub(super) fn scope<F: Future>(uri: Uri, handler: F) -> Scoped<F> {
+    let digest = Cell::new(None);
+    CALL.scope(Call { uri, digest }, handler)
+}
+
+/// Notes the request message of the current call.
+///
+/// The message is encoded again, because clients may order fields and map entries differently in each attempt.
+pub(super) fn record(message: &impl prost::Message) {
+    // A push calls a handler from a task of its own, with a request id that the cluster generates.
+    let _ = CALL.try_with(|call| {
+        let method = call.uri.path();
+        // Of the internal methods, only this one takes its request id from a client and does not verify a signature.
+        if method.starts_with("/fleet.v1.") || method == "/fleet.internal.Membership/Leave" {
+            let hash = Sha256::new().chain_update(method).chain_update([0]);
+            let hash = hash.chain_update(message.encode_to_vec());
+            call.digest.set(Some(hash.finalize().into()));
+        }
+    });
+}
+
+/// Requests contain passwords, and fingerprints are in backups. An unkeyed hash would let a reader test guesses.
+pub(super) struct Key(ring::hmac::Key);
+
+impl Key {
+    /// The same on all control nodes; `None` without the cluster key.
+    pub(super) fn read(node: &config::Node) -> Option<Self> {
+        let secret = read_cluster_key(&node.paths())
+            .ok()?
+            .derive("request fingerprint");
+        Some(Self(ring::hmac::Key::new(ring::hmac::HMAC_SHA256, &secret)))
+    }
+
+    /// The fingerprint of the message that the current call has recorded.
+    pub(super) fn current(&self) -> Option<RequestFingerprint> {
+        let digest = CALL.try_with(|call| call.digest.get()).ok()??;
+        let tag = ring::hmac::sign(&self.0, &digest);
+        Some(RequestFingerprint(u64::from_le_bytes(
+            *tag.as_ref().first_chunk()?,
+        )))
+    }
+}

@@ -1,0 +1,147 @@
+//! Turns a commit into builds, by the same steps as `fleet release create COMMIT`.
+
+use std::{collections::BTreeMap, fs::File, path::Path, sync::Arc};
+
+use anyhow::{Context as _, Result, bail};
+use fleet_model::{
+    State,
+    app::App,
+    command::GitChange,
+    git::{BranchName, Commit, CommitId, Push},
+    ids::{AppName, BuildId, EnvironmentKey, EnvironmentName},
+};
+use fleet_package::{Options, Source};
+use fleet_proto::v1::{CreateBuildRequest, builds_server::Builds as _};
+use sha2::{Digest as _, Sha256};
+
+use super::{Context, propose, repo::Repo, retry, with_hint};
+use crate::{api, user};
+use fleet_blobs::Store;
+
+/// Characters of a commit's subject.
+const MAX_SUBJECT: usize = 200;
+const MAX_PROBLEMS: usize = 10;
+
+/// The branch that a commit goes to.
+pub(super) struct Target {
+    app: AppName,
+    branch: BranchName,
+    pub(super) expected: Option<CommitId>,
+    /// Each gets its own build, because build arguments and secrets come from its variables.
+    pub(super) environments: Vec<EnvironmentKey>,
+    tracked: bool,
+}
+
+/// A push that the cluster has recorded.
+pub(super) struct Accepted {
+    pub(super) app: AppName,
+    pub(super) branch: BranchName,
+    pub(super) index: u64,
+    pub(super) builds: BTreeMap<EnvironmentName, BuildId>,
+    pub(super) warnings: Vec<String>,
+}
+
+impl Target {
+    pub(super) fn new(state: &State, app: &App, branch: BranchName) -> Self {
+        let mut environments = state.tracking(&app.name, &branch);
+        let tracked = !environments.is_empty();
+        if !tracked {
+            environments.push(EnvironmentKey {
+                app: app.name.clone(),
+                name: app.default_environment.clone(),
+            });
+        }
+        Self {
+            app: app.name.clone(),
+            expected: state.repository(&app.name).tip(&branch).cloned(),
+            branch,
+            environments,
+            tracked,
+        }
+    }
+
+    /// Creates the builds and moves the branch. A repetition with the same `id` reuses the builds.
+    pub(super) async fn build(
+        self,
+        context: &Arc<Context>,
+        repo: &Repo,
+        commit: Commit,
+        user: &str,
+        id: &str,
+    ) -> Result<Accepted> {
+        repo.check_size(&commit.id).await?;
+        let (store, path, hash) = (
+            context.blobs.clone(),
+            repo.path().to_owned(),
+            commit.id.clone(),
+        );
+        let (request, mut warnings) =
+            tokio::task::spawn_blocking(move || pack(&store, &path, &hash)).await??;
+        let api = api::builds::Api(context.clone());
+        let mut builds = BTreeMap::new();
+        for key in self.environments {
+            let id = Sha256::digest(format!("{id} {} {key}", commit.id));
+            let request = CreateBuildRequest {
+                request_id: format!("{id:x}"),
+                app: key.app.to_string(),
+                environment: self.tracked.then(|| key.name.to_string()),
+                ..request.clone()
+            };
+            let create = || {
+                user::scope(
+                    user.into(),
+                    api.create(tonic::Request::new(request.clone())),
+                )
+            };
+            let created = retry(create).await?.into_inner();
+            warnings.extend(created.receipt.unwrap_or_default().notices);
+            let build = created.build.and_then(|build| BuildId::parse(&build.id));
+            builds.insert(key.name, build.context("the build was destroyed")?);
+        }
+        let update = GitChange::Update {
+            branch: self.branch.clone(),
+            expected: self.expected,
+            push: Some(Push {
+                commit,
+                user: user.into(),
+                builds: builds.clone(),
+            }),
+        };
+        let index = propose(context, user, &self.app, update).await?;
+        Ok(Accepted {
+            app: self.app,
+            branch: self.branch,
+            index,
+            builds,
+            warnings,
+        })
+    }
+}
+
+/// Stores the source of a commit. Returns the request for its builds, and warnings.
+fn pack(store: &Store, repo: &Path, id: &CommitId) -> Result<(CreateBuildRequest, Vec<String>)> {
+    let source = Source::find(id.as_str(), repo)?;
+    let Source::Commit(commit) = &source else {
+        bail!("{id} is not a commit");
+    };
+    let revision = commit.revision()?;
+    let options = Options {
+        manifest: None,
+        manifest_only: false,
+    };
+    let packed = fleet_package::pack(&source, &options)?;
+    let Some(package) = packed.package else {
+        let problems = packed.report.problems.into_iter().take(MAX_PROBLEMS);
+        let problems = problems.map(|p| with_hint(&p.what, &p.hint.unwrap_or_default()));
+        bail!(problems.collect::<Vec<_>>().join("\n"));
+    };
+    store.ensure_space(package.size)?;
+    let request = CreateBuildRequest {
+        sha256: store.put(File::open(package.path())?)?.digest.to_string(),
+        name: revision.name,
+        commit: revision.hash,
+        message: format!("{:.MAX_SUBJECT$}", revision.subject),
+        ..CreateBuildRequest::default()
+    };
+    Ok((request, packed.report.warnings))
+}

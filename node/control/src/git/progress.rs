@@ -1,0 +1,167 @@
+//! Shows the pusher what becomes of a push. Builds and deploys continue without it.
+
+use std::sync::Arc;
+
+use fleet_model::{
+    State,
+    git::{Action, Attempt, Repository},
+    ids::BuildId,
+};
+use fleet_proto::v1::{
+    ProgressOutcome, WaitGoal, WaitRequest, WaitTarget, progress_server::Progress as _,
+};
+use futures::StreamExt as _;
+use tonic::{Request, Status};
+
+use super::{Context, PAUSE, build::Accepted, describe, is_transient, protocol::Client};
+use crate::api;
+
+/// Returns whether all builds succeeded.
+pub(super) async fn builds(context: &Arc<Context>, push: &Accepted, client: &mut Client) -> bool {
+    for warning in &push.warnings {
+        client.print(&format!("warning: {warning}")).await;
+    }
+    for (environment, build) in &push.builds {
+        let target = WaitTarget {
+            release: build.to_string(),
+            ..target(push, WaitGoal::BuildAvailable)
+        };
+        if !follow(context, target, client).await {
+            // The next push must find the branch where it was before.
+            until(context, push, |r| !r.awaits(environment, build)).await;
+            return false;
+        }
+    }
+    true
+}
+
+/// Returns false if a tracking environment could not load or deploy its build.
+pub(super) async fn deploys(context: &Arc<Context>, push: &Accepted, client: &mut Client) -> bool {
+    let (app, branch, mut succeeded) = (&push.app, &push.branch, true);
+    for (name, build) in &push.builds {
+        let tracker = context.snapshot().repository(app).trackers.remove(name);
+        let announcement = match tracker.filter(|t| t.branch == *branch).map(|t| t.action) {
+            Some(Action::Deploy) => format!("Deploying to {name}"),
+            Some(Action::Load) => format!("Loading into {name}"),
+            Some(Action::Build) | None => {
+                client
+                    .print(&format!(
+                        "To deploy it: fleet releases promote {build} -e {name} -a {app}"
+                    ))
+                    .await;
+                continue;
+            }
+        };
+        client.print(&announcement).await;
+        let mut repository = until(context, push, |r| !r.awaits(name, build)).await;
+        let last = repository.trackers.remove(name).and_then(|t| t.last);
+        let mut target = match last.filter(|(started, _)| started == build) {
+            Some((_, Attempt::Loading(release))) => WaitTarget {
+                release: release.to_string(),
+                ..target(push, WaitGoal::Loaded)
+            },
+            Some((_, Attempt::Deploying(rollout))) => WaitTarget {
+                rollout: rollout.0,
+                since_index: rollout.0 - 1,
+                ..target(push, WaitGoal::Promoted)
+            },
+            Some((_, Attempt::Refused(reason))) => {
+                client.print(&format!("error: {reason}")).await;
+                succeeded = false;
+                continue;
+            }
+            None => {
+                client
+                    .print("Superseded by a later push or a change of tracking")
+                    .await;
+                continue;
+            }
+        };
+        target.environment = name.to_string();
+        let deploying = target.goal() == WaitGoal::Promoted;
+        succeeded &=
+            follow(context, target, client).await && (!deploying || served(context, build).await);
+    }
+    succeeded
+}
+
+/// A failed rollout counts as ended well if the next queued one has replaced it already.
+async fn served(context: &Context, build: &BuildId) -> bool {
+    super::read(context).await.is_ok_and(|state| {
+        let mut releases = state.releases.values();
+        releases.any(|r| r.build.as_ref() == Some(build) && r.served.is_some())
+    })
+}
+
+fn target(push: &Accepted, goal: WaitGoal) -> WaitTarget {
+    WaitTarget {
+        goal: goal.into(),
+        app: push.app.to_string(),
+        since_index: push.index,
+        ..WaitTarget::default()
+    }
+}
+
+async fn until(
+    context: &Context,
+    push: &Accepted,
+    done: impl Fn(&Repository) -> bool,
+) -> Repository {
+    let mut states = context.state.clone();
+    let reached = |state: &State| state.index >= push.index && done(&state.repository(&push.app));
+    let state = states.wait_for(reached).await;
+    state
+        .map(|state| state.repository(&push.app))
+        .unwrap_or_default()
+}
+
+/// Returns whether the goal was reached. Resumes after a change of leader.
+async fn follow(context: &Arc<Context>, mut target: WaitTarget, client: &mut Client) -> bool {
+    loop {
+        match stream(context, &mut target, client).await {
+            Ok(()) => return true,
+            Err(status) if is_transient(&status) => tokio::time::sleep(PAUSE).await,
+            Err(status) => {
+                client.print(&format!("error: {}", describe(&status))).await;
+                return false;
+            }
+        }
+    }
+}
+
+async fn stream(
+    context: &Arc<Context>,
+    target: &mut WaitTarget,
+    client: &mut Client,
+) -> Result<(), Status> {
+    let request = Request::new(WaitRequest {
+        target: Some(target.clone()),
+    });
+    let mut lines = api::progress::Api(context.clone())
+        .wait(request)
+        .await?
+        .into_inner();
+    let mut waiting = String::new();
+    while let Some(line) = lines.next().await.transpose()? {
+        target.since_index = target.since_index.max(line.log_index);
+        target.log_offset = target.log_offset.max(line.log_offset);
+        if line.r#final && line.outcome() != ProgressOutcome::Ok {
+            return Err(Status::aborted(line.text));
+        }
+        if !line.waiting_for.is_empty() {
+            // A countdown is printed once.
+            let reason = line.text.replace(|c: char| c.is_ascii_digit(), "");
+            if std::mem::replace(&mut waiting, reason) == waiting {
+                continue;
+            }
+        }
+        match line.source.as_str() {
+            "" | "build" => client.print(&line.text).await,
+            source => client.print(&format!("{source} {}", line.text)).await,
+        }
+        if line.r#final {
+            return Ok(());
+        }
+    }
+    Err(Status::unavailable("the leader ended the stream"))
+}

@@ -1,0 +1,132 @@
+//! Webhooks of GitHub, GitLab and Gitea.
+//!
+//! A delivery only says which branch to look at; URL and commit in it are not used. So one that is
+//! late or replayed cannot deploy an old commit.
+
+use std::sync::Arc;
+
+use fleet_model::{
+    Command,
+    command::GitChange,
+    git::{BranchName, CommitId},
+    ids::AppName,
+};
+use fleet_proto::internal::{
+    WebhookRequest, WebhookResponse,
+    webhooks_server::{Webhooks, WebhooksServer},
+};
+use http::StatusCode;
+use ring::hmac;
+use tonic::{Request, Response, Status};
+
+use super::{
+    Context,
+    credentials::{Credentials, hex},
+    describe,
+};
+use crate::{
+    context::Refused,
+    refusal::{refused, rejected, unread},
+    server::LARGEST_MESSAGE,
+};
+
+pub(crate) struct Service(Arc<Context>);
+
+pub(crate) fn service(context: Arc<Context>) -> WebhooksServer<Service> {
+    WebhooksServer::new(Service(context)).max_decoding_message_size(LARGEST_MESSAGE)
+}
+
+#[tonic::async_trait]
+impl Webhooks for Service {
+    async fn deliver(
+        &self,
+        request: Request<WebhookRequest>,
+    ) -> Result<Response<WebhookResponse>, Status> {
+        let (status, text) = deliver(&self.0, request.into_inner()).await?;
+        let status = status.as_u16().into();
+        Ok(Response::new(WebhookResponse { status, text }))
+    }
+}
+
+/// The fields that the push events of all three servers share.
+#[derive(Default, serde::Deserialize)]
+#[serde(default)]
+struct Event {
+    r#ref: Option<String>,
+    after: Option<String>,
+}
+
+async fn deliver(
+    context: &Context,
+    request: WebhookRequest,
+) -> Result<(StatusCode, String), Status> {
+    let denied = || {
+        Ok((
+            StatusCode::UNAUTHORIZED,
+            "unknown app or wrong secret; see fleet config webhook".to_owned(),
+        ))
+    };
+    let state = context.read(false).await.map_err(unread)?;
+    let app = AppName::parse(&request.app).ok();
+    let Some(app) = app.filter(|app| state.apps.contains_key(app)) else {
+        return denied();
+    };
+    let secret = Credentials::of(context, &state, &app)?.webhook_secret;
+    // Hashing megabytes must not delay the heartbeats of consensus.
+    let event = tokio::task::spawn_blocking(move || authenticate(&request, &secret)).await;
+    let event = match event.map_err(|_| Status::internal("reading a webhook panicked"))? {
+        None => return denied(),
+        Some(Err(error)) => return Ok((StatusCode::BAD_REQUEST, format!("invalid JSON: {error}"))),
+        Some(Ok(event)) => event,
+    };
+    let branch = event.r#ref.as_deref().and_then(BranchName::from_ref);
+    let commit = event.after.as_deref().and_then(CommitId::parse);
+    let (Some(branch), Some(_)) = (branch, commit) else {
+        return Ok((StatusCode::OK, "ignored: not a push to a branch".to_owned()));
+    };
+    if state.tracking(&app, &branch).is_empty() {
+        return Ok((
+            StatusCode::OK,
+            format!("ignored: no environment tracks {branch}"),
+        ));
+    }
+    let command = Command::Git(app, Box::new(GitChange::RequestFetch(branch.clone())));
+    match context.act(&command).await {
+        Ok(_) => Ok((StatusCode::ACCEPTED, format!("fetching {branch}"))),
+        Err(Refused::Rejected(why)) => Ok((StatusCode::CONFLICT, describe(&rejected(&why)))),
+        Err(error) => Err(refused(error)),
+    }
+}
+
+/// Parses the event if the request proves knowledge of the secret.
+fn authenticate(request: &WebhookRequest, secret: &str) -> Option<serde_json::Result<Event>> {
+    let key = hmac::Key::new(hmac::HMAC_SHA256, secret.as_bytes());
+    // `verify` compares in constant time.
+    let equal = |a: &str, b: &str| {
+        hmac::verify(&key, a.as_bytes(), hmac::sign(&key, b.as_bytes()).as_ref()).is_ok()
+    };
+    let header = |name: &str| request.headers.get(name).map(String::as_str);
+    let github = header("x-hub-signature-256").and_then(|value| value.strip_prefix("sha256="));
+    let form = request.body.strip_prefix(b"payload=").map(form_decode);
+    let valid = match github.or(header("x-gitea-signature")) {
+        Some(signature) => {
+            let signs = |bytes: &[u8]| equal(signature, &hex(hmac::sign(&key, bytes).as_ref()));
+            // For a form, GitHub signs the body and Gitea the JSON in it.
+            signs(&request.body) || form.as_deref().is_some_and(signs)
+        }
+        None => equal(header("x-gitlab-token")?, secret),
+    };
+    valid.then(|| serde_json::from_slice(form.as_deref().unwrap_or(&request.body)))
+}
+
+fn form_decode(value: &[u8]) -> Vec<u8> {
+    let digit = |byte: u8| char::from(byte).to_digit(16).map(|digit| digit as u8);
+    let mut bytes = value.iter().copied();
+    std::iter::from_fn(|| match bytes.next()? {
+        b'&' => None,
+        b'+' => Some(b' '),
+        b'%' => Some(digit(bytes.next()?)? * 16 + digit(bytes.next()?)?),
+        byte => Some(byte),
+    })
+    .collect()
+}

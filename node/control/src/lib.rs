@@ -1,0 +1,176 @@
+//! The control process: consensus, the replicated state, and everything that speaks for it.
+//!
+//! Plumbing only: facts come in (sessions, API calls), decisions go out (orders, answers). What is
+//! to be decided is decided in `fleet_model`, by `apply` and by `plan`.
+
+mod acme;
+pub mod anew;
+mod api;
+mod assignments;
+mod authority;
+pub mod backup;
+mod backups;
+mod board;
+mod builds;
+mod certificates;
+mod chore;
+mod cluster_time;
+pub mod codec;
+mod context;
+mod convert;
+mod copies;
+mod discovery;
+mod exec;
+mod fingerprint;
+mod format;
+mod forward;
+mod git;
+mod guard;
+mod guesses;
+mod logs;
+mod membership;
+mod metrics;
+mod monitor;
+mod reconciler;
+mod refusal;
+mod registries;
+mod replica;
+mod retention;
+mod routes;
+mod self_renewal;
+mod server;
+mod sessions;
+mod ssh;
+mod start;
+pub mod state_machine;
+mod user;
+mod workers;
+
+use std::{
+    fs::{self, Permissions},
+    io,
+    os::unix::fs::PermissionsExt as _,
+    sync::Arc,
+};
+
+use anyhow::Context as _;
+use fleet_local::descriptors;
+use rustix::{fs::Mode, process::umask};
+use tokio::sync::watch;
+
+use fleet_local::{clock, config};
+
+pub(crate) use context::Context;
+pub use replica::VOTER_SERVICE;
+
+/// Runs the control process until it is told to stop.
+///
+/// # Errors
+/// When the node's identity, disk or port cannot be used, or consensus has stopped for good; the
+/// holder then starts the process again.
+pub async fn run(node: &config::Node) -> anyhow::Result<()> {
+    let clock = clock::Steady::new();
+    let paths = node.paths();
+    descriptors::take_all();
+    // Whatever is written here may hold the variables of environments.
+    umask(Mode::from_raw_mode(0o077));
+    close_to_others(&paths, node.identity.generation)
+        .context("failed closing the log and the artefacts to other users")?;
+    let (mut machine, state) = state_machine::Machine::new();
+    machine.limit_wakeups();
+    let (consensus, first) = start::open(node, machine, state.clone(), &clock).await?;
+    let blobs =
+        fleet_blobs::Store::open(&paths.blobs(), fleet_blobs::LARGEST).with_context(|| {
+            format!(
+                "failed opening the artefacts in {}",
+                paths.blobs().display()
+            )
+        })?;
+    let handle = consensus.handle();
+    let context = Arc::new(Context::new(node.clone(), handle, state, blobs, clock));
+
+    let (stop, stopped) = watch::channel(false);
+    let listener = server::bind(&context).await?;
+    let mut server = tokio::spawn(server::run(context.clone(), listener, stopped.clone()));
+    start::finish(&context, first).await?;
+    let tasks = [
+        tokio::spawn(reconciler::run(context.clone(), stopped.clone())),
+        tokio::spawn(membership::run(context.clone(), stopped.clone())),
+        tokio::spawn(discovery::run(context.clone())),
+        tokio::spawn(ssh::run(context.clone())),
+        tokio::spawn(git::run(context.clone())),
+        tokio::spawn(self_renewal::run(context.clone())),
+        tokio::spawn(format::exclude_older_versions(context.clone())),
+        tokio::spawn(logs::run(context.clone())),
+        tokio::spawn(copies::run(context.clone(), stopped.clone())),
+        tokio::spawn(retention::run(context.clone(), stopped.clone())),
+        tokio::spawn(backups::run(context.clone(), stopped.clone())),
+        tokio::spawn(certificates::run(context.clone(), stopped.clone())),
+        tokio::spawn(acme::run(context.clone(), stopped)),
+        tokio::spawn(monitor::run(context.clone())),
+        tokio::spawn(metrics::run(context.clone())),
+        tokio::spawn(node.trust.clone().watch(paths)),
+    ];
+    let outcome = tokio::select! {
+        () = fleet_local::telemetry::terminated() => Ok(()),
+        reason = context.consensus.failed() => Err(anyhow::Error::new(reason)),
+        fault = replica::watch(&context) => Err(anyhow::Error::new(fault)),
+        ended = &mut server => ended.context("the server panicked")?,
+    };
+    if outcome.is_ok() {
+        membership::step_down(&context).await;
+    }
+    tracing::info!("the control process stops");
+    let _ = stop.send(true);
+    consensus.shutdown().await;
+    for task in tasks {
+        task.abort();
+    }
+    outcome
+}
+
+/// Closes what somebody else has made: an earlier version, or the agent that restored a backup.
+fn close_to_others(paths: &config::Paths, generation: u64) -> io::Result<()> {
+    let logs = (0..=generation).flat_map(|g| [paths.raft_of(g), paths.snapshots_of(g)]);
+    for directory in logs.chain([paths.blobs()]) {
+        match fs::set_permissions(&directory, Permissions::from_mode(0o700)) {
+            // Somebody else's, as a volume that is mounted there may be.
+            Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
+                tracing::warn!(directory = %directory.display(), %error, "other users may read this");
+            }
+            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+            _ => {}
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn others_on_the_machine_read_neither_log_nor_artefacts() {
+        let dir = tempfile::tempdir().unwrap();
+        let paths = config::Paths::new(dir.path());
+        let secret = [
+            paths.raft(),
+            paths.snapshots(),
+            paths.raft_of(2),
+            paths.snapshots_of(2),
+            paths.blobs(),
+        ];
+        // Frontends pass through this one.
+        let open = paths.worker();
+        for directory in secret.iter().chain([&open]) {
+            fs::create_dir(directory).unwrap();
+            fs::set_permissions(directory, Permissions::from_mode(0o755)).unwrap();
+        }
+        close_to_others(&paths, 2).unwrap();
+        let mode = |directory| fs::metadata(directory).unwrap().permissions().mode() & 0o777;
+        for directory in &secret {
+            assert_eq!(mode(directory), 0o700, "{}", directory.display());
+        }
+        assert_eq!(mode(&open), 0o755);
+    }
+}

@@ -1,0 +1,156 @@
+//! The leader sends the log settings of all environments to every worker.
+
+use std::{error::Error as _, sync::Arc, time::Duration};
+
+use fleet_model::{State, environment::Environment, logs::Collector};
+use fleet_proto::internal::{
+    LogEnvironment, LogForwarder, LogForwarders, LogRetention,
+    log_forwarding_client::LogForwardingClient, node_logs_client::NodeLogsClient,
+};
+use futures::future::join_all;
+use tokio::time::{sleep, timeout};
+use tonic::{Response, Status, transport::Channel};
+
+use super::{Context, chore::REST, workers::Connected};
+use fleet_local::trust::read_cluster_key;
+
+const PURPOSE: &str = "fleet log collector headers";
+
+/// The shortest time between two passes; each reads all environments.
+const MIN_INTERVAL: Duration = Duration::from_millis(100);
+
+type Settings = (LogRetention, LogForwarders);
+
+pub(super) async fn run(context: Arc<Context>) {
+    let mut leadership = context.consensus.leadership();
+    while let Ok(term) = leadership.wait_for(|l| l.is_self).await.map(|l| l.term) {
+        tokio::select! {
+            () = distribute(&context) => return,
+            _ = leadership.wait_for(|l| !l.is_self || l.term != term) => {}
+        }
+    }
+}
+
+async fn distribute(context: &Context) {
+    let (mut states, mut tunnels) = (context.state.clone(), context.workers.connected());
+    let (mut current, mut updated) = (Settings::default(), Connected::new());
+    loop {
+        // Workers delete the logs of unlisted environments, so the state must be confirmed.
+        let confirmed = context.read(false).await.ok();
+        let Some(state) = confirmed.filter(|state| context.knows_its_cluster(state)) else {
+            sleep(REST).await;
+            continue;
+        };
+        let new = settings(context, &state);
+        if new != current {
+            (current, updated) = (new, Connected::new());
+        }
+        let connected = tunnels.borrow_and_update().clone();
+        updated = update(&connected, &updated, &current).await;
+        sleep(MIN_INTERVAL).await;
+        let changed = |new: &State| !new.environments.ptr_eq(&state.environments);
+        tokio::select! {
+            new = states.wait_for(changed) => if new.is_err() { return },
+            _ = tunnels.changed() => {}
+            () = sleep(REST), if updated.len() < connected.len() => {}
+        }
+    }
+}
+
+/// Sends the settings through the tunnels that are not in `updated`. Returns all that have them.
+async fn update(connected: &Connected, updated: &Connected, settings: &Settings) -> Connected {
+    let calls = connected
+        .clone()
+        .into_iter()
+        .map(|(node, tunnel)| async move {
+            if !updated.get(&node).is_some_and(|t| Arc::ptr_eq(t, &tunnel))
+                && let Err(error) = send(&tunnel, settings.clone()).await
+            {
+                tracing::warn!(%node, error, "cannot send the log settings");
+                return None;
+            }
+            Some((node, tunnel))
+        });
+    join_all(calls).await.into_iter().flatten().collect()
+}
+
+async fn send(channel: &Channel, (retention, forwarders): Settings) -> Result<(), String> {
+    let mut store = NodeLogsClient::new(channel.clone());
+    let mut forwarding = LogForwardingClient::new(channel.clone());
+    let (stored, configured) = tokio::join!(
+        call(REST, store.set_retention(retention)),
+        call(REST, forwarding.configure(forwarders)),
+    );
+    stored.and(configured).map(drop)
+}
+
+/// Awaits a call to a worker. The error is a reason that can be shown to the user.
+pub(super) async fn call<T>(
+    limit: Duration,
+    call: impl Future<Output = Result<Response<T>, Status>>,
+) -> Result<T, String> {
+    match timeout(limit, Box::pin(call)).await {
+        Ok(Ok(response)) => Ok(response.into_inner()),
+        Ok(Err(status)) if status.source().is_some() => Err("not connected".to_owned()),
+        Ok(Err(status)) => Err(status.message().to_owned()),
+        Err(_) => Err(format!("no response within {} s", limit.as_secs())),
+    }
+}
+
+fn settings(context: &Context, state: &State) -> Settings {
+    let mut forwarders = Vec::new();
+    for environment in state.environments.values() {
+        for (protocol, collector) in environment.settings.logs.collectors() {
+            // `fleet env logs` reports this error.
+            let Ok(headers) = decrypt_headers(context, collector) else {
+                continue;
+            };
+            forwarders.push(LogForwarder {
+                environment: Some(to_wire(environment)),
+                protocol: protocol.to_owned(),
+                url: collector.url.to_string(),
+                ca_pem: collector.ca_pem.to_string(),
+                headers,
+                since_unix_ms: collector.since.0,
+            });
+        }
+    }
+    let environments = state.environments.values().map(to_wire).collect();
+    (LogRetention { environments }, LogForwarders { forwarders })
+}
+
+pub(super) fn to_wire(environment: &Environment) -> LogEnvironment {
+    let logs = &environment.settings.logs;
+    let deleted = logs.deleted_until.iter();
+    LogEnvironment {
+        app: environment.key.app.to_string(),
+        name: environment.key.name.to_string(),
+        created_unix_ms: environment.created.0,
+        keep_seconds: logs.keep.0 / 1_000,
+        size_bytes: logs.size,
+        deleted_until_us: deleted
+            .map(|(release, until)| (release.to_string(), until.0.saturating_mul(1_000)))
+            .collect(),
+    }
+}
+
+pub(super) fn encrypt_headers(context: &Context, headers: &[String]) -> anyhow::Result<Arc<[u8]>> {
+    if headers.is_empty() {
+        return Ok(Arc::default());
+    }
+    let key = read_cluster_key(&context.node.paths())?;
+    Ok(key.seal(PURPOSE, headers.join("\n").as_bytes()).into())
+}
+
+/// Fails after a restore without the cluster key.
+pub(super) fn decrypt_headers(
+    context: &Context,
+    collector: &Collector,
+) -> anyhow::Result<Vec<String>> {
+    if collector.sealed_headers.is_empty() {
+        return Ok(Vec::new());
+    }
+    let key = read_cluster_key(&context.node.paths())?;
+    let text = String::from_utf8(key.open(PURPOSE, &collector.sealed_headers)?)?;
+    Ok(text.lines().map(str::to_owned).collect())
+}

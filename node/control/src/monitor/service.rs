@@ -1,0 +1,65 @@
+//! `fleet.internal.NodeReports`.
+
+use std::sync::Arc;
+
+use fleet_model::{ids::NodeId, status::Source, time::Millis};
+use fleet_proto::internal::{
+    NodeReport, NodeReportsEnd,
+    node_reports_server::{NodeReports, NodeReportsServer},
+};
+use tonic::{Request, Response, Status, Streaming};
+
+use super::{Monitor, now};
+use crate::{Context, guard::stranger, sessions::shown};
+use fleet_local::status::wire;
+
+/// Enough for a leader that reports a problem of each of 2,000 nodes.
+const MAX_REPORT_BYTES: usize = 256 * 1024;
+
+pub(crate) struct Service(Arc<Context>);
+
+pub(crate) fn service(context: Arc<Context>) -> NodeReportsServer<Service> {
+    NodeReportsServer::new(Service(context)).max_decoding_message_size(MAX_REPORT_BYTES)
+}
+
+#[tonic::async_trait]
+impl NodeReports for Service {
+    async fn publish(
+        &self,
+        request: Request<Streaming<NodeReport>>,
+    ) -> Result<Response<NodeReportsEnd>, Status> {
+        let (node, monitor) = (NodeId(shown(&request)?), &self.0.monitor);
+        let mut reports = request.into_inner();
+        let mut sender = Sender {
+            monitor,
+            node,
+            last: None,
+        };
+        while let Some(message) = reports.message().await? {
+            // The guard checks only the start of a stream.
+            let state = self.0.snapshot();
+            if !state.may_call(node) {
+                return Err(stranger(&state, node));
+            }
+            let ((source, report), now) = (wire::decode(message), now());
+            monitor.lock().receive(node, source, report, now);
+            sender.last = Some((source, now));
+        }
+        Ok(Response::new(NodeReportsEnd {}))
+    }
+}
+
+/// Drops the last report of a stream, also when the server cancels the call.
+struct Sender<'a> {
+    monitor: &'a Monitor,
+    node: NodeId,
+    last: Option<(Source, Millis)>,
+}
+
+impl Drop for Sender<'_> {
+    fn drop(&mut self) {
+        if let Some((source, received)) = self.last {
+            self.monitor.lock().disconnect(self.node, source, received);
+        }
+    }
+}

@@ -1,0 +1,51 @@
+//! Registry passwords: encrypted in the state, decrypted for the worker that makes an image.
+
+use fleet_model::{
+    State,
+    registry::{Login, Registry},
+};
+use fleet_proto::internal::RegistryAccess;
+
+use super::Context;
+use fleet_local::trust::read_cluster_key;
+
+const PURPOSE: &str = "fleet registry password";
+
+pub(super) fn encrypt(
+    context: &Context,
+    username: String,
+    password: &str,
+) -> anyhow::Result<Login> {
+    let key = read_cluster_key(&context.node.paths())?;
+    Ok(Login {
+        username,
+        sealed_password: key.seal(PURPOSE, password.as_bytes()).into(),
+    })
+}
+
+/// All registries with their passwords. A login that cannot be decrypted, as after a restore
+/// without the cluster key, is left out; the pull then fails with the command that adds it.
+pub(super) fn access(context: &Context, state: &State) -> Vec<RegistryAccess> {
+    let access = |registry: &Registry| {
+        let login = registry.login.as_ref().map(|login| decrypt(context, login));
+        let login = login.transpose().unwrap_or_else(|error| {
+            tracing::error!(%error, registry.server, "cannot decrypt the password of a registry");
+            None
+        });
+        let (username, password) = login.unwrap_or_default();
+        RegistryAccess {
+            server: registry.server.clone(),
+            username,
+            password,
+            mirrors: registry.mirrors.clone(),
+            insecure: registry.insecure,
+        }
+    };
+    state.registries.values().map(access).collect()
+}
+
+fn decrypt(context: &Context, login: &Login) -> anyhow::Result<(String, String)> {
+    let key = read_cluster_key(&context.node.paths())?;
+    let password = key.open(PURPOSE, &login.sealed_password)?;
+    Ok((login.username.clone(), String::from_utf8(password)?))
+}

@@ -1,0 +1,71 @@
+//! How the control process reports a fault of its replica, and what it refuses meanwhile.
+
+use fleet_model::status::ProblemKind;
+use tonic::Status;
+use tonic_health::{ServingStatus, server::HealthReporter};
+
+use super::Context;
+use fleet_raft::{Fault, Handle};
+
+/// Name in the gRPC health service: not serving while a damaged log restricts the node's vote.
+pub const VOTER_SERVICE: &str = "fleet.internal.Raft";
+
+/// Calls that a diverged replica still answers: they repair it or report the fault.
+const ALWAYS_SERVED: [&str; 4] = [
+    "/fleet.internal.Raft/",
+    "/fleet.internal.NodeReports/",
+    "/fleet.v1.Cluster/Status",
+    "/grpc.health.v1.Health/",
+];
+
+/// Refuses a call that would be answered from a diverged state. Clients then try another node.
+pub(super) fn admit(consensus: &Handle, path: &str) -> Result<(), Status> {
+    if consensus.has_diverged() && !ALWAYS_SERVED.iter().any(|prefix| path.starts_with(prefix)) {
+        return Err(Status::unavailable(
+            "this node's state has diverged and is being replaced; use another control node",
+        ));
+    }
+    Ok(())
+}
+
+/// Raises and clears alarms. Returns when the process must restart.
+pub(super) async fn watch(context: &Context) -> Fault {
+    let mut faults = context.consensus.fault();
+    loop {
+        let fault = faults.borrow_and_update().clone();
+        let active = match fault {
+            None => None,
+            Some(fault @ Fault::Replaced { .. }) => return fault,
+            Some(Fault::LogDamaged { .. }) => Some(ProblemKind::LogDamaged),
+            Some(Fault::Diverged { .. } | Fault::Disputed { .. }) => {
+                Some(ProblemKind::StateDiverged)
+            }
+        };
+        for kind in [ProblemKind::LogDamaged, ProblemKind::StateDiverged] {
+            match &fault {
+                Some(fault) if active == Some(kind) => {
+                    context.alarms.raise(kind, fault.to_string())
+                }
+                _ => context.alarms.clear(kind),
+            }
+        }
+        // Cannot fail: the context holds the sender.
+        let _ = faults.changed().await;
+    }
+}
+
+/// Reports [`VOTER_SERVICE`]. Damage is only found at start, so the status changes at most once.
+pub(super) async fn report_vote(consensus: Handle, health: HealthReporter) {
+    let intact = |fault: &Option<Fault>| !matches!(fault, Some(Fault::LogDamaged { .. }));
+    let mut fault = consensus.fault();
+    if !intact(&fault.borrow()) {
+        health
+            .set_service_status(VOTER_SERVICE, ServingStatus::NotServing)
+            .await;
+    }
+    if fault.wait_for(intact).await.is_ok() {
+        health
+            .set_service_status(VOTER_SERVICE, ServingStatus::Serving)
+            .await;
+    }
+}

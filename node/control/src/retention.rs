@@ -1,0 +1,73 @@
+//! Deletes expired builds (on the leader) and the objects of deleted builds (on every node).
+
+use std::{
+    collections::BTreeSet,
+    sync::Arc,
+    time::{Duration, SystemTime},
+};
+
+use fleet_model::{Command, State, ids::Digest, plan::copies, retention::Retention};
+use tokio::{sync::watch, time::sleep};
+
+use super::{Context, chore::REST};
+use fleet_blobs::receive::blocking;
+
+/// The shortest time between two passes; each reads all builds and releases.
+const MIN_INTERVAL: Duration = Duration::from_millis(100);
+
+/// An object that was uploaded or confirmed this recently may be about to join a new build.
+const GRACE: Duration = Duration::from_secs(120);
+
+pub(super) async fn run(context: Arc<Context>, mut stopped: watch::Receiver<bool>) {
+    let mut states = context.state.clone();
+    let mut retention = Retention::default();
+    // Local objects that belong, or belonged, to a build. `copies` collects all others.
+    let mut objects = BTreeSet::new();
+    loop {
+        let state = context.snapshot();
+        let referenced = copies::referenced(&state);
+        objects.retain(|digest| referenced.contains(digest) || context.blobs.has(digest));
+        let pending = !retention.expired(&state).is_empty() || !objects.is_subset(&referenced);
+        objects.extend(referenced);
+        // A node that is behind would delete what newer entries refer to.
+        if pending && let Ok(confirmed) = context.read(false).await {
+            delete_builds(&context, &confirmed, &mut retention).await;
+            delete_objects(&context, &objects - &copies::referenced(&confirmed)).await;
+        }
+        sleep(MIN_INTERVAL).await;
+        let changed = |new: &State| {
+            !new.builds.ptr_eq(&state.builds) || !new.releases.ptr_eq(&state.releases)
+        };
+        tokio::select! {
+            _ = stopped.changed() => return,
+            new = states.wait_for(changed) => if new.is_err() { return },
+            () = sleep(REST), if pending => {}
+        }
+    }
+}
+
+async fn delete_builds(context: &Context, state: &State, retention: &mut Retention) {
+    if !context.consensus.leadership().borrow().is_self {
+        return;
+    }
+    for build in retention.expired(state) {
+        let command = Command::DestroyBuild {
+            app: build.app.clone(),
+            reference: build.id.to_string(),
+        };
+        if let Err(error) = context.act(&command).await {
+            tracing::warn!(%error, build = %build.id, "could not delete an expired build");
+            return;
+        }
+    }
+}
+
+async fn delete_objects(context: &Context, unused: BTreeSet<Digest>) {
+    for digest in unused {
+        let store = context.blobs.clone();
+        let removed = blocking(move || store.remove_aged(&digest, GRACE, SystemTime::now()));
+        if let Err(error) = removed.await {
+            tracing::warn!(%error, "could not remove an object of a deleted build");
+        }
+    }
+}

@@ -1,0 +1,58 @@
+//! A control process whose certificate has expired signs a temporary one for itself.
+//!
+//! Regular renewal needs a quorum, and a quorum needs valid certificates. The temporary certificate
+//! needs only the local state and the cluster key. It stays in memory, so the agent remains the only
+//! writer of the certificate file, and a full disk does not prevent it.
+
+use std::{
+    sync::Arc,
+    time::{Duration, SystemTime},
+};
+
+use anyhow::Context as _;
+use fleet_trust::NodeKey;
+
+use super::{Context, authority};
+use fleet_local::trust::Certified;
+
+/// The wall clock can step at any time.
+const INTERVAL: Duration = Duration::from_secs(1);
+
+pub(super) async fn run(context: Arc<Context>) {
+    let mut logged = String::new();
+    loop {
+        if let Err(error) = renew_if_invalid(&context) {
+            let error = format!("{error:#}");
+            if logged != error {
+                tracing::error!(error, "could not replace the expired node certificate");
+                logged = error;
+            }
+        }
+        tokio::time::sleep(INTERVAL).await;
+    }
+}
+
+fn renew_if_invalid(context: &Context) -> anyhow::Result<()> {
+    let (trust, now) = (&context.node.trust, SystemTime::now());
+    if trust.is_valid(now) {
+        return Ok(());
+    }
+    let state = context.snapshot();
+    let node = state.nodes.get(&context.id());
+    let node = node.context("the local state has no record of this node")?;
+    // If this clock is behind, the certificate must still be valid for the other nodes.
+    let (begins, _) = trust.validity();
+    let issued = now.max(begins);
+    let key = NodeKey::generate()?;
+    let signed = authority::sign(
+        context,
+        &state,
+        node.id.0,
+        &node.roles,
+        &key.public(),
+        issued,
+    )?;
+    trust.use_temporarily(Certified::from_wire(signed, key))?;
+    tracing::warn!("the node certificate is expired or not yet valid; using a temporary one");
+    Ok(())
+}

@@ -1,0 +1,182 @@
+//! Commits what a worker reports about its frontends, in batches that fit into a log entry.
+
+use std::{
+    collections::{BTreeSet, VecDeque},
+    time::Duration,
+};
+
+use fleet_model::{
+    Command, State,
+    command::Report,
+    frontend::{Exit, Phase},
+    ids::{FrontendId, NodeId},
+};
+use fleet_proto::internal::{FrontendObserved, frontend_observed};
+use prost::Message as _;
+use tokio::sync::mpsc;
+
+use crate::{Context, context::Refused, convert::Stored as _};
+use fleet_raft::{MAX_PROPOSAL_BYTES, ProposeError};
+
+/// Delay before a batch that found no quorum is proposed again.
+const RETRY: Duration = Duration::from_millis(200);
+
+/// A batch ends when it reaches this size. The rest of the entry is for its last report and framing.
+const BATCH_BYTES: usize = MAX_PROPOSAL_BYTES / 2;
+
+/// Limit of a reason or a line of output. They can quote a command or a path of any length.
+const MAX_TEXT_BYTES: usize = 4096;
+
+/// Commits observations in order, and retries for as long as the session lasts.
+pub(super) async fn record(
+    context: &Context,
+    node: NodeId,
+    mut observations: mpsc::UnboundedReceiver<Vec<FrontendObserved>>,
+) {
+    while let Some(mut seen) = observations.recv().await {
+        while let Ok(more) = observations.try_recv() {
+            seen.extend(more);
+        }
+        let mut pending = seen.into_iter().filter_map(report).collect();
+        while let Some(reports) = next_batch(&context.snapshot(), node, &mut pending) {
+            commit(context, node, reports).await;
+        }
+    }
+}
+
+async fn commit(context: &Context, node: NodeId, mut reports: Vec<Report>) {
+    loop {
+        let command = Command::Observe {
+            node,
+            reports: reports.clone(),
+        };
+        match context.act(&command).await {
+            Ok(_) | Err(Refused::Rejected(_)) => return,
+            Err(Refused::NotProposed(error @ ProposeError::TooLarge { .. })) => {
+                tracing::error!(%error, %node, "dropped an observation");
+                return;
+            }
+            Err(error) => tracing::debug!(%error, %node, "an observation waits for a quorum"),
+        }
+        tokio::time::sleep(RETRY).await;
+        // A proposal that timed out may have been committed.
+        match next_batch(&context.snapshot(), node, &mut reports.into()) {
+            Some(rest) => reports = rest,
+            None => return,
+        }
+    }
+}
+
+/// Takes the reports for one log entry from `pending`, skipping those that change nothing.
+fn next_batch(state: &State, node: NodeId, pending: &mut VecDeque<Report>) -> Option<Vec<Report>> {
+    let (mut batch, mut bytes) = (Vec::new(), 0);
+    let mut changed = BTreeSet::new();
+    while bytes < BATCH_BYTES
+        && let Some(report) = pending.pop_front()
+    {
+        // `state` is out of date for a frontend that an earlier report of this batch changes.
+        if changed.contains(&report.frontend) || report.is_news(state, node) {
+            changed.insert(report.frontend);
+            bytes += report.to_stored().encoded_len();
+            batch.push(report);
+        }
+    }
+    (!batch.is_empty()).then_some(batch)
+}
+
+fn report(seen: FrontendObserved) -> Option<Report> {
+    let phase = match seen.phase() {
+        frontend_observed::Phase::Unspecified => return None,
+        frontend_observed::Phase::Assigned => Phase::Assigned,
+        frontend_observed::Phase::Fetching => Phase::Fetching,
+        frontend_observed::Phase::Starting => Phase::Starting,
+        frontend_observed::Phase::Healthy => Phase::Healthy,
+        frontend_observed::Phase::Unhealthy => Phase::Unhealthy,
+        frontend_observed::Phase::Stopping => Phase::Stopping,
+        frontend_observed::Phase::Stopped => Phase::Stopped,
+        frontend_observed::Phase::Failed => Phase::Failed,
+    };
+    Some(Report {
+        frontend: FrontendId(seen.frontend_id),
+        phase,
+        address: Some(seen.address).filter(|address| !address.is_empty()),
+        pid: Some(seen.pid).filter(|pid| *pid != 0),
+        reason: truncated(seen.reason),
+        exit: seen.exit.map(|exit| Exit {
+            code: exit.code,
+            signal: exit.signal,
+            out_of_memory: exit.out_of_memory,
+            output: exit.last_lines.into_iter().map(truncated).collect(),
+        }),
+    })
+}
+
+fn truncated(mut text: String) -> String {
+    if text.len() > MAX_TEXT_BYTES {
+        text.truncate(text.floor_char_boundary(MAX_TEXT_BYTES));
+        text.push('…');
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+
+    use fleet_proto::internal::FrontendExit;
+
+    use super::*;
+    use crate::{assignments::tests::state, codec};
+
+    const NODE: NodeId = NodeId(1);
+
+    fn seen(phase: frontend_observed::Phase) -> FrontendObserved {
+        FrontendObserved {
+            frontend_id: 1,
+            phase: phase.into(),
+            ..FrontendObserved::default()
+        }
+    }
+
+    #[test]
+    fn batches_fit_into_a_log_entry_and_keep_all_reports_in_order() {
+        let state = state("web");
+        for (count, characters, lines) in [(100_000, 0, 0), (1000, 400, 20), (10, 200_000, 21)] {
+            let text = "€".repeat(characters);
+            let failed = |pid| FrontendObserved {
+                pid,
+                reason: text.clone(),
+                exit: Some(FrontendExit {
+                    last_lines: vec![text.clone(); lines],
+                    ..FrontendExit::default()
+                }),
+                ..seen(frontend_observed::Phase::Failed)
+            };
+            let mut pending = (1..=count).map(failed).filter_map(report).collect();
+            let mut pids = Vec::new();
+            while let Some(reports) = next_batch(&state, NODE, &mut pending) {
+                pids.extend(reports.iter().filter_map(|report| report.pid));
+                let command = Command::Observe {
+                    node: NODE,
+                    reports,
+                };
+                let size = codec::encode_command(None, "fleet", &command).len();
+                assert!(size <= MAX_PROPOSAL_BYTES, "{size}");
+            }
+            assert!(pids.into_iter().eq(1..=count));
+        }
+    }
+
+    #[test]
+    fn a_recovery_in_the_same_batch_as_the_failed_check_is_kept() {
+        use frontend_observed::Phase::{Healthy, Unhealthy};
+        let mut state = state("web");
+        let mut frontend = state.frontends[&FrontendId(1)].clone();
+        frontend.observed.phase = Phase::Healthy;
+        frontend.observed.served = true;
+        state.put_frontend(frontend);
+        let reports = [Healthy, Unhealthy, Healthy].map(|phase| report(seen(phase)).unwrap());
+        let batch = next_batch(&state, NODE, &mut reports.clone().into());
+        assert_eq!(batch.unwrap(), reports[1..]);
+    }
+}

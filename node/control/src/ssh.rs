@@ -1,0 +1,92 @@
+//! Accepts SSH connections, on the node's own port and from relays.
+
+mod connection;
+mod session;
+
+use std::{
+    net::IpAddr,
+    sync::{Arc, OnceLock},
+};
+
+use fleet_proto::internal::{
+    SshBytes,
+    ssh_relay_server::{SshRelay, SshRelayServer},
+};
+use fleet_ssh::{KeyPair, Server};
+use futures::{StreamExt as _, stream::BoxStream};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tonic::{Request, Response, Status, Streaming};
+
+use super::Context;
+use fleet_local::{ssh, trust::read_cluster_key};
+
+#[derive(Default)]
+pub(crate) struct Ssh {
+    server: OnceLock<Server>,
+    /// Set once this node listens.
+    pub(super) port: OnceLock<u16>,
+}
+
+/// Derived from the cluster key, which all control nodes share and a CA rotation keeps.
+pub(super) fn host_key(context: &Context) -> Result<KeyPair, Status> {
+    let key = read_cluster_key(&context.node.paths())
+        .map_err(|error| Status::internal(format!("cannot derive the SSH host key: {error}")))?;
+    Ok(KeyPair::from_seed(&key.derive("fleet ssh host key")))
+}
+
+pub(super) async fn run(context: Arc<Context>) {
+    match host_key(&context) {
+        Ok(key) => context.ssh.server.get_or_init(|| Server::new(key)),
+        Err(error) => return tracing::error!(error = error.message(), "SSH is off"),
+    };
+    if let Some(address) = context.node.settings.ssh_listen {
+        let listener = ssh::bind(address).await;
+        context.ssh.port.get_or_init(|| address.port());
+        ssh::accept(listener, |socket, client| {
+            serve(context.clone(), socket, client)
+        })
+        .await;
+    }
+}
+
+async fn serve<S>(context: Arc<Context>, stream: S, client: IpAddr)
+where
+    S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
+{
+    if let Some(server) = context.ssh.server.get() {
+        let connection = connection::Connection::new(context.clone(), client);
+        server.serve(stream, client, connection).await;
+    }
+}
+
+pub(super) fn relay_service(context: Arc<Context>) -> SshRelayServer<impl SshRelay> {
+    SshRelayServer::new(Relay(context))
+}
+
+struct Relay(Arc<Context>);
+
+#[tonic::async_trait]
+impl SshRelay for Relay {
+    type RelayStream = BoxStream<'static, Result<SshBytes, Status>>;
+
+    async fn relay(
+        &self,
+        request: Request<Streaming<SshBytes>>,
+    ) -> Result<Response<Self::RelayStream>, Status> {
+        let client = request
+            .metadata()
+            .get(ssh::CLIENT_ADDRESS)
+            .and_then(|address| address.to_str().ok()?.parse().ok())
+            .ok_or_else(|| Status::invalid_argument("the client's address is missing"))?;
+        // The relay then tries another node.
+        if self.0.ssh.server.get().is_none()
+            || self.0.consensus.leadership().borrow().leader.is_none()
+        {
+            return Err(Status::unavailable("this node cannot serve SSH now"));
+        }
+        let (writer, messages) = ssh::message_writer();
+        let stream = tokio::io::join(ssh::message_reader(request.into_inner()), writer);
+        tokio::spawn(serve(self.0.clone(), stream, client));
+        Ok(Response::new(messages.map(Ok).boxed()))
+    }
+}

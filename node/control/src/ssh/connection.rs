@@ -1,0 +1,140 @@
+//! Authorises the requests of one SSH connection against the replicated state.
+
+use std::{net::IpAddr, sync::Arc};
+
+use fleet_exec::tools::Tool;
+use fleet_model::{
+    State,
+    ssh::{Denied, Destination},
+};
+use fleet_proto::v1::SessionCommand;
+use fleet_ssh::{Backend, Login, Program, Session};
+use tokio::sync::OnceCell;
+
+use super::session;
+use crate::{Context, exec, git};
+
+pub(super) struct Connection {
+    context: Arc<Context>,
+    client: IpAddr,
+    /// Shared by all port forwards, so that each destination is recorded once.
+    forward_id: String,
+    caught_up: OnceCell<()>,
+}
+
+impl Connection {
+    pub(super) fn new(context: Arc<Context>, client: IpAddr) -> Self {
+        Self {
+            context,
+            client,
+            forward_id: random_id(),
+            caught_up: OnceCell::new(),
+        }
+    }
+
+    fn authorize(&self, state: &State, login: &Login) -> Result<Destination, String> {
+        state
+            .authorize_ssh(&login.fingerprint, &login.user, self.client)
+            .map_err(|denied| denied.to_string())
+    }
+
+    /// Completes, with the reason, when the session is no longer allowed.
+    async fn denied(&self, login: &Login) -> Result<u32, String> {
+        let mut state = self.context.state.clone();
+        loop {
+            self.authorize(&state.borrow_and_update(), login)?;
+            state.changed().await.map_err(|_| "the node is stopping")?;
+        }
+    }
+}
+
+impl Backend for Connection {
+    async fn accepts(&self, fingerprint: &str) -> bool {
+        // A follower may not have applied a key that was just added. Without a leader the login
+        // still succeeds, so that `run` can report the problem.
+        self.caught_up
+            .get_or_init(|| async { drop(self.context.read(false).await) })
+            .await;
+        self.context
+            .state
+            .borrow()
+            .ssh_keys
+            .contains_key(fingerprint)
+    }
+
+    async fn revoked(&self, fingerprint: &str) {
+        let mut state = self.context.state.clone();
+        let _ = state
+            .wait_for(|state| !state.ssh_keys.contains_key(fingerprint))
+            .await;
+    }
+
+    fn may_forward(&self, login: &Login) -> Result<(), String> {
+        self.authorize(&self.context.state.borrow(), login)
+            .map(drop)
+    }
+
+    async fn run(&self, login: &Login, program: Program, session: Session) -> Result<u32, String> {
+        let state = self
+            .context
+            .read(false)
+            .await
+            .map_err(|error| error.to_string())?;
+        let key = state
+            .ssh_keys
+            .get(&login.fingerprint)
+            .cloned()
+            .ok_or_else(|| Denied::UnknownKey.to_string())?;
+        let destination = self.authorize(&state, login);
+        // A session can last for days, and must not keep an old state in memory.
+        drop(state);
+        let user = format!("{}@{}", key.name, self.client);
+        let is_forward = matches!(program, Program::Forward { .. });
+        let command = |argv, tool| SessionCommand {
+            argv,
+            tool,
+            ..SessionCommand::default()
+        };
+        let command = match program {
+            Program::ReceivePack(path) => {
+                let push = git::receive_pack(
+                    &self.context,
+                    &key,
+                    &login.user,
+                    &path,
+                    &user,
+                    session.stdio,
+                );
+                return Ok(push.await);
+            }
+            Program::Shell => SessionCommand::default(),
+            Program::Command(line) => command(vec!["sh".into(), "-c".into(), line], false),
+            Program::Sftp => command(vec!["sftp".into()], true),
+            Program::Scp(arguments) => command([vec!["scp".into()], arguments].concat(), true),
+            Program::Forward { host, port } => Tool::Connect { host, port }.into(),
+        };
+        let Destination {
+            environment,
+            target,
+        } = destination?;
+        let request = exec::Request {
+            user: user.into(),
+            environment,
+            target,
+            via: "ssh",
+            id: if is_forward {
+                self.forward_id.clone()
+            } else {
+                random_id()
+            },
+        };
+        tokio::select! {
+            status = session::run(self.context.clone(), request, command, session, is_forward) => status,
+            denied = self.denied(login) => denied,
+        }
+    }
+}
+
+fn random_id() -> String {
+    format!("{:032x}", rand::random::<u128>())
+}

@@ -1,0 +1,72 @@
+//! `fleetd`: one binary, the four processes of a node.
+
+mod entry;
+
+use std::process::ExitCode;
+
+use anyhow::Context as _;
+use clap::{CommandFactory as _, FromArgMatches as _};
+use fleet_local::config::{Node, Process, Run, Settings};
+use fleet_local::{telemetry, version};
+use fleet_worker::runtime::workshop::BUILD_IMAGE;
+
+/// `./dev` sets the variable to the version and the commit.
+const VERSION: &str = match option_env!("FLEET_BUILD_VERSION") {
+    Some(version) => version,
+    None => env!("CARGO_PKG_VERSION"),
+};
+
+fn main() -> ExitCode {
+    // These fork or enter namespaces, which needs a single thread, and none reads the node's settings.
+    if let Some(status) = fleet_container::dispatch()
+        .or_else(fleet_worker::exec::process::dispatch)
+        .or_else(build_image)
+    {
+        return status;
+    }
+    if let [_, command, dir] = &std::env::args_os().collect::<Vec<_>>()[..]
+        && command == fleet_supervisor::LOG_WRITER
+    {
+        telemetry::init();
+        return exit_code(
+            fleet_supervisor::run_log_writer(dir.as_ref()).context("the log writer failed"),
+        );
+    }
+    version::set(VERSION);
+    let matches = Run::command().version(VERSION).get_matches();
+    let run = Run::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
+    telemetry::init();
+    exit_code(dispatch(run))
+}
+
+fn exit_code(result: anyhow::Result<()>) -> ExitCode {
+    match result {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => {
+            tracing::error!("{error:#}");
+            ExitCode::FAILURE
+        }
+    }
+}
+
+fn build_image() -> Option<ExitCode> {
+    match &std::env::args_os().collect::<Vec<_>>()[..] {
+        [_, command, job] if command == BUILD_IMAGE => Some(fleet_builder::run(job.as_ref())),
+        _ => None,
+    }
+}
+
+fn dispatch(run: Run) -> anyhow::Result<()> {
+    let settings = Settings::load(&run.flags).context("the settings are not usable")?;
+    match run.process {
+        // Without a runtime: nothing may run between its clone and its exec but its own thread.
+        Some(Process::Hold) => Ok(fleet_supervisor::run(fleet_supervisor::HoldArgs {
+            data_dir: settings.data_dir,
+        })?),
+        Some(Process::Control) => entry::control(settings),
+        Some(Process::Ingress) => entry::with_runtime(fleet_ingress::run(&Node::load(settings)?)),
+        Some(Process::Stop) => entry::stop(&settings),
+        Some(Process::Moved) => fleet_agent::moved(&settings),
+        None => entry::agent(settings),
+    }
+}

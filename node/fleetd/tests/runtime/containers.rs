@@ -1,0 +1,270 @@
+//! What a program finds in its container: files, variables, user, rights, limits and ports.
+
+use std::{
+    fs,
+    os::unix::fs::{MetadataExt as _, symlink},
+};
+
+use fleet_worker::runtime::{Command, Container, ExitStatus, FrontendKey, Runtime as _};
+use tokio::{
+    io::{AsyncReadExt as _, AsyncWriteExt as _},
+    net::TcpStream,
+};
+
+use crate::harness::{FLEETD, Node, busybox, eventually, shell};
+
+#[tokio::test]
+async fn the_image_and_the_manifest_define_the_process() {
+    let Some(node) = Node::start().await else {
+        return;
+    };
+    let script =
+        r#"id; echo $PWD $HOME $A $B $HOSTNAME $(hostname); printf '[%s]' "$0" "$@"; echo"#;
+    let line = Command::Line("'a b' ${B} $B".into());
+    for (command, arguments) in [(None, "[cmd]"), (Some(line), "[a b][x; y][$B]")] {
+        let mut spec = node.spec("", |c| {
+            c.config.entrypoint = shell(script);
+            c.config.cmd = vec!["cmd".into()];
+            c.config.env = ["A", "B"].map(|name| (name.into(), "image".into())).into();
+            c.config.working_dir = "/new/dir".into();
+            c.config.user = "app".into();
+            c.command = command;
+        });
+        spec.env.insert("B".into(), "x; y".into());
+        // The dynamic loader of the keeper or of runc would print an error.
+        spec.env.insert("LD_PRELOAD".into(), "/missing.so".into());
+        let id = "uid=1000(app) gid=1001(app) groups=33(web),1001(app)";
+        assert_eq!(
+            node.output(spec).await,
+            [id, "/new/dir /home/app image x; y web-1 web-1", arguments]
+        );
+    }
+}
+
+#[tokio::test]
+async fn layers_stack_in_order_may_repeat_and_stay_unchanged() {
+    let Some(node) = Node::start().await else {
+        return;
+    };
+    let names = (1..127).map(|n| n.to_string());
+    let layers: Vec<_> = names
+        .map(|n| node.layer(&n, &[("top", &n), (&format!("all/{n}"), "")]))
+        .collect();
+    let repeated = [1, 2, 1].map(|n| layers[n - 1].clone()).into();
+    let script = "echo $(cat top) $(ls all | wc -l) $(stat -c %u:%g top); echo x > top; rm -r all";
+    for (layers, want) in [(layers, "126 126 0:0"), (repeated, "1 2 0:0")] {
+        let spec = node.spec(script, |c| c.layers.extend(layers));
+        assert_eq!(node.output(spec).await, [want]);
+    }
+}
+
+#[tokio::test]
+async fn an_entrypoint_drops_privileges_and_serves_on_port_80() {
+    let Some(node) = Node::start().await else {
+        return;
+    };
+    let script = "mkdir /www; chown app /www; ln -s /dev/stdout /log
+        exec su app -c 'set -e; echo ready >> /log; echo > /dev/stderr; touch /dev/shm/file
+            id -un > /www/index.html; exec httpd -f -p ${PORT} -h /www'";
+    for (port, inner, host_network) in [
+        (20_001, 80, false),
+        (20_002, 80, false),
+        (20_003, 20_003, true),
+    ] {
+        let mut spec = node.spec(script, |c| c.host_network = host_network);
+        (spec.port, spec.manifest_port) = (Some(port), Some(80));
+        spec.env.insert("PORT".into(), inner.to_string());
+        let id = node.launch(spec).await.id;
+        node.printed(id, "ready").await;
+        let connect = async || TcpStream::connect(("127.0.0.1", port)).await.ok();
+        let mut stream = eventually("the port opens", connect).await;
+        stream.write_all(b"GET / HTTP/1.0\r\n\r\n").await.unwrap();
+        let mut response = String::new();
+        stream.read_to_string(&mut response).await.unwrap();
+        assert!(response.ends_with("\r\napp\n"), "{response}");
+    }
+}
+
+#[tokio::test]
+async fn the_security_context_changes_the_default_restrictions() {
+    let Some(node) = Node::start().await else {
+        return;
+    };
+    let script = "echo $(id -u):$(id -g) $(awk '/^(CapEff|NoNewPrivs|Seccomp):/ {print $2}' /proc/self/status) \
+        $(touch /file 2>&- && echo root) $(touch /data/file 2>&- && echo volume) \
+        $(unshare -U true 2>&- && echo unshare) $(ls /sys/firmware) $(cat /proc/timer_list 2>&-)";
+    let check = async |want: &str, change: fn(&mut Container)| {
+        let spec = node.spec(script, |c| {
+            c.config.volumes = vec!["/data".into()];
+            change(c);
+        });
+        assert_eq!(node.output(spec).await, [want]);
+    };
+    check("0:0 00000000800405fb 0 2 root volume", |_| {}).await;
+    check("0:0 0000000000002000 1 2 volume", |c| {
+        c.security.drop_capabilities.insert("ALL".into());
+        c.security.add_capabilities.insert("NET_RAW".into());
+        c.security.no_new_privileges = true;
+        c.security.read_only_root = true;
+    })
+    .await;
+    check("0:0 000001fffffffffe 0 2 root volume unshare", |c| {
+        c.security.add_capabilities.insert("ALL".into());
+        c.security.drop_capabilities.insert("CHOWN".into());
+    })
+    .await;
+    check("5:6 0000000000000000 0 0 unshare", |c| {
+        c.security.run_as_user = Some(5);
+        c.security.run_as_group = Some(6);
+        c.security.run_as_non_root = true;
+        c.security.unconfined = true;
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_new_agent_does_not_reuse_the_ids_of_a_running_container() {
+    let Some(mut node) = Node::start().await else {
+        return;
+    };
+    let mut maps = Vec::new();
+    // Both would get the same one of the four ranges if it were free.
+    for id in [FrontendKey(1), FrontendKey(5)] {
+        let mut spec = node.spec("echo map $(cat /proc/self/uid_map); sleep 999", |_| {});
+        spec.id = id;
+        node.launch(spec).await;
+        maps.push(node.printed(id, "map").await);
+        node.restart_agent().await;
+    }
+    assert_eq!(maps, [101, 102].map(|n| format!("0 {} 65536", n << 16)));
+}
+
+#[tokio::test]
+async fn files_and_variables_are_hidden_from_users_of_the_host() {
+    let Some(node) = Node::start().await else {
+        return;
+    };
+    let mut spec = node.spec("echo ready; sleep 999", |_| {});
+    spec.env.insert("TOKEN".into(), "top-secret".into());
+    let frontend = node.launch(spec).await;
+    node.printed(frontend.id, "ready").await;
+    for directory in ["worker/layers", "worker/containers", "run/fifos"] {
+        let metadata = fs::metadata(node.data_dir.join(directory)).unwrap();
+        assert_eq!((metadata.uid(), metadata.mode() & 0o777), (0, 0o700));
+    }
+    let arguments = format!("/proc/{}/cmdline", frontend.pid.unwrap());
+    let search =
+        r#"find "$0" "$1" /run/fleet-keeper -type f -exec grep -l top-secret {} \; || true"#;
+    assert_eq!(
+        busybox(&[
+            "sh",
+            "-c",
+            search,
+            node.data_dir.to_str().unwrap(),
+            &arguments
+        ]),
+        ""
+    );
+}
+
+#[tokio::test]
+async fn the_memory_limit_is_visible_and_enforced() {
+    let Some(node) = Node::start().await else {
+        return;
+    };
+    if !node.runtime.capabilities().memory_limit {
+        return eprintln!("SKIPPED: no memory controller");
+    }
+    let script = "cd /sys/fs/cgroup; cat memory.max 2>&- || cat memory/memory.limit_in_bytes
+        exec dd if=/dev/zero of=/dev/null bs=512M count=1";
+    let mut spec = node.spec(script, |_| {});
+    spec.limits.memory_bytes = Some(128 << 20);
+    let exit = node.run(spec).await;
+    assert_eq!(exit.last_lines.last().unwrap(), "134217728");
+    assert_eq!(
+        (exit.status, exit.out_of_memory),
+        (ExitStatus::Signal(9), true)
+    );
+}
+
+#[tokio::test]
+async fn the_last_line_explains_why_a_program_cannot_start() {
+    let Some(node) = Node::start().await else {
+        return;
+    };
+    let layer = node.layer(
+        "bad",
+        &[("crlf", "#!/bin/sh\r\n"), ("bash", "#! /bin/bash -e\n")],
+    );
+    fs::copy("/bin/true", layer.join("dynamic")).unwrap();
+    for (program, code, want) in [
+        ("absent", 127, "\"absent\" not found in the image (PATH"),
+        ("/etc", 126, "not an executable file"),
+        ("./crlf", 126, "CRLF line endings"),
+        ("/bash", 126, "needs \"/bin/bash\""),
+        ("/dynamic", 126, "needs \"/lib"),
+    ] {
+        let spec = node.spec("", |c| {
+            c.layers.push(layer.clone());
+            c.config.cmd = vec![program.into()];
+        });
+        let exit = node.run(spec).await;
+        assert!(exit.last_lines.last().unwrap().contains(want), "{exit:?}");
+        assert_eq!(exit.status, ExitStatus::Code(code));
+    }
+}
+
+#[tokio::test]
+async fn users_come_only_from_a_regular_file_of_the_image() {
+    let Some(node) = Node::start().await else {
+        return;
+    };
+    let outside = node.data_dir.join("passwd");
+    fs::write(&outside, "guest:x:5:5::/:\n").unwrap();
+    let [link, fifo] = ["link", "fifo"].map(|name| node.layer(name, &[("etc/group", "")]));
+    symlink(outside, link.join("etc/passwd")).unwrap();
+    busybox(&["mkfifo", fifo.join("etc/passwd").to_str().unwrap()]);
+    for (layer, user, want) in [
+        (Some(link), "guest", "\"guest\" is not in /etc/passwd"),
+        (Some(fifo), "5", "not a regular file"),
+        (None, "", "runAsNonRoot is set"),
+    ] {
+        let spec = node.spec("true", |c| {
+            c.layers.extend(layer);
+            c.config.user = user.into();
+            c.security.run_as_non_root = true;
+        });
+        let exit = node.run(spec).await;
+        assert!(exit.last_lines.last().unwrap().contains(want), "{exit:?}");
+    }
+}
+
+#[tokio::test]
+async fn an_invalid_configuration_is_refused_before_the_start() {
+    let Some(node) = Node::start().await else {
+        return;
+    };
+    let refused = async |want: &str, change: fn(&mut Container)| {
+        let error = node
+            .runtime
+            .prepare(node.spec("true", change))
+            .await
+            .unwrap_err();
+        assert!(error.to_string().contains(want), "{error}");
+    };
+    refused("neither ENTRYPOINT nor CMD", |c| c.config.cmd.clear()).await;
+    refused("no files", |c| c.layers.clear()).await;
+    refused("STOPSIGNAL", |c| c.config.stop_signal = Some("X".into())).await;
+    refused("quote", |c| c.command = Some(Command::Line("a '".into()))).await;
+}
+
+#[tokio::test]
+async fn the_probe_names_the_runtime_and_leaves_no_files() {
+    let Some(node) = Node::start().await else {
+        return;
+    };
+    let scratch = node.data_dir.join("scratch");
+    let line = fleet_container::probe(FLEETD.as_ref(), &scratch).unwrap();
+    assert!(line.starts_with("runc 1."), "{line}");
+    assert_eq!(fs::read_dir(scratch).unwrap().count(), 0);
+}

@@ -1,0 +1,437 @@
+//! Commands, tools and jobs under real session processes, as plain processes and in containers.
+
+#[path = "sessions/tools.rs"]
+mod tools;
+
+use std::{fs, os::unix::fs::MetadataExt as _};
+
+use bytes::{Bytes, BytesMut};
+use fleet_exec::frame;
+use fleet_proto::v1::{
+    SessionCommand, SessionInput, SessionMarker, SessionOpen, SessionRequest, SessionResponse,
+    TerminalSize, session_open::Mode, session_request::Kind as Request,
+    session_response::Kind as Response,
+};
+use fleet_worker::{
+    exec::Error,
+    runtime::{ExitStatus, FrontendSpec, JobSession, Runtime as _, process::ProcessRuntime},
+};
+use rustix::process::Signal;
+use tokio::{
+    io::{AsyncReadExt as _, AsyncWriteExt as _},
+    net::UnixStream,
+};
+
+use crate::harness::{DEADLINE, Node, eventually, is_alive, kill, settings, shell};
+
+const SIZE: TerminalSize = TerminalSize {
+    rows: 30,
+    columns: 100,
+};
+const TERMINAL_SCRIPT: &str = "stty size > /dev/tty; read a; stty size > $(tty); exec cat";
+
+struct Client {
+    socket: UnixStream,
+    buffer: BytesMut,
+    sent: u64,
+    output: String,
+}
+
+struct Frontend<'a>(&'a ProcessRuntime, &'a FrontendSpec);
+
+fn new_session(mode: Mode) -> SessionOpen {
+    SessionOpen {
+        id: format!("{:032x}", rand::random::<u128>()),
+        mode: Some(mode),
+        output_offset: 0,
+    }
+}
+
+fn command(argv: &[&str]) -> SessionCommand {
+    SessionCommand {
+        argv: argv.iter().map(ToString::to_string).collect(),
+        env: [("EXTRA".into(), "extra".into())].into(),
+        ..SessionCommand::default()
+    }
+}
+
+fn script(script: &str) -> SessionCommand {
+    SessionCommand {
+        argv: shell(script),
+        ..command(&[])
+    }
+}
+
+fn tool(argv: &[&str]) -> SessionCommand {
+    SessionCommand {
+        tool: true,
+        ..command(argv)
+    }
+}
+
+impl Frontend<'_> {
+    async fn launch(&self) {
+        let prepared = self.0.prepare(self.1.clone()).await.unwrap();
+        self.0.start(prepared).await.unwrap();
+    }
+
+    async fn open(&self, open: &SessionOpen) -> Result<Client, Error> {
+        let socket = self.0.open_session(self.1.id, Some(self.1.clone()), open);
+        let mut client = Client {
+            socket: socket.await?,
+            buffer: BytesMut::new(),
+            sent: 0,
+            output: String::new(),
+        };
+        client.send(Request::Open(open.clone())).await;
+        Ok(client)
+    }
+
+    async fn start(&self, command: SessionCommand) -> Client {
+        self.open(&new_session(Mode::Start(command))).await.unwrap()
+    }
+
+    async fn check(&self, command: SessionCommand, code: u32, text: &str) {
+        self.start(command).await.finish(code, text).await;
+    }
+}
+
+impl Client {
+    async fn send(&mut self, kind: Request) {
+        let mut buffer = BytesMut::new();
+        frame::encode(&SessionRequest { kind: Some(kind) }, &mut buffer);
+        self.socket.write_all(&buffer).await.unwrap();
+    }
+
+    async fn write(&mut self, text: &'static str, end: bool) {
+        let (offset, data) = (self.sent, Bytes::from(text));
+        self.sent += data.len() as u64;
+        self.send(Request::Input(SessionInput { offset, data, end }))
+            .await;
+    }
+
+    /// Handles one message, and returns the exit code if it has one.
+    async fn receive(&mut self) -> Option<u32> {
+        loop {
+            if let Some(SessionResponse { kind }) = frame::decode(&mut self.buffer).unwrap() {
+                match kind? {
+                    Response::Exit(exit) => return Some(exit.code),
+                    Response::Output(out) => self.output += &String::from_utf8_lossy(&out.data),
+                    _ => {}
+                }
+                return None;
+            }
+            let read = tokio::time::timeout(DEADLINE, self.socket.read_buf(&mut self.buffer));
+            assert!(matches!(read.await, Ok(Ok(1..))), "{:?}", self.output);
+        }
+    }
+
+    async fn expect(&mut self, text: &str) {
+        while !self.output.contains(text) {
+            assert_eq!(self.receive().await, None, "{text:?}: {:?}", self.output);
+        }
+    }
+
+    async fn finish(mut self, code: u32, text: &str) {
+        self.expect(text).await;
+        let mut exit = None;
+        while exit.is_none() {
+            exit = self.receive().await;
+        }
+        assert_eq!(exit, Some(code), "{:?}", self.output);
+        self.send(Request::Close(SessionMarker {})).await;
+    }
+
+    async fn check_terminal(mut self) {
+        self.expect("30 100\r\n").await;
+        self.send(Request::Resize(TerminalSize { rows: 7, ..SIZE }))
+            .await;
+        self.write("\n", false).await;
+        self.expect("7 100\r\n").await;
+        self.write("cat\n", false).await;
+        self.expect("cat\r\ncat\r\n").await;
+        self.write("\x03", false).await;
+        self.finish(130, "").await;
+    }
+}
+
+/// What holds for both kinds of frontend. Stops the frontend.
+async fn check_commands(frontend: &Frontend<'_>) {
+    frontend
+        .check(command(&["missing"]), 127, "\"missing\" not found")
+        .await;
+    frontend.check(command(&["/etc"]), 126, "execut").await;
+    frontend
+        .check(
+            script("echo $EXTRA > /dev/stderr; exit 255"),
+            255,
+            "extra\n",
+        )
+        .await;
+    frontend
+        .check(
+            command(&["grep", "-c", "^SigBlk:.0*$", "/proc/self/status"]),
+            0,
+            "1",
+        )
+        .await;
+    // The fourth is the directory itself.
+    frontend
+        .check(script("echo [$(ls /proc/self/fd)]"), 0, "[0 1 2 3]")
+        .await;
+
+    let mut default_shell = frontend.start(command(&[])).await;
+    default_shell.write("echo $((6 * 7))", true).await;
+    default_shell.finish(0, "42\n").await;
+
+    let terminal = Some(SIZE);
+    let interactive = SessionCommand {
+        terminal,
+        ..script(TERMINAL_SCRIPT)
+    };
+    frontend.start(interactive).await.check_terminal().await;
+    frontend
+        .check(
+            SessionCommand {
+                terminal,
+                ..command(&["missing"])
+            },
+            127,
+            "not found",
+        )
+        .await;
+
+    let mut signalled = frontend.start(command(&["cat"])).await;
+    signalled.send(Request::Signal(9)).await;
+    signalled.finish(137, "").await;
+
+    let mut last = frontend.start(script("echo started; read a")).await;
+    last.expect("started").await;
+    frontend.0.stop(frontend.1.id, DEADLINE).await.unwrap();
+    last.finish(137, "").await;
+    frontend
+        .check(command(&["true"]), 125, "the frontend has exited")
+        .await;
+}
+
+/// `spec` makes a frontend from a script.
+async fn check_jobs(runtime: &ProcessRuntime, spec: impl Fn(u64, &str) -> FrontendSpec) {
+    let mut exits = runtime.exits().await.unwrap();
+    let attach = async |id, script, terminal| {
+        let job = Some(JobSession {
+            terminal,
+            attached: true,
+        });
+        let spec = FrontendSpec {
+            job,
+            ..spec(id, script)
+        };
+        let frontend = Frontend(runtime, &spec);
+        frontend.launch().await;
+        frontend
+            .check(command(&["echo", "exec"]), 0, "exec\n")
+            .await;
+        let open = new_session(Mode::Attach(SessionMarker {}));
+        (spec.id, frontend.open(&open).await.unwrap())
+    };
+
+    let (_, mut piped) = attach(11, "cat; exit 3", None).await;
+    piped.write("input\n", true).await;
+    piped.finish(3, "input\n").await;
+    let exit = exits.recv().await.unwrap().exit;
+    assert_eq!(exit.status, ExitStatus::Code(3));
+    assert!(exit.last_lines.contains(&"input".into()), "{exit:?}");
+
+    let (_, interactive) = attach(12, TERMINAL_SCRIPT, Some(SIZE)).await;
+    interactive.check_terminal().await;
+
+    let (id, _) = attach(13, "exec cat", None).await;
+    let exit = runtime.stop(id, DEADLINE).await.unwrap();
+    assert_eq!(exit.status, ExitStatus::Signal(15));
+}
+
+/// Prints what a command must have in common with its frontend.
+const IDENTITY: &str = "(id; pwd; echo $PORT $HOME; ulimit -n; cat /proc/self/cgroup
+    grep -E '^(Cap|Seccomp|NoNewPrivs)' /proc/self/status
+    for ns in mnt net pid user; do readlink /proc/self/ns/$ns; done)";
+
+fn record_identity() -> String {
+    format!("{IDENTITY} > $TMPDIR/new; mv $TMPDIR/new $TMPDIR/identity")
+}
+
+async fn check_identity(frontend: &Frontend<'_>) {
+    let wait = "until [ -e $TMPDIR/identity ]; do sleep 0.05; done";
+    let compare = format!("{wait}; {IDENTITY} > $TMPDIR/own; cd $TMPDIR; diff own identity");
+    frontend.check(script(&compare), 0, "").await;
+}
+
+#[tokio::test]
+async fn sessions_of_plain_processes() {
+    let node = crate::Node::start().await;
+    let code = node.code(&[("file", "content")]);
+    let new = |id, script: &str| crate::spec(id, crate::line(script), code.clone());
+    let spec = new(
+        1,
+        &format!("echo $$ > ~/pid; {}; exec sleep 600", record_identity()),
+    );
+    let frontend = Frontend(&node.runtime, &spec);
+    frontend.launch().await;
+    check_identity(&frontend).await;
+    frontend.check(tool(&["pack", "file"]), 0, "content").await;
+    if node.runtime.capabilities().own_uids {
+        frontend.check(script("kill -0 $(cat ~/pid)"), 0, "").await;
+    }
+    if node.runtime.capabilities().landlock_abi > 0 {
+        let outside = node.dir.path().join("outside");
+        fs::write(&outside, "").unwrap();
+        let outside = outside.to_str().unwrap();
+        frontend
+            .check(command(&["cat", outside]), 1, "denied")
+            .await;
+        frontend.check(tool(&["pack", outside]), 1, "denied").await;
+    }
+
+    let invalid = [
+        command(&[""]),
+        command(&["a\0"]),
+        tool(&[]),
+        script(&"x".repeat(70_000)),
+    ];
+    let invalid = invalid.map(|command| new_session(Mode::Start(command)));
+    let resume = new_session(Mode::Resume(SessionMarker {}));
+    assert!(matches!(frontend.open(&resume).await, Err(Error::Ended)));
+    for open in invalid.iter().chain([&SessionOpen {
+        id: "../f-1".into(),
+        ..resume
+    }]) {
+        assert!(matches!(frontend.open(open).await, Err(Error::Invalid(_))));
+    }
+    // What a power cut leaves of a session.
+    let retry = new_session(Mode::Start(command(&["true"])));
+    let directory = format!("node/worker/sessions/x-{}", retry.id);
+    fs::create_dir(node.dir.path().join(directory)).unwrap();
+    let error = frontend.open(&retry).await.err().unwrap().to_string();
+    assert!(error.contains("is not started again"), "{error}");
+
+    check_commands(&frontend).await;
+    check_jobs(&node.runtime, new).await;
+    node.finish().await;
+}
+
+#[tokio::test]
+async fn running_and_ended_sessions_are_limited() {
+    if std::env::var_os("FLEET_LONG").is_none() {
+        return eprintln!("SKIPPED: 256 sessions need FLEET_LONG=1");
+    }
+    let node = crate::Node::start().await;
+    let mut spec = crate::spec(1, crate::line("sleep 600"), node.code(&[]));
+    spec.limits = Default::default();
+    let frontend = Frontend(&node.runtime, &spec);
+    frontend.launch().await;
+    let mut clients = Vec::new();
+    for _ in 0..256 {
+        clients.push(frontend.start(command(&["true"])).await);
+    }
+    let extra = new_session(Mode::Start(command(&["true"])));
+    assert!(matches!(frontend.open(&extra).await, Err(Error::TooMany)));
+    for client in clients {
+        client.finish(0, "").await;
+    }
+    eventually("only the frontend runs", async || {
+        let all = node.holder.list().await.unwrap();
+        (all.iter().filter(|process| process.is_alive()).count() == 1).then_some(())
+    })
+    .await;
+    frontend.open(&extra).await.unwrap().finish(0, "").await;
+    let directories = fs::read_dir(node.dir.path().join("node/worker/sessions"));
+    assert_eq!(directories.unwrap().count(), 64 + 1);
+    assert_eq!(node.holder.list().await.unwrap().len(), 64 + 2);
+    node.finish().await;
+}
+
+#[tokio::test]
+async fn a_new_agent_does_not_reuse_the_uid_of_a_job() {
+    let node = crate::Node::start().await;
+    if !node.runtime.capabilities().own_uids {
+        return eprintln!("SKIPPED: separate uids need root");
+    }
+    let agent = async || {
+        let (holder, data_dir) = (node.holder.clone(), node.dir.path().join("node"));
+        ProcessRuntime::new(holder, data_dir, 799_999..800_000, settings())
+            .await
+            .unwrap()
+    };
+    let job = |id| FrontendSpec {
+        job: Some(JobSession::default()),
+        ..crate::spec(id, crate::line("sleep 600"), node.code(&[]))
+    };
+    Frontend(&agent().await, &job(1)).launch().await;
+    let error = agent().await.prepare(job(2)).await.unwrap_err();
+    assert!(error.to_string().contains("are in use"), "{error}");
+    node.finish().await;
+}
+
+#[tokio::test]
+async fn sessions_of_containers() {
+    let Some(node) = Node::start().await else {
+        return;
+    };
+    let main = format!("{}; exec sleep 600", record_identity());
+    let mut spec = node.spec(&main, |c| c.config.user = "app".into());
+    spec.env.insert("TMPDIR".into(), "/dev/shm".into());
+    let frontend = Frontend(&node.runtime, &spec);
+    frontend.launch().await;
+    check_identity(&frontend).await;
+    check_commands(&frontend).await;
+    check_jobs(&node.runtime, |_, script| node.spec(script, |_| {})).await;
+}
+
+#[tokio::test]
+async fn sessions_survive_the_holder_and_start_once() {
+    let Some(mut node) = Node::start().await else {
+        return;
+    };
+    let mut spec = node.spec("read a; exit 9", |_| {});
+    spec.job = Some(JobSession {
+        terminal: None,
+        attached: true,
+    });
+    let pid = node.launch(spec.clone()).await.pid.unwrap();
+    let start = new_session(Mode::Start(script(
+        "echo run >> /runs; read a; wc -l /runs",
+    )));
+    let attach = new_session(Mode::Attach(SessionMarker {}));
+    let frontend = Frontend(&node.runtime, &spec);
+    let mut job = frontend.open(&attach).await.unwrap();
+    frontend.open(&start).await.unwrap().receive().await;
+
+    kill(node.holder_pid, Signal::KILL);
+    wait_for_exit(node.holder_pid).await;
+    node.restart_agent().await;
+    let mut retry = Frontend(&node.runtime, &spec).open(&start).await.unwrap();
+    retry.write("\n", false).await;
+    retry.finish(0, "1 /runs").await;
+    eventually("a late retry is refused", async || {
+        let late = node
+            .runtime
+            .open_session(spec.id, Some(spec.clone()), &start);
+        matches!(late.await, Err(Error::Ended)).then_some(())
+    })
+    .await;
+
+    kill(node.holder_pid, Signal::KILL);
+    wait_for_exit(node.holder_pid).await;
+    job.write("\n", false).await;
+    job.finish(9, "").await;
+    wait_for_exit(pid).await;
+    node.restart_agent().await;
+    assert_eq!(node.exit(spec.id).await.status, ExitStatus::Code(9));
+    let directory = node.data_dir.join(format!("worker/sessions/f-{}", spec.id));
+    assert_eq!(directory.metadata().unwrap().mode() & 0o777, 0o700);
+    node.runtime.remove(spec.id).await.unwrap();
+    assert!(!directory.exists());
+}
+
+async fn wait_for_exit(pid: u32) {
+    eventually("the process ends", async || (!is_alive(pid)).then_some(())).await;
+}

@@ -1,0 +1,108 @@
+//! Machines that lack descriptors, system calls or cgroups for another process.
+
+use std::{fs, process::Command};
+
+use fleet_supervisor::{Cgroups, Client, ExitStatus, Refusal, Restart};
+use seccompiler::{BpfProgram, SeccompAction, SeccompFilter};
+
+use super::harness::{Holder, cgroups_of, exe, id, run, sh, skip};
+
+/// Runs `test` on a new thread for which, as for its children, `call` fails with `errno`.
+fn without_call(call: libc::c_long, errno: i32, test: impl AsyncFnOnce() + Send + 'static) {
+    let thread = std::thread::spawn(move || {
+        let filter = SeccompFilter::new(
+            [(call, Vec::new())].into(),
+            SeccompAction::Allow,
+            SeccompAction::Errno(errno.cast_unsigned()),
+            std::env::consts::ARCH.try_into().unwrap(),
+        );
+        seccompiler::apply_filter(&BpfProgram::try_from(filter.unwrap()).unwrap()).unwrap();
+        let mut runtime = tokio::runtime::Builder::new_current_thread();
+        runtime.enable_all().build().unwrap().block_on(test());
+    });
+    thread.join().unwrap();
+}
+
+#[test]
+fn a_process_starts_in_its_cgroup_without_clone3() {
+    without_call(libc::SYS_clone3, libc::ENOSYS, async || {
+        let holder = Holder::start().await;
+        let process = run(&holder, sh("f-1", "grep ^0:: /proc/self/cgroup; exit 7")).await;
+        let exit = process.exit.unwrap();
+        assert_eq!(exit.status, ExitStatus::Code(7));
+        match holder.capabilities.cgroups {
+            Cgroups::None => skip("no cgroups"),
+            _ => assert!(exit.last_lines[0].ends_with("/f-1"), "{exit:?}"),
+        }
+        holder.finish().await;
+    });
+}
+
+#[test]
+fn a_kernel_without_pidfds_is_reported_at_the_start() {
+    without_call(libc::SYS_pidfd_open, libc::ENOSYS, async || {
+        let dir = tempfile::tempdir().unwrap();
+        let error = Client::ensure(dir.path(), exe()).await.err().unwrap();
+        assert!(format!("{error:?}").contains("Linux 5.3"), "{error:?}");
+    });
+}
+
+#[tokio::test]
+async fn the_hard_limit_of_descriptors_is_used_except_for_a_reserve() {
+    let dir = tempfile::tempdir().unwrap();
+    let wrapper = dir.path().join("fleetd");
+    let script = format!(
+        "#!/bin/sh\nulimit -Sn 64; ulimit -Hn 328; exec '{}' \"$@\"",
+        exe().display()
+    );
+    // Written by another process: a fork in a parallel test could keep it open (ETXTBSY).
+    let mut write = Command::new("/bin/sh");
+    write.args(["-c", r#"echo "$0" > "$1" && chmod +x "$1""#, &script]);
+    assert!(write.arg(&wrapper).status().unwrap().success());
+    let holder = Holder::start_from(&wrapper).await;
+    let frontend = |number: u32| sh(&format!("f-{number}"), "exec sleep 1000");
+    for number in 0..40 {
+        holder.client.start(frontend(number)).await.unwrap();
+    }
+    let error = holder.client.start(frontend(40)).await.unwrap_err();
+    let errno = Some(libc::EMFILE);
+    assert_eq!(error.refusal(), Some(Refusal::Spawn { errno }));
+    assert!(error.to_string().contains("328 open files"), "{error}");
+
+    holder.client.kill(&id("f-0")).await.unwrap();
+    holder.client.forget(&id("f-0")).await.unwrap();
+    holder.client.start(frontend(40)).await.unwrap();
+    let mut ingress = sh("ingress", "exec sleep 1000");
+    ingress.restart = Restart::Always;
+    holder.client.start(ingress).await.unwrap();
+    holder.finish().await;
+}
+
+#[tokio::test]
+async fn a_limit_of_the_kernel_fails_the_start_with_a_remedy() {
+    let holder = Holder::start().await;
+    let cgroups = cgroups_of(holder.dir.path());
+    let mut limits = cgroups.iter().map(|dir| dir.join("cgroup.max.descendants"));
+    if let Some(limit) = limits.find(|file| file.exists()) {
+        fs::write(limit, "0").unwrap();
+        let error = holder.client.start(sh("f-1", "true")).await.unwrap_err();
+        let errno = Some(libc::EAGAIN);
+        assert_eq!(error.refusal(), Some(Refusal::Spawn { errno }));
+        assert!(error.to_string().contains("process limit"), "{error}");
+    } else {
+        skip("no cgroup at the top of the hierarchy");
+    }
+    holder.finish().await;
+}
+
+#[tokio::test]
+async fn variables_that_are_too_long_for_the_kernel_or_the_socket_are_refused() {
+    let holder = Holder::start().await;
+    for bytes in [3 << 20, 33 << 20] {
+        let mut spec = sh("f-1", "true");
+        spec.env.insert("LARGE".into(), "x".repeat(bytes));
+        let error = holder.client.start(spec).await.unwrap_err();
+        assert!(error.to_string().contains("are too long"), "{error}");
+    }
+    holder.finish().await;
+}

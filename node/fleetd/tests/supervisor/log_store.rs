@@ -1,0 +1,167 @@
+//! The output of labelled processes reaches the log store through the log writer.
+
+use std::fs;
+use std::time::Duration;
+
+use fleet_logs::{Cursor, Filter, Line, LogName, Reader, Source, Store, Stream};
+use fleet_supervisor::{ExitStatus, write_labels};
+
+use super::harness::{Holder, eventually, id, is_alive, kill, printed, run, sh, state};
+
+fn label(holder: &Holder, name: &str, app: &str) {
+    let source = Source {
+        app,
+        environment: "prod",
+        ..Source::default()
+    };
+    write_labels(&holder.dir.path().join("logs").join(name), source).unwrap();
+}
+
+fn read(holder: &Holder, app: &str, mut emit: impl FnMut(Line<'_>)) {
+    let store = Store::new(&holder.dir.path().join("logs"));
+    let mut reader = Reader::new(
+        &store,
+        &LogName::new(app, "prod").unwrap(),
+        Filter::default(),
+    );
+    let mut page = reader.page(Cursor::default(), &mut emit).unwrap();
+    while !page.at_end {
+        page = reader.page(page.cursor, &mut emit).unwrap();
+    }
+}
+
+/// Waits until the log of `shop` consists of these lines.
+async fn stored(holder: &Holder, expected: &[&str]) {
+    eventually(&format!("the log is {expected:?}"), || {
+        let mut lines = Vec::new();
+        read(holder, "shop", |line| {
+            lines.push(String::from_utf8_lossy(line.text).into_owned())
+        });
+        lines == expected
+    })
+    .await;
+}
+
+fn writer(holder: &Holder) -> u32 {
+    let dir = holder.dir.path().canonicalize().unwrap();
+    let command = format!("fleetd\0log-writer\0{}/logs\0", dir.display());
+    let mut all = fs::read_dir("/proc").unwrap().flatten();
+    let found = all.find(|entry| {
+        fs::read(entry.path().join("cmdline")).is_ok_and(|it| it == command.as_bytes())
+    });
+    found
+        .unwrap()
+        .file_name()
+        .to_str()
+        .unwrap()
+        .parse()
+        .unwrap()
+}
+
+/// Stops the writer, as a disk that does not respond would, until it is dropped.
+struct Stalled(u32);
+
+impl Stalled {
+    async fn new(holder: &Holder) -> Self {
+        let stalled = Self(writer(holder));
+        kill(stalled.0, "STOP");
+        eventually("the writer is stopped", || state(stalled.0) == Some('T')).await;
+        stalled
+    }
+}
+
+impl Drop for Stalled {
+    fn drop(&mut self) {
+        kill(self.0, "CONT");
+    }
+}
+
+#[tokio::test]
+async fn output_outlives_its_process_and_is_complete_after_a_shutdown() {
+    let mut holder = Holder::start().await;
+    label(&holder, "f-1", "shop");
+    let init = run(&holder, sh("f-1.init", "printf migrated >&2")).await;
+    assert_eq!(init.exit.unwrap().last_lines, ["migrated"]);
+    holder.client.forget(&id("f-1.init")).await.unwrap();
+    let script = "trap 'echo bye; exit' TERM; sleep 1000 & echo up; wait";
+    let mut spec = sh("f-1", script);
+    spec.stop_grace = Duration::from_secs(30);
+    holder.client.start(spec).await.unwrap();
+    stored(&holder, &["migrated", "up"]).await;
+
+    // A service manager signals all processes.
+    let writer = writer(&holder);
+    kill(writer, "TERM");
+    kill(holder.pid, "TERM");
+    eventually("both have exited", || {
+        !is_alive(holder.pid) && !is_alive(writer)
+    })
+    .await;
+    holder.finished = true;
+    stored(&holder, &["migrated", "up", "bye"]).await;
+    read(&holder, "shop", |line| match line.text {
+        b"migrated" => assert_eq!((line.source.step, line.stream), ("init", Stream::Err)),
+        _ => assert_eq!((line.source.step, line.stream), ("", Stream::Out)),
+    });
+    let log = fs::read_to_string(holder.dir.path().join("logs/holder.log")).unwrap();
+    assert!(!log.contains("log writer exited"), "{log}");
+}
+
+#[tokio::test]
+async fn a_running_process_is_labelled_and_logs_across_crashes() {
+    let mut holder = Holder::start().await;
+    holder
+        .client
+        .start(sh("f-1", "echo unlabelled; exec sleep 1000"))
+        .await
+        .unwrap();
+    printed(&holder, "f-1", "unlabelled").await;
+    label(&holder, "f-1", "shop");
+    let stdout = holder.dir.path().join("run/fifos/f-1~out");
+    fs::write(&stdout, "1\n").unwrap();
+    stored(&holder, &["1"]).await;
+
+    let stalled = Stalled::new(&holder).await;
+    run(&holder, sh("f-1.post-start", "echo 2")).await;
+    kill(stalled.0, "KILL");
+    drop(stalled);
+    stored(&holder, &["1", "2"]).await;
+
+    holder.crash().await;
+    fs::write(&stdout, "3\n").unwrap();
+    holder.recover().await;
+    stored(&holder, &["1", "2", "3"]).await;
+    holder.finish().await;
+}
+
+#[tokio::test]
+async fn a_stalled_disk_blocks_no_process_and_drops_only_the_flood() {
+    const LINES: usize = 30_000;
+    let holder = Holder::start().await;
+    label(&holder, "f-1", "shop");
+    label(&holder, "f-2", "flood");
+    run(&holder, sh("f-1.init", "echo before")).await;
+    stored(&holder, &["before"]).await;
+
+    let stalled = Stalled::new(&holder).await;
+    let script = format!("yes {} 2>/dev/null | head -n {LINES}", "x".repeat(999));
+    let flood = run(&holder, sh("f-2", &script)).await;
+    assert_eq!(flood.exit.unwrap().status, ExitStatus::Code(0));
+    run(&holder, sh("f-1", "echo during")).await;
+    drop(stalled);
+
+    stored(&holder, &["before", "during"]).await;
+    eventually("each line is stored or counted", || {
+        let (mut kept, mut dropped) = (0, 0);
+        read(&holder, "flood", |line| match line.stream {
+            Stream::System => {
+                let (count, _) = str::from_utf8(line.text).unwrap().split_once(' ').unwrap();
+                dropped += count.parse::<usize>().unwrap();
+            }
+            _ => kept += 1,
+        });
+        dropped > 0 && kept + dropped == LINES
+    })
+    .await;
+    holder.finish().await;
+}

@@ -1,0 +1,150 @@
+//! A process that binds a fixed port listens on its assigned port.
+
+use std::io::read_to_string;
+
+use fleet_supervisor::{ExitStatus, Landlock, PortRedirect, ProcessSpec, User};
+use tokio::net::TcpSocket;
+
+use super::harness::{Holder, info, printed, run, sh, skip};
+
+/// `bind_port` prints the port that it got, or the error, and returns the socket.
+const PRELUDE: &str = r#"
+    use Socket qw(:all); $| = 1; my ($host, $from, $to) = @ARGV; my @open;
+    sub bind_port {
+        my ($port, $type) = (@_, SOCK_STREAM);
+        my (undef, $at) = getaddrinfo($host, $port, {flags => AI_NUMERICHOST});
+        socket(my $s, $at->{family}, $type, 0); setsockopt($s, SOL_SOCKET, SO_REUSEADDR, 1);
+        bind($s, $at->{addr}) or do { print "$!\n"; return };
+        listen($s, 1); push @open, $s;
+        print "port ", unpack("x2 n", getsockname($s)), "\n"; $s
+    }
+"#;
+
+/// A bound socket that does not listen, so that the kernel gives its port to no other test.
+fn reserve(host: &str) -> std::io::Result<(TcpSocket, u16)> {
+    let address = std::net::SocketAddr::new(host.parse().unwrap(), 0);
+    let socket = if address.is_ipv4() {
+        TcpSocket::new_v4()
+    } else {
+        TcpSocket::new_v6()
+    }?;
+    socket.set_reuseaddr(true)?;
+    socket.bind(address)?;
+    let port = socket.local_addr()?.port();
+    Ok((socket, port))
+}
+
+fn frontend(name: &str, host: &str, from: u16, to: u16, script: &str) -> ProcessSpec {
+    let mut spec = sh(name, "");
+    let script = format!("{PRELUDE}{script}");
+    spec.argv = ["perl", "-e", &script, host].map(Into::into).to_vec();
+    spec.argv.extend([from.to_string(), to.to_string()]);
+    spec.user = Some(User {
+        uid: 700_003,
+        gid: 700_003,
+    });
+    spec.sandbox.seccomp = true;
+    spec.sandbox.landlock = Some(Landlock {
+        execute: vec!["/".into()],
+        bind_tcp: vec![to],
+        ..Landlock::default()
+    });
+    spec.port_redirect = Some(PortRedirect { from, to });
+    spec
+}
+
+/// Does not skip on `port_redirect`: a program that the kernel rejects must fail the tests.
+async fn holder() -> Option<Holder> {
+    let holder = Holder::start().await;
+    let has_bpf = std::path::Path::new("/proc/sys/kernel/unprivileged_bpf_disabled").exists();
+    if has_bpf && holder.capabilities.own_uids && holder.capabilities.tree_kill {
+        assert!(holder.capabilities.port_redirect);
+        return Some(holder);
+    }
+    skip("needs root, cgroup v2 and BPF");
+    holder.finish().await;
+    None
+}
+
+#[tokio::test]
+async fn several_copies_bind_the_same_privileged_port() {
+    let Some(holder) = holder().await else { return };
+    let mut copies = Vec::new();
+    for (name, host) in [("f-1", "127.0.0.1"), ("f-2", "127.0.0.1"), ("f-3", "::1")] {
+        let Ok((_reserved, to)) = reserve(host) else {
+            skip(&format!("this machine has no address {host}"));
+            continue;
+        };
+        let script = format!("accept(my $c, bind_port($from)); print $c '{name}'");
+        let spec = frontend(name, host, 80, to, &script);
+        holder.client.start(spec).await.unwrap();
+        assert_eq!(printed(&holder, name, "port ").await, to.to_string());
+        copies.push((name, host, to));
+    }
+    for (name, host, port) in copies {
+        let stream = std::net::TcpStream::connect((host, port)).unwrap();
+        assert_eq!(read_to_string(stream).unwrap(), name);
+    }
+    holder.finish().await;
+}
+
+#[tokio::test]
+async fn other_programs_get_the_same_results_as_without_a_redirect() {
+    let Some(holder) = holder().await else { return };
+    // No other test binds UDP ports on this address.
+    let host = "127.80.0.1";
+    let [(_a, from), (_b, to), (_c, other)] = [host; 3].map(|host| reserve(host).unwrap());
+    let other_port = format!("bind_port({other})");
+    let cases = [
+        ("assigned", "bind_port($to) or exit 1"),
+        (
+            "udp",
+            "bind_port($from, SOCK_DGRAM); bind_port($to) or exit 1",
+        ),
+        ("other", &other_port),
+        (
+            "assigned-first",
+            "bind_port($to) or exit 1; bind_port($from)",
+        ),
+    ];
+    for (name, script) in cases {
+        for landlock in [true, false] {
+            let spec = |variant: &str| {
+                let name = format!("{name}-{landlock}-{variant}");
+                let mut spec = frontend(&name, host, from, to, script);
+                spec.sandbox.landlock.take_if(|_| !landlock);
+                spec
+            };
+            let plain = ProcessSpec {
+                port_redirect: None,
+                ..spec("plain")
+            };
+            let expected = run(&holder, plain).await.exit.unwrap().last_lines;
+            let process = run(&holder, spec("redirected")).await;
+            let exit = process.exit.as_ref().unwrap();
+            assert_eq!(
+                (exit.status, &exit.last_lines),
+                (ExitStatus::Code(0), &expected)
+            );
+        }
+    }
+    holder.finish().await;
+}
+
+#[tokio::test]
+async fn the_redirect_survives_the_holder() {
+    let Some(mut holder) = holder().await else {
+        return;
+    };
+    let (_reserved, to) = reserve("127.0.0.1").unwrap();
+    let script = r#"$SIG{USR1} = sub { bind_port($from) }; print "waiting\n"; sleep 1 while 1"#;
+    let spec = frontend("f-1", "127.0.0.1", 80, to, script);
+    let pid = holder.client.start(spec).await.unwrap().pid;
+    printed(&holder, "f-1", "waiting").await;
+    holder.crash().await;
+    holder.recover().await;
+    super::harness::kill(pid.unwrap(), "USR1");
+    assert_eq!(printed(&holder, "f-1", "port ").await, to.to_string());
+    assert_eq!(info(&holder, "f-1").await.pid, pid);
+    holder.finish().await;
+}

@@ -1,0 +1,12 @@
+//! What the processes of a node share: settings, identity, certificate, clock and logging.
+
+pub mod clock;
+pub mod config;
+pub mod descriptors;
+pub mod error_details;
+pub mod ssh;
+pub mod status;
+pub mod telemetry;
+pub mod trust;
+pub mod tunnel;
+pub mod version;

@@ -1,0 +1,30 @@
+//! Reports the status of this process to the control nodes. Used by the agent and by control.
+
+mod alarms;
+mod publish;
+pub mod wire;
+
+use std::time::Duration;
+
+use fleet_model::{
+    Time,
+    format::FormatLevel,
+    ids::NodeId,
+    status::{REPORT_INTERVAL, Report},
+};
+
+pub use self::{alarms::Alarms, publish::publish};
+use crate::{clock, config::Node};
+
+pub const INTERVAL: Duration = Duration::from_millis(REPORT_INTERVAL.0);
+
+/// The current status of this process.
+pub fn report(node: &Node, alarms: &Alarms) -> Report {
+    Report {
+        build: crate::version::get().to_owned(),
+        format_level: FormatLevel::LATEST.0,
+        clock: Time(clock::unix_ms()),
+        disk: fleet_images::space::measure(&node.settings.data_dir).ok(),
+        problems: alarms.problems(NodeId(node.identity.node_id)),
+    }
+}

@@ -1,0 +1,68 @@
+//! Problems that a process detects on its own node.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+use fleet_model::{
+    ids::NodeId,
+    status::{Problem, ProblemKind},
+    time::Millis,
+};
+use tokio::time::Instant;
+
+/// At most one alarm per kind. Clones share the alarms.
+#[derive(Clone, Debug, Default)]
+pub struct Alarms(Arc<Mutex<BTreeMap<ProblemKind, Alarm>>>);
+
+#[derive(Debug)]
+struct Alarm {
+    detail: String,
+    since: Instant,
+    until: Option<Instant>,
+}
+
+impl Alarms {
+    /// Raises an alarm until it is cleared. One that is active keeps its age.
+    pub fn raise(&self, kind: ProblemKind, detail: impl Into<String>) {
+        self.raise_for(kind, detail, Duration::MAX);
+    }
+
+    /// Raises an alarm that clears itself unless it is raised again within `span`.
+    pub fn raise_for(&self, kind: ProblemKind, detail: impl Into<String>, span: Duration) {
+        let (mut active, now) = (self.active(), Instant::now());
+        let alarm = Alarm {
+            detail: detail.into(),
+            since: active.get(&kind).map_or(now, |alarm| alarm.since),
+            until: now.checked_add(span),
+        };
+        active.insert(kind, alarm);
+    }
+
+    pub fn clear(&self, kind: ProblemKind) {
+        self.active().remove(&kind);
+    }
+
+    pub fn details(&self) -> Vec<String> {
+        let active = self.active();
+        active.values().map(|alarm| alarm.detail.clone()).collect()
+    }
+
+    pub(super) fn problems(&self, node: NodeId) -> Vec<Problem> {
+        let problem = |(kind, alarm): (&ProblemKind, &Alarm)| Problem {
+            node: Some(node),
+            kind: *kind,
+            detail: alarm.detail.clone(),
+            age: Millis::seconds(alarm.since.elapsed().as_secs()),
+        };
+        self.active().iter().map(problem).collect()
+    }
+
+    fn active(&self) -> MutexGuard<'_, BTreeMap<ProblemKind, Alarm>> {
+        let mut alarms = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        alarms.retain(|_, alarm| alarm.until.is_none_or(|until| Instant::now() < until));
+        alarms
+    }
+}

@@ -1,0 +1,53 @@
+//! Converts reports to and from their protobuf form.
+
+use fleet_model::{
+    Time,
+    ids::NodeId,
+    status::{Disk, Problem, ProblemKind, Report, Source},
+    time::Millis,
+};
+use fleet_proto::internal::{NodeReport, node_report};
+
+pub(super) fn encode(source: Source, report: Report) -> NodeReport {
+    let problem = |problem: Problem| node_report::Problem {
+        node_id: problem.node.map(|id| id.0),
+        kind: problem.kind.as_str().to_owned(),
+        detail: problem.detail,
+        age_ms: problem.age.0,
+    };
+    NodeReport {
+        from_control: source == Source::Control,
+        build: report.build,
+        format_level: report.format_level,
+        clock_unix_ms: report.clock.0,
+        disk: report.disk.map(|disk| node_report::Disk {
+            free_bytes: disk.free_bytes,
+            total_bytes: disk.total_bytes,
+        }),
+        problems: report.problems.into_iter().map(problem).collect(),
+    }
+}
+
+pub fn decode(message: NodeReport) -> (Source, Report) {
+    let problem = |problem: node_report::Problem| Problem {
+        node: problem.node_id.map(NodeId),
+        kind: ProblemKind::parse(&problem.kind),
+        detail: problem.detail,
+        age: Millis(problem.age_ms),
+    };
+    let source = match message.from_control {
+        true => Source::Control,
+        false => Source::Agent,
+    };
+    let report = Report {
+        build: message.build,
+        format_level: message.format_level,
+        clock: Time(message.clock_unix_ms),
+        disk: message.disk.map(|disk| Disk {
+            free_bytes: disk.free_bytes,
+            total_bytes: disk.total_bytes,
+        }),
+        problems: message.problems.into_iter().map(problem).collect(),
+    };
+    (source, report)
+}

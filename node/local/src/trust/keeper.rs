@@ -1,0 +1,172 @@
+//! The agent's periodic call to the control plane. It reports the address of the node and keeps its
+//! certificate, its authorities and the addresses of the control nodes current.
+
+use std::time::{Duration, Instant, SystemTime};
+
+use fleet_model::node::Role;
+use fleet_proto::internal as wire;
+use fleet_proto::internal::membership_client::MembershipClient;
+use fleet_trust::{ExpectedPeer, Fingerprint};
+use tokio::sync::watch;
+use tonic::Code;
+use tonic::transport::Endpoint;
+
+use super::renewal::{RenewError, renew, renew_expired, update_authorities};
+use crate::config::{Node, Peers};
+
+/// Between two calls. A rotation of the authority takes a few of them.
+const INTERVAL: Duration = Duration::from_secs(5);
+
+/// After a failure. Each further failure adds as much, up to [`INTERVAL`].
+const RETRY: Duration = Duration::from_millis(500);
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+const CALL_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Between two scheduled renewals. If clocks differ by weeks, a new certificate is due immediately.
+const MIN_RENEWAL_INTERVAL: Duration = Duration::from_secs(3600);
+
+/// In this part of its life a certificate is renewed, at a point that chance chooses, so that the
+/// nodes of a cluster that was made in one go do not all ask at once (Swarm does the same).
+const RENEWED: std::ops::Range<f64> = 0.5..0.8;
+
+struct Keeper<'a> {
+    node: &'a Node,
+    refused: &'a watch::Sender<Option<String>>,
+    /// A value in [`RENEWED`].
+    renewal_point: f64,
+    last_renewal: Option<Instant>,
+    address_pending: bool,
+}
+
+/// Runs until dropped. `refused` receives the reason if an expired certificate cannot be renewed.
+pub async fn keep(node: &Node, refused: &watch::Sender<Option<String>>) {
+    let mut keeper = Keeper {
+        node,
+        refused,
+        renewal_point: rand::random_range(RENEWED),
+        last_renewal: None,
+        address_pending: true,
+    };
+    let mut logged = String::new();
+    let mut retry = Duration::ZERO;
+    loop {
+        let result = keeper.sync().await;
+        let done = result.is_ok() && !keeper.address_pending;
+        match result {
+            Ok(()) => logged.clear(),
+            // An unavailable control plane is reported elsewhere, and there are weeks left.
+            Err(error) if error.code() == Code::Unavailable && !keeper.is_due() => {}
+            Err(error) => {
+                let error = format!("{:#}", anyhow::Error::from(error));
+                if logged != error {
+                    tracing::warn!(error, "could not check or renew the node certificate");
+                    logged = error;
+                }
+            }
+        }
+        retry = if done {
+            Duration::ZERO
+        } else {
+            INTERVAL.min(retry + RETRY)
+        };
+        tokio::time::sleep(if done { INTERVAL } else { retry }).await;
+    }
+}
+
+impl Keeper<'_> {
+    /// Tries one control node after the other.
+    async fn sync(&mut self) -> Result<(), RenewError> {
+        let mut result = Ok(());
+        for address in self.node.control_addresses() {
+            match self.sync_with(address.uri()).await {
+                Ok(()) => return Ok(()),
+                // Any response explains more than a failed connection.
+                Err(RenewError::Connect(_)) if result.is_err() => {}
+                Err(error) => result = Err(error),
+            }
+        }
+        result
+    }
+
+    async fn sync_with(&mut self, uri: String) -> Result<(), RenewError> {
+        let control = Endpoint::from_shared(uri)?
+            .connect_timeout(CONNECT_TIMEOUT)
+            .timeout(CALL_TIMEOUT);
+        let Err(error) = self.report(&control).await else {
+            return Ok(());
+        };
+        if matches!(error, RenewError::Connect(_)) && self.node.trust.is_valid(SystemTime::now()) {
+            return Err(error);
+        }
+        // With TLS 1.3, a rejected certificate looks like any broken connection, and the local
+        // clock may be wrong. So the control node decides whether the certificate has expired.
+        let Err(refusal) = renew_expired(self.node, &control).await else {
+            self.refused.send_replace(None);
+            return self.report(&control).await;
+        };
+        match refusal.code() {
+            Code::FailedPrecondition => Err(error),
+            Code::PermissionDenied => {
+                self.refused.send_replace(Some(refusal.to_string()));
+                Err(refusal)
+            }
+            _ => Err(refusal),
+        }
+    }
+
+    async fn report(&mut self, control: &Endpoint) -> Result<(), RenewError> {
+        let node = self.node;
+        let credentials = node.trust.credentials();
+        let trusted = credentials.authorities().iter().map(Fingerprint::of);
+        let mut request = wire::TrustRequest {
+            believes: trusted.map(|print| print.to_string()).collect(),
+            address: String::new(),
+        };
+        // A refused copy of this node must not keep overwriting the address of the original.
+        // Only workers are told that they are a copy, so an ingress-only node reports once.
+        let roles = &node.settings.roles;
+        let repeats = roles.has(Role::Control) || roles.has(Role::Worker);
+        if (self.address_pending || repeats) && self.refused.borrow().is_none() {
+            request.address = node.settings.advertise.to_string();
+        }
+        let mut client =
+            MembershipClient::new(node.trust.connect(control, ExpectedPeer::Control).await?);
+        let response = client.trust(request).await?.into_inner();
+        self.address_pending = response.address_pending;
+        Peers::update(&node.paths(), &response.control_addresses);
+        update_authorities(node, &response.authorities)?;
+        let recent = |at: Instant| at.elapsed() < MIN_RENEWAL_INTERVAL;
+        if response.renew || self.is_due() && !self.last_renewal.is_some_and(recent) {
+            renew(node, &mut client).await?;
+            self.last_renewal = Some(Instant::now());
+        }
+        Ok(())
+    }
+
+    fn is_due(&self) -> bool {
+        let (begins, expires) = self.node.trust.validity();
+        SystemTime::now() >= renewal(begins, expires, self.renewal_point)
+    }
+}
+
+/// When `part` of a life is over.
+fn renewal(begins: SystemTime, expires: SystemTime, part: f64) -> SystemTime {
+    let life = expires.duration_since(begins).unwrap_or_default();
+    begins + life.mul_f64(part)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_certificate_is_renewed_long_before_its_end() {
+        let (begins, day) = (SystemTime::UNIX_EPOCH, Duration::from_secs(86_400));
+        let at = |part| renewal(begins, begins + 90 * day, part);
+        assert_eq!(at(RENEWED.start), begins + 45 * day);
+        assert_eq!(at(RENEWED.end), begins + 72 * day);
+        // A clock that was set back while it was made.
+        assert_eq!(renewal(begins + day, begins, 0.5), begins + day);
+    }
+}

@@ -1,0 +1,157 @@
+//! The two calls that replace the certificate of a node: before and after it expires.
+
+use std::time::{Duration, SystemTime};
+
+use fleet_proto::internal as wire;
+use fleet_proto::internal::membership_client::MembershipClient;
+use fleet_trust::{CertificateDer, ExpectedPeer, NodeKey};
+use tonic::transport::{Channel, Endpoint};
+use tonic::{Code, Status};
+
+use super::files::{read_or_create_key, unix_ms};
+use super::{Certified, FilesError, TrustError, write_authorities};
+use crate::config::Node;
+
+#[derive(Debug, thiserror::Error)]
+pub(super) enum RenewError {
+    #[error("could not connect to a control node")]
+    Connect(#[from] tonic::transport::Error),
+    #[error("{}", .0.message())]
+    Refused(Box<Status>),
+    #[error(transparent)]
+    Trust(#[from] TrustError),
+    #[error(transparent)]
+    Files(#[from] FilesError),
+    #[error("could not sign the request")]
+    Proof(#[source] Box<dyn std::error::Error + Send + Sync>),
+    #[error(
+        "the response has no certificate that is valid now; check the clocks: fleet cluster status"
+    )]
+    Unusable,
+}
+
+impl From<Status> for RenewError {
+    fn from(status: Status) -> Self {
+        Self::Refused(Box::new(status))
+    }
+}
+
+impl RenewError {
+    pub(super) fn code(&self) -> Code {
+        match self {
+            Self::Connect(_) => Code::Unavailable,
+            Self::Refused(status) => status.code(),
+            _ => Code::Internal,
+        }
+    }
+}
+
+/// Replaces the key and the certificate, authenticated by the current certificate.
+pub(super) async fn renew(
+    node: &Node,
+    client: &mut MembershipClient<Channel>,
+) -> Result<(), RenewError> {
+    // Stored first: the cluster may commit the key although the response is lost.
+    let paths = node.paths();
+    let key = read_or_create_key(paths.renewal_key(), &paths)?;
+    let response = client.renew(request(&key)?).await?.into_inner();
+    install(node, response.certificate, key)
+}
+
+/// Replaces an expired certificate, authenticated by the key that is committed for this node.
+pub(super) async fn renew_expired(node: &Node, control: &Endpoint) -> Result<(), RenewError> {
+    let paths = node.paths();
+    let current = Certified::read(&paths)?;
+    let expired = wire::NodeCertificate {
+        certificate: current.certificate.to_vec().into(),
+        begins_unix_ms: unix_ms(current.begins),
+        expires_unix_ms: unix_ms(current.expires),
+    };
+    let channel = node
+        .trust
+        .connect_anonymously(control, ExpectedPeer::Control)
+        .await?;
+    let mut client = MembershipClient::new(channel);
+    match renew_with_key(node, &mut client, expired.clone(), current.key).await {
+        Err(error) if error.code() == Code::PermissionDenied && paths.renewal_key().exists() => {
+            let key = read_or_create_key(paths.renewal_key(), &paths)?;
+            renew_with_key(node, &mut client, expired, key).await
+        }
+        result => result,
+    }
+}
+
+async fn renew_with_key(
+    node: &Node,
+    client: &mut MembershipClient<Channel>,
+    expired: wire::NodeCertificate,
+    key: NodeKey,
+) -> Result<(), RenewError> {
+    let request = wire::RenewExpiredRequest {
+        expired: Some(expired),
+        renewal: Some(request(&key)?),
+    };
+    let response = client.renew_expired(request).await?.into_inner();
+    update_authorities(node, &response.authorities)?;
+    install(node, response.certificate, key)
+}
+
+pub(super) fn update_authorities(
+    node: &Node,
+    authorities: &[impl AsRef<[u8]>],
+) -> Result<(), RenewError> {
+    let authorities: Vec<_> = authorities
+        .iter()
+        .map(|der| CertificateDer::from(der.as_ref().to_vec()))
+        .collect();
+    if !authorities.is_empty() && authorities != node.trust.credentials().authorities() {
+        write_authorities(&node.paths(), &authorities)?;
+        node.trust.reload(&node.paths())?;
+    }
+    Ok(())
+}
+
+fn request(key: &NodeKey) -> Result<wire::RenewRequest, RenewError> {
+    let request_id = format!("renew-{:032x}", rand::random::<u128>());
+    let proof = key
+        .prove(&request_id)
+        .map_err(|error| RenewError::Proof(error.into()))?;
+    Ok(wire::RenewRequest {
+        request_id,
+        public_key: key.public().as_bytes().to_vec().into(),
+        proof: proof.0.into(),
+    })
+}
+
+fn install(
+    node: &Node,
+    certificate: Option<wire::NodeCertificate>,
+    key: NodeKey,
+) -> Result<(), RenewError> {
+    let certified = Certified::from_wire(certificate.ok_or(RenewError::Unusable)?, key);
+    let credentials = node.trust.credentials();
+    if !credentials.accepts(&certified.certificate, SystemTime::now()) {
+        return Err(RenewError::Unusable);
+    }
+    let paths = node.paths();
+    certified.write(&paths)?;
+    // If the file stays, the next renewal uses the same key again.
+    let _ = std::fs::remove_file(paths.renewal_key());
+    node.trust.reload(&paths)?;
+    tracing::info!("the certificate of this node is renewed");
+    Ok(())
+}
+
+impl Certified {
+    /// A certificate as it was sent, with the key it was asked for.
+    #[must_use]
+    pub fn from_wire(wire: wire::NodeCertificate, key: NodeKey) -> Self {
+        let at = |ms| SystemTime::UNIX_EPOCH + Duration::from_millis(ms);
+        Self {
+            certificate: CertificateDer::from(wire.certificate.to_vec()),
+            key,
+            begins: at(wire.begins_unix_ms),
+            expires: at(wire.expires_unix_ms),
+        }
+    }
+}

@@ -1,0 +1,51 @@
+//! A byte stream over the messages of `fleet.internal.Tunnels`. Used by workers and by control.
+
+use std::io;
+
+use fleet_proto::internal::TunnelData;
+use futures::{Stream, StreamExt as _, TryStreamExt as _, future::ready};
+use tokio::io::{DuplexStream, WriteHalf};
+use tokio_util::io::{ReaderStream, StreamReader};
+use tonic::Streaming;
+
+const BUFFER_BYTES: usize = 256 * 1024;
+
+/// How much of one call can be in flight or unread.
+pub const STREAM_WINDOW: u32 = 1 << 20;
+
+/// Calls through one tunnel at a time. Further calls wait.
+pub const MAX_CALLS: u32 = 1024;
+
+/// The sum of all stream windows, so that calls that are not read never stall the others.
+pub const CONNECTION_WINDOW: u32 = STREAM_WINDOW * MAX_CALLS;
+
+/// Passes received messages to the byte stream.
+pub struct Receiver(WriteHalf<DuplexStream>);
+
+/// Returns the byte stream, the messages to send, and the destination of received messages.
+pub fn new() -> (DuplexStream, impl Stream<Item = TunnelData>, Receiver) {
+    let (local, remote) = tokio::io::duplex(BUFFER_BYTES);
+    let (reader, writer) = tokio::io::split(remote);
+    let outgoing = ReaderStream::with_capacity(reader, BUFFER_BYTES)
+        .filter_map(|data| ready(data.ok().map(|data| TunnelData { data })));
+    (local, outgoing, Receiver(writer))
+}
+
+impl Receiver {
+    /// Runs until either side closes the tunnel.
+    pub async fn receive(&mut self, incoming: Streaming<TunnelData>) -> io::Result<()> {
+        let data = incoming.map_ok(|m| m.data).map_err(io::Error::other);
+        let mut reader = StreamReader::new(data);
+        tokio::io::copy_buf(&mut reader, &mut self.0)
+            .await
+            .map(drop)
+    }
+}
+
+impl Drop for Receiver {
+    /// Ends the byte stream, and with it all calls. Dropping one half of it would not.
+    fn drop(&mut self) {
+        let shutdown = tokio::io::AsyncWriteExt::shutdown(&mut self.0);
+        let _ = futures::FutureExt::now_or_never(tokio::task::unconstrained(shutdown));
+    }
+}

@@ -1,0 +1,247 @@
+//! One attempt to commit a batch of proposals, on this node or through the leader.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use fleet_proto::internal::raft_propose_response::Outcome;
+use fleet_proto::internal::{
+    RaftApplied, RaftNotLeader, RaftProposeBatchRequest, RaftProposeRequest, RaftProposeResponse,
+    RaftTooLarge, RaftUnknown,
+};
+use futures::TryStreamExt as _;
+use futures::future::join_all;
+use openraft::Instant as _;
+use openraft::async_runtime::watch::WatchReceiver as _;
+use openraft::errors::{ClientWriteError, Fatal};
+use tokio::time::{Instant, sleep, sleep_until};
+use tonic::{Code, Status};
+
+use super::text;
+use crate::handle::{Applied, Handle};
+use crate::membership::Peer;
+use crate::options::MAX_PROPOSAL_BYTES;
+use crate::transport::Lane;
+use crate::types::{Proposal, TypeConfig};
+
+/// The result of one attempt to propose.
+#[derive(Clone)]
+pub(super) enum Attempt {
+    Applied(Applied),
+    /// Certainly not in any log: try again.
+    NotAppended(String),
+    /// Perhaps in a log: never try again.
+    Unknown(String),
+}
+
+impl Handle {
+    /// Returns the results in the order of `payloads`.
+    pub(super) async fn propose_batch(
+        &self,
+        payloads: Vec<Bytes>,
+        deadline: Instant,
+    ) -> Vec<Attempt> {
+        let count = payloads.len();
+        let Some(leader) = self.leader() else {
+            return vec![Attempt::NotAppended("no leader is known".to_owned()); count];
+        };
+        if leader.id == self.node_id() {
+            return self.propose_here(payloads, deadline).await;
+        }
+        let reason = tokio::select! {
+            attempts = self.propose_there(&leader, payloads, deadline) => return attempts,
+            () = sleep_until(deadline) => "did not answer in time",
+            () = self.silent(|| self.core().vigil.silence(leader.id)) => {
+                "lost the lead before it answered"
+            }
+        };
+        vec![Attempt::Unknown(format!("node {} {reason}", leader.id)); count]
+    }
+
+    async fn propose_here(&self, payloads: Vec<Bytes>, deadline: Instant) -> Vec<Attempt> {
+        let core = self.core();
+        let count = payloads.len();
+        let time_ms = (core.clock)();
+        let proposals = payloads
+            .into_iter()
+            .map(|payload| Proposal { time_ms, payload });
+        let proposals: Vec<_> = proposals.collect();
+        let mut attempts = Vec::with_capacity(count);
+        let write = async {
+            let mut results = core.raft.client_write_many(proposals).await?;
+            while let Some(result) = results.try_next().await? {
+                attempts.push(match result {
+                    Ok(written) => Attempt::Applied(Applied {
+                        index: written.log_id.index,
+                        answer: written.response,
+                    }),
+                    Err(ClientWriteError::ForwardToLeader(forward)) => Attempt::NotAppended(
+                        format!("this node cannot lead now ({:?})", forward.reason),
+                    ),
+                    Err(error) => Attempt::Unknown(error.to_string()),
+                });
+            }
+            Ok::<_, Fatal<TypeConfig>>(())
+        };
+        let reason = tokio::select! {
+            written = write => match written {
+                Ok(()) => return attempts,
+                Err(error) => error.to_string(),
+            },
+            () = sleep_until(deadline) => "not committed in time".to_owned(),
+            () = self.silent(|| self.quorum_silence()) => {
+                "the quorum was lost while the proposal waited".to_owned()
+            }
+        };
+        attempts.resize(count, Attempt::Unknown(reason));
+        attempts
+    }
+
+    async fn propose_there(
+        &self,
+        leader: &Peer,
+        payloads: Vec<Bytes>,
+        deadline: Instant,
+    ) -> Vec<Attempt> {
+        let core = self.core();
+        let mut client = match core.pool.client(leader.id, &leader.address, Lane::Forward) {
+            Ok(client) => client,
+            Err(error) => return vec![Attempt::NotAppended(error); payloads.len()],
+        };
+        let timeout_ms = deadline
+            .saturating_duration_since(Instant::now())
+            .as_millis() as u64;
+        let batch = RaftProposeBatchRequest {
+            payloads: payloads.clone(),
+            timeout_ms,
+        };
+        match client
+            .propose_batch(core.credentials.request(leader.id, batch))
+            .await
+        {
+            Ok(response) => {
+                let responses = response.into_inner().responses.into_iter();
+                responses
+                    .map(|response| decode(response, leader.id))
+                    .collect()
+            }
+            // A leader of version 0.1.0 takes one proposal per call.
+            Err(status) if status.code() == Code::Unimplemented => {
+                let calls = payloads.into_iter().map(|payload| {
+                    let mut client = client.clone();
+                    let single = RaftProposeRequest {
+                        payload,
+                        timeout_ms,
+                    };
+                    async move {
+                        match client
+                            .propose(core.credentials.request(leader.id, single))
+                            .await
+                        {
+                            Ok(response) => decode(response.into_inner(), leader.id),
+                            Err(status) => failed(&status),
+                        }
+                    }
+                });
+                join_all(calls).await
+            }
+            Err(status) => vec![failed(&status); payloads.len()],
+        }
+    }
+
+    /// The time since this leader heard a quorum.
+    fn quorum_silence(&self) -> Duration {
+        // A single voter is its own quorum, however slow its disk is.
+        if self.members().voters.into_keys().eq([self.node_id()]) {
+            return Duration::ZERO;
+        }
+        let acked = self
+            .core()
+            .raft
+            .metrics()
+            .borrow_watched()
+            .last_quorum_acked;
+        acked.map_or(Duration::MAX, |acked| acked.into_inner().elapsed())
+    }
+
+    /// Resolves when both this call and `silence` have lasted as long as users are asked to wait.
+    async fn silent(&self, silence: impl Fn() -> Duration) {
+        let limit = self.core().timers.unavailable_after;
+        let mut silent = Duration::ZERO;
+        while silent < limit {
+            sleep(limit - silent).await;
+            silent = silence();
+        }
+    }
+}
+
+/// Answers proposals that another node forwarded. They are not forwarded again.
+pub(crate) async fn answer_proposals(
+    handle: &Handle,
+    payloads: Vec<Bytes>,
+    timeout_ms: u64,
+) -> Vec<RaftProposeResponse> {
+    if payloads.iter().map(Bytes::len).sum::<usize>() > MAX_PROPOSAL_BYTES {
+        let limit = MAX_PROPOSAL_BYTES as u64;
+        let outcome = Some(Outcome::TooLarge(RaftTooLarge { limit }));
+        return vec![RaftProposeResponse { outcome }; payloads.len()];
+    }
+    let deadline = Instant::now() + Duration::from_millis(timeout_ms);
+    let attempts = handle.propose_here(payloads, deadline).await;
+    attempts.into_iter().map(encode).collect()
+}
+
+fn encode(attempt: Attempt) -> RaftProposeResponse {
+    let outcome = Some(match attempt {
+        Attempt::Applied(Applied { index, answer }) => {
+            Outcome::Applied(RaftApplied { index, answer })
+        }
+        Attempt::NotAppended(_) => Outcome::NotLeader(RaftNotLeader {}),
+        Attempt::Unknown(reason) => Outcome::Unknown(RaftUnknown { reason }),
+    });
+    RaftProposeResponse { outcome }
+}
+
+fn decode(response: RaftProposeResponse, leader: u64) -> Attempt {
+    match response.outcome {
+        Some(Outcome::Applied(RaftApplied { index, answer })) => {
+            Attempt::Applied(Applied { index, answer })
+        }
+        Some(Outcome::NotLeader(_)) => {
+            Attempt::NotAppended(format!("node {leader} cannot lead now"))
+        }
+        Some(Outcome::TooLarge(_)) => {
+            Attempt::NotAppended(format!("node {leader} refuses the size"))
+        }
+        Some(Outcome::Unknown(unknown)) => Attempt::Unknown(unknown.reason),
+        None => Attempt::Unknown("an empty answer".to_owned()),
+    }
+}
+
+fn failed(status: &Status) -> Attempt {
+    if never_arrived(status) {
+        Attempt::NotAppended(text(status))
+    } else {
+        Attempt::Unknown(text(status))
+    }
+}
+
+/// Whether a call certainly never reached the other node's consensus: no connection, or refused at
+/// the door.
+fn never_arrived(status: &Status) -> bool {
+    let refused = [
+        Code::Unauthenticated,
+        Code::FailedPrecondition,
+        Code::Unimplemented,
+    ];
+    if refused.contains(&status.code()) {
+        return true;
+    }
+    let mut cause: Option<&(dyn std::error::Error + 'static)> = std::error::Error::source(status);
+    while let Some(error) = cause {
+        if error.is::<tonic::ConnectError>() {
+            return true;
+        }
+        cause = error.source();
+    }
+    false
+}

@@ -1,0 +1,158 @@
+//! Replication: one bidirectional stream, with one request in flight.
+//!
+//! Entries that arrive while a request is in flight travel together in the next one. openraft also
+//! matches answers to requests by log id: with several in flight, the answer to an earlier request
+//! could count as the answer to a later one without entries.
+
+use std::time::Duration;
+
+use fleet_proto::internal::RaftAppendResponse;
+use futures::{Stream, StreamExt};
+use openraft::OptionalSend;
+use openraft::base::{BoxFuture, BoxStream};
+use openraft::network::{NetStreamAppend, RPCOption};
+use openraft::raft::{AppendEntriesRequest, StreamAppendResult};
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::{sleep, timeout};
+use tonic::Streaming;
+
+use super::client::{Network, RpcError, describe};
+use super::message::{append_to_proto, appended_from_proto};
+use crate::types::TypeConfig;
+
+/// Pause after the first refused stream; doubled up to 32 times that.
+const FIRST_REST: Duration = Duration::from_millis(30);
+
+/// How long a request that only announces a commit waits for entries that can carry it. Reads do
+/// not wait for it: their heartbeats carry the commit too.
+const COMMIT_DELAY: Duration = Duration::from_millis(5);
+
+type Request = AppendEntriesRequest<TypeConfig>;
+type Answer = Result<StreamAppendResult<TypeConfig>, RpcError>;
+
+impl NetStreamAppend<TypeConfig> for Network {
+    fn stream_append<'s, S>(
+        &'s mut self,
+        input: S,
+        option: RPCOption,
+    ) -> BoxFuture<'s, Result<BoxStream<'s, Answer>, RpcError>>
+    where
+        S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
+    {
+        Box::pin(async move {
+            let mut client = self.client(self.lane)?;
+            let (requests, sent) = one_at_a_time(input);
+            let messages = requests.map(append_to_proto);
+            let request = self.credentials.request(self.target, messages);
+            let opening = timeout(option.soft_ttl(), client.append(request)).await;
+            let refusal = match opening {
+                Ok(Ok(response)) => Ok(response.into_inner()),
+                Ok(Err(status)) => Err(self.unreachable(describe(&status))),
+                Err(_) => Err(self.unreachable("append stream not accepted in time")),
+            };
+            let responses = match refusal {
+                Ok(responses) => responses,
+                Err(error) => {
+                    self.rest().await;
+                    return Err(error);
+                }
+            };
+            self.refused = 0;
+            let answers = Answers {
+                network: self,
+                responses,
+                sent,
+                answered: None,
+                ended: false,
+            };
+            let stream: BoxStream<'s, Answer> =
+                Box::pin(futures::stream::unfold(answers, |mut answers| async move {
+                    answers.next().await.map(|answer| (answer, answers))
+                }));
+            Ok(stream)
+        })
+    }
+}
+
+impl Network {
+    /// The library waits between attempts while it fills the stream; a connection that is refused
+    /// fails before the stream is touched, so without this it would be tried without a pause.
+    async fn rest(&mut self) {
+        let pause = FIRST_REST.saturating_mul(1 << self.refused.min(5));
+        self.refused = self.refused.saturating_add(1);
+        sleep(pause).await;
+    }
+}
+
+/// Lets the next request go when it is used, and ends the requests when it is dropped.
+type Permit = oneshot::Sender<()>;
+
+/// The requests to send, and one permit for each request that was sent.
+fn one_at_a_time(
+    input: impl Stream<Item = Request> + Unpin,
+) -> (impl Stream<Item = Request>, mpsc::Receiver<Permit>) {
+    let (permits, sent) = mpsc::channel(1);
+    let start = (input.fuse(), permits, None::<oneshot::Receiver<()>>);
+    let requests = futures::stream::unfold(start, |(mut input, permits, previous)| async move {
+        if let Some(answered) = previous {
+            answered.await.ok()?;
+        }
+        let mut request = input.next().await?;
+        // The next request starts at the same log id, so it replaces one without entries.
+        if request.entries.is_empty()
+            && let Ok(Some(next)) = timeout(COMMIT_DELAY, input.next()).await
+        {
+            request = next;
+        }
+        let (permit, answered) = oneshot::channel();
+        permits.send(permit).await.ok()?;
+        let previous = (!input.is_done()).then_some(answered);
+        Some((request, (input, permits, previous)))
+    });
+    (requests, sent)
+}
+
+/// The answers to the requests of one stream.
+struct Answers<'s> {
+    network: &'s Network,
+    responses: Streaming<RaftAppendResponse>,
+    sent: mpsc::Receiver<Permit>,
+    /// Used when openraft asks for the next answer: by then it has handled the last one.
+    answered: Option<Permit>,
+    ended: bool,
+}
+
+impl Answers<'_> {
+    async fn next(&mut self) -> Option<Answer> {
+        if self.ended {
+            return None;
+        }
+        if let Some(permit) = self.answered.take() {
+            // The requests may have ended.
+            let _ = permit.send(());
+        }
+        let answer = self.receive().await.transpose();
+        // After an error nothing that follows has a meaning.
+        self.ended = !matches!(answer, Some(Ok(_)));
+        answer.map(|answer| answer.map_err(|error| self.network.unreachable(error)))
+    }
+
+    async fn receive(&mut self) -> Result<Option<StreamAppendResult<TypeConfig>>, String> {
+        let idle = self.network.append_idle;
+        // A stream on which nothing was asked may stay silent without limit.
+        let overdue = async {
+            self.answered = self.sent.recv().await;
+            sleep(idle).await;
+        };
+        let response = tokio::select! {
+            biased;
+            response = self.responses.message() => response.map_err(|status| describe(&status))?,
+            () = overdue => return Err(format!("no answer to an append within {idle:?}")),
+        };
+        if self.answered.is_none() {
+            self.answered = self.sent.try_recv().ok();
+        }
+        let answer = response.map(appended_from_proto).transpose();
+        answer.map_err(|error| error.to_string())
+    }
+}

@@ -1,0 +1,107 @@
+//! Lazy connections to the peers, shared by everything that talks to them.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use fleet_proto::internal::raft_client::RaftClient;
+use tonic::transport::{Channel, Endpoint};
+
+use super::MAX_MESSAGE_BYTES;
+use crate::options::{Connect, Options, Timers};
+
+/// What a connection is for. Each purpose has its own, so that a snapshot or a full append window
+/// never delays a heartbeat.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub(crate) enum Lane {
+    Log,
+    Control,
+    Snapshot,
+    Forward,
+}
+
+/// The connections to one node.
+struct Target {
+    address: String,
+    channels: HashMap<Lane, Channel>,
+}
+
+impl Target {
+    fn new(address: &str) -> Self {
+        Self {
+            address: address.to_owned(),
+            channels: HashMap::new(),
+        }
+    }
+}
+
+/// The connections. Clones share them.
+#[derive(Clone)]
+pub(crate) struct Pool {
+    connect: Connect,
+    timers: Timers,
+    targets: Arc<Mutex<HashMap<u64, Target>>>,
+}
+
+impl Pool {
+    pub(crate) fn new(options: &Options) -> Self {
+        let plain: Connect = Arc::new(|_, endpoint| endpoint.connect_lazy());
+        Self {
+            connect: options.connect.clone().unwrap_or(plain),
+            timers: options.timers.clone(),
+            targets: Arc::default(),
+        }
+    }
+
+    pub(crate) fn address(&self, node: u64) -> Option<String> {
+        Some(self.targets().get(&node)?.address.clone())
+    }
+
+    pub(crate) fn set_address(&self, node: u64, address: &str) {
+        let mut targets = self.targets();
+        if targets.get(&node).is_none_or(|old| old.address != address) {
+            targets.insert(node, Target::new(address));
+        }
+    }
+
+    fn targets(&self) -> MutexGuard<'_, HashMap<u64, Target>> {
+        self.targets.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// A client on the connection to `node` for `lane`; connects when it is first used, and again
+    /// whenever the connection was lost. `address` applies only if the pool has none for the node.
+    ///
+    /// # Errors
+    /// If the address is no address.
+    pub(crate) fn client(
+        &self,
+        node: u64,
+        address: &str,
+        lane: Lane,
+    ) -> Result<RaftClient<Channel>, String> {
+        let mut targets = self.targets();
+        let target = targets.entry(node).or_insert_with(|| Target::new(address));
+        let channel = match target.channels.get(&lane) {
+            Some(channel) => channel.clone(),
+            None => {
+                let endpoint = endpoint(&target.address, &self.timers)?;
+                let channel = (self.connect)(node, &endpoint);
+                target.channels.insert(lane, channel.clone());
+                channel
+            }
+        };
+        Ok(RaftClient::new(channel)
+            .max_decoding_message_size(MAX_MESSAGE_BYTES)
+            .max_encoding_message_size(MAX_MESSAGE_BYTES))
+    }
+}
+
+fn endpoint(address: &str, timers: &Timers) -> Result<Endpoint, String> {
+    let endpoint = Endpoint::from_shared(format!("http://{address}"))
+        .map_err(|error| format!("address {address}: {error}"))?
+        .connect_timeout(timers.connect)
+        .tcp_nodelay(true)
+        .http2_keep_alive_interval(timers.keepalive)
+        .keep_alive_timeout(timers.keepalive)
+        .keep_alive_while_idle(true);
+    Ok(endpoint)
+}

@@ -1,0 +1,111 @@
+//! Lets a session process start its command as the holder starts a frontend. Like the holder, the
+//! caller must have one thread.
+#![allow(unsafe_code)]
+
+use std::{
+    collections::BTreeMap,
+    fs, io,
+    os::fd::{AsFd as _, OwnedFd},
+    path::Path,
+};
+
+use fleet_proto::internal::HeldRecord;
+use prost::Message as _;
+use rustix::process::{Pid, WaitOptions, waitpid};
+
+pub use super::super::sandbox::forbid_new_code;
+use super::{
+    super::{cgroup::Cgroup, sandbox, spec::ProcessSpec, sys, tree},
+    Gifts, Step, c_string,
+};
+
+/// A command that did not start.
+#[derive(Debug, thiserror::Error)]
+#[error("{message}")]
+pub struct StartError {
+    message: String,
+    /// As in `docker run`.
+    pub exit_code: u8,
+}
+
+impl From<io::Error> for StartError {
+    fn from(error: io::Error) -> Self {
+        Self {
+            message: format!("cannot start the command: {error}"),
+            exit_code: 125,
+        }
+    }
+}
+
+/// Starts a child that executes `spec`, or that calls `function` and exits with its result. With
+/// `join`, the node's data directory, the child is part of the running process `spec.id`: it shares
+/// its limits and is killed when it ends.
+pub fn start(
+    spec: &ProcessSpec,
+    join: Option<&Path>,
+    [stdin, stdout, stderr]: [OwnedFd; 3],
+    function: Option<&dyn Fn() -> u8>,
+) -> Result<Pid, StartError> {
+    let mut cgroup = None;
+    if let Some(data_dir) = join {
+        let record = fs::read(data_dir.join("run/processes").join(spec.id.as_str()))?;
+        let record = HeldRecord::decode(&record[..]).map_err(io::Error::from)?;
+        if record.pid == 0 {
+            return Err(io::Error::other("the frontend has exited").into());
+        }
+        cgroup = Cgroup::from_record(&record.cgroups);
+    }
+    // Set only on nodes without cgroups.
+    let own_mark = std::env::var(tree::MARK).unwrap_or_default();
+    let node = own_mark.rsplit_once('/').map(|(node, _)| node);
+    let mut env = spec.env.clone();
+    env.extend(node.map(|node| (tree::MARK.into(), tree::mark(node, &spec.id))));
+    // The command may signal its frontend where a separate uid protects all other processes.
+    let scope_signals = join.is_none() || spec.user.is_none();
+    let processes = spec.limits.pids.map(u64::from);
+    let gifts = Gifts {
+        input: Some(stdin.as_fd()),
+        output: [stdout.as_fd(), stderr.as_fd()],
+        listeners: Vec::new(),
+        notify: None,
+        sandbox: sandbox::build(&spec.sandbox, &[], scope_signals).map_err(io::Error::other)?,
+        cgroup: cgroup.as_ref(),
+        env,
+        // Inherited from the session process.
+        limit_data: None,
+        limit_processes: processes.filter(|_| node.is_some() && spec.user.is_some()),
+        function,
+    };
+    let spawned = super::spawn(spec, &gifts)?;
+    let pid = Pid::from_raw(spawned.pid.cast_signed()).ok_or_else(|| io::Error::other("no pid"))?;
+    rustix::io::ioctl_fionbio(&spawned.outcome, false).map_err(io::Error::from)?;
+    let Some(Err(failed)) = super::outcome(&spawned.outcome) else {
+        return Ok(pid);
+    };
+    let _ = waitpid(Some(pid), WaitOptions::empty());
+    Err(StartError {
+        message: failed.describe(spec),
+        exit_code: match (failed.step, failed.errno) {
+            (Step::Exec, libc::ENOENT) => 127,
+            (Step::Exec, _) => 126,
+            _ => 125,
+        },
+    })
+}
+
+/// Blocks SIGTERM and returns a descriptor that becomes readable when it arrives.
+pub fn catch_sigterm() -> io::Result<OwnedFd> {
+    sys::signal_fd(&[libc::SIGTERM])
+}
+
+/// Replaces all variables of this process.
+pub fn set_environment(env: &BTreeMap<String, String>) -> io::Result<()> {
+    // SAFETY: no other thread reads the environment, and setenv copies its arguments.
+    unsafe {
+        libc::clearenv();
+        for (name, value) in env {
+            libc::setenv(c_string(&**name)?.as_ptr(), c_string(&**value)?.as_ptr(), 1);
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,63 @@
+//! Image layers from the control nodes, unpacked for overlayfs.
+
+use std::{
+    fs::DirBuilder,
+    io,
+    os::unix::fs::DirBuilderExt as _,
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+use fleet_images::layer;
+use tokio::sync::Semaphore;
+
+use super::{Artefacts, Holders, Source};
+use crate::{
+    assignment::Artefact,
+    hands::FetchError,
+    machine::{blocking, chain},
+};
+
+/// Layers that a node fetches at the same time; Docker's default.
+const CONCURRENT: usize = 3;
+
+pub(crate) struct Layers {
+    holders: Holders,
+    permits: Semaphore,
+}
+
+impl Layers {
+    pub(crate) fn cache(root: PathBuf, holders: Holders) -> io::Result<Artefacts<Self>> {
+        // Layers contain set-user-id programs that root owns.
+        DirBuilder::new()
+            .recursive(true)
+            .mode(0o700)
+            .create(&root)?;
+        let permits = Semaphore::new(CONCURRENT);
+        Artefacts::open(root, Self { holders, permits })
+    }
+}
+
+impl Source for Layers {
+    /// The names of 127 layers must fit into one page of mount options.
+    const NAME_LENGTH: usize = 26;
+    /// A rollback on the same day transfers nothing.
+    const KEPT_UNUSED: Duration = Duration::from_secs(24 * 3600);
+
+    async fn unpack(&self, artefact: &Artefact, directory: &Path) -> Result<(), FetchError> {
+        let _permit = self.permits.acquire().await;
+        let blob = self.holders.download(artefact).await?;
+        let (digest, directory) = (artefact.digest.clone(), directory.to_owned());
+        let unpacked = blocking(move || layer::unpack(blob, &digest, &directory)).await;
+        unpacked.map_err(|error| FetchError {
+            reason: format!(
+                "could not unpack layer {:.12}: {}",
+                artefact.digest.as_str(),
+                chain(&error)
+            ),
+            hopeless: error.is_invalid() || error.is_disk_full(),
+        })?;
+        tracing::info!(digest = %artefact.digest, bytes = artefact.size_bytes, "layer unpacked");
+        Ok(())
+    }
+}

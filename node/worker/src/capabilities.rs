@@ -1,0 +1,120 @@
+//! What this node supports. Missing programs are looked for again, so that installing one needs no
+//! restart.
+
+use std::{
+    path::PathBuf,
+    time::{Duration, Instant},
+};
+
+use fleet_model::{
+    image::{BUILDER, CONTAINERS},
+    job::JOBS,
+};
+use fleet_proto::internal as wire;
+use tokio::sync::watch;
+
+use super::{machine::blocking, runtime::ContainerSettings};
+
+/// Also the longest time for which the firewall rules of containers stay missing.
+const INTERVAL: Duration = Duration::from_secs(2);
+
+/// Probes now, and then regularly until all receivers are dropped.
+pub(super) async fn watch(
+    fixed: Vec<fleet_supervisor::Rung>,
+    settings: ContainerSettings,
+    scratch: PathBuf,
+) -> watch::Receiver<Vec<wire::Capability>> {
+    let mut prober = Prober {
+        fixed: fixed.into_iter().map(capability).collect(),
+        settings,
+        scratch,
+        containers: Probe::default(),
+        builder: Probe::default(),
+    };
+    let (first, mut prober) = blocking(move || (prober.probe(), prober)).await;
+    let (sender, receiver) = watch::channel(first);
+    tokio::spawn(async move {
+        while tokio::time::timeout(INTERVAL, sender.closed())
+            .await
+            .is_err()
+        {
+            let found;
+            (found, prober) = blocking(move || (prober.probe(), prober)).await;
+            if *sender.borrow() != found {
+                sender.send_replace(found);
+            }
+        }
+    });
+    receiver
+}
+
+struct Prober {
+    fixed: Vec<wire::Capability>,
+    settings: ContainerSettings,
+    scratch: PathBuf,
+    containers: Probe,
+    builder: Probe,
+}
+
+impl Prober {
+    fn probe(&mut self) -> Vec<wire::Capability> {
+        let containers = self
+            .containers
+            .run(|| fleet_container::probe(&self.settings.fleetd, &self.scratch));
+        let mut all = self.fixed.clone();
+        all.push(probed(CONTAINERS, containers.clone()));
+        if containers.is_ok() {
+            let network = fleet_container::network::maintain(&self.settings.network);
+            all.push(probed("container network", network));
+        }
+        all.push(probed(BUILDER, self.builder.run(fleet_builder::detect)));
+        all.push(probed(JOBS, Ok("one-off commands and timers".to_owned())));
+        all
+    }
+}
+
+/// The last result of a check, and when a failed one may be repeated.
+#[derive(Default)]
+struct Probe(Option<(Result<String, String>, Instant)>);
+
+impl Probe {
+    fn run(&mut self, check: impl FnOnce() -> Result<String, String>) -> Result<String, String> {
+        let start = Instant::now();
+        match &self.0 {
+            Some((result, retry)) if result.is_ok() || start < *retry => result.clone(),
+            _ => {
+                let result = check();
+                // A check that fails late is expensive, so it is repeated less often.
+                let pause = (start.elapsed() * 200).min(Duration::from_secs(60));
+                self.0 = Some((result.clone(), start + pause));
+                result
+            }
+        }
+    }
+}
+
+fn probed(name: &'static str, result: Result<String, String>) -> wire::Capability {
+    let (verdict, sentence) = match result {
+        Ok(detail) => (fleet_supervisor::Verdict::Enforced, detail),
+        Err(reason) => (fleet_supervisor::Verdict::Absent, reason),
+    };
+    capability(fleet_supervisor::Rung {
+        name,
+        verdict,
+        sentence,
+    })
+}
+
+fn capability(rung: fleet_supervisor::Rung) -> wire::Capability {
+    let verdict = match rung.verdict {
+        fleet_supervisor::Verdict::Enforced => wire::capability::Verdict::Enforced,
+        fleet_supervisor::Verdict::Advisory => wire::capability::Verdict::Advisory,
+        fleet_supervisor::Verdict::Absent => wire::capability::Verdict::Absent,
+    };
+    let name = rung.name.to_owned();
+    wire::Capability {
+        name,
+        verdict: verdict.into(),
+        sentence: rung.sentence,
+    }
+}

@@ -1,0 +1,232 @@
+//! Sessions on this node: commands in frontends, and jobs. See `docs/sessions.md`.
+//!
+//! A session is a [`process`] of the holder with a unix socket. The agent keeps no state about it, and
+//! only [relays](service) messages.
+
+mod config;
+pub mod process;
+pub(super) mod service;
+
+use std::{
+    fs::File,
+    io,
+    os::fd::AsRawFd as _,
+    path::{Path, PathBuf},
+    process::ExitStatus,
+    time::Duration,
+};
+
+use fleet_proto::v1::SessionCommand;
+use prost::Message as _;
+use tokio::{net::UnixStream, sync::Mutex};
+
+use self::config::{Config, Kind};
+use super::runtime::{self, JobSession};
+use fleet_supervisor::{ProcessId, ProcessInfo, ProcessSpec};
+
+/// Sessions of one node, without jobs.
+const MAX_SESSIONS: usize = 256;
+/// The holder remembers this many ended sessions, so that a late retry starts nothing.
+const ENDED_SESSIONS: usize = 64;
+const MAX_COMMAND_BYTES: usize = 64 << 10;
+
+/// The wait for the socket of a new session adds a millisecond per attempt: 20 s in total.
+const CONNECT_ATTEMPTS: u64 = 200;
+const STOP_GRACE: Duration = Duration::from_secs(2);
+
+const PREFIX: &str = "x-";
+const SOCKET: &str = "socket";
+const SHELL: [&str; 3] = [
+    "/bin/sh",
+    "-c",
+    "command -v bash >/dev/null && exec bash; exec /bin/sh",
+];
+
+/// Why a session could not be opened.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    #[error("{0}")]
+    Invalid(&'static str),
+    #[error("the frontend is not running; list the running ones with fleet ps")]
+    NotRunning,
+    #[error("the session has ended")]
+    Ended,
+    #[error("the node has reached its limit of {MAX_SESSIONS} sessions; close one and try again")]
+    TooMany,
+    #[error("the session process failed: {0}")]
+    Failed(String),
+    #[error("the session process does not accept connections")]
+    Unresponsive,
+    #[error(transparent)]
+    Holder(#[from] fleet_supervisor::Error),
+    #[error(transparent)]
+    Runtime(#[from] runtime::Error),
+}
+
+/// Where a command runs.
+pub(super) struct Target {
+    /// The frontend's id and limits. For a plain process also its variables, directory and rights.
+    pub(super) process: ProcessSpec,
+    /// The directory of the keeper.
+    pub(super) container: Option<PathBuf>,
+}
+
+pub(super) struct Sessions {
+    holder: fleet_supervisor::Client,
+    data_dir: PathBuf,
+    fleetd: PathBuf,
+    /// Held from counting the sessions until the new one has started.
+    starting: Mutex<()>,
+}
+
+impl Sessions {
+    pub(super) fn new(
+        holder: fleet_supervisor::Client,
+        data_dir: PathBuf,
+        fleetd: PathBuf,
+    ) -> Self {
+        Self {
+            holder,
+            data_dir,
+            fleetd,
+            starting: Mutex::default(),
+        }
+    }
+
+    /// Wraps a job's process, or its keeper, in a session process with the same id.
+    pub(super) fn job(&self, process: ProcessSpec, job: JobSession, keeper: bool) -> ProcessSpec {
+        let attached = job.attached;
+        let kind = Kind::Job { attached, keeper };
+        let config = Config::new(&self.data_dir, &process.id, kind, job.terminal, &process);
+        let session = config.to_process(&self.fleetd);
+        ProcessSpec {
+            argv: session.argv,
+            env: session.env,
+            cwd: session.cwd,
+            user: session.user,
+            sandbox: session.sandbox,
+            ..process
+        }
+    }
+
+    /// Starts a session, unless it was started before. Only in that case may `target` be missing.
+    pub(super) async fn start(
+        &self,
+        id: &ProcessId,
+        command: &SessionCommand,
+        target: Option<Target>,
+    ) -> Result<(), Error> {
+        validate(command)?;
+        let _starting = self.starting.lock().await;
+        let mut sessions = self.holder.list().await?;
+        sessions.retain(|process| process.id.as_str().starts_with(PREFIX));
+        if sessions.iter().any(|session| session.id == *id) {
+            return Ok(());
+        }
+        let (running, mut ended): (Vec<_>, _) =
+            sessions.into_iter().partition(ProcessInfo::is_alive);
+        if running.len() >= MAX_SESSIONS {
+            return Err(Error::TooMany);
+        }
+        ended.sort_by_key(|session| session.exit.as_ref().map(|exit| exit.at));
+        for session in ended.iter().rev().skip(ENDED_SESSIONS) {
+            self.remove(&session.id).await;
+            self.holder.forget(&session.id).await?;
+        }
+
+        let Target {
+            mut process,
+            container,
+        } = target.ok_or(Error::NotRunning)?;
+        process.env.extend(command.env.clone());
+        process.argv = match &command.argv[..] {
+            [] => SHELL.map(String::from).into(),
+            argv => argv.into(),
+        };
+        let tool = command.tool;
+        let kind = Kind::Exec { tool, container };
+        let config = Config::new(&self.data_dir, id, kind, command.terminal, &process);
+        let session = ProcessSpec {
+            limits: process.limits,
+            stop_grace: STOP_GRACE,
+            ..config.to_process(&self.fleetd)
+        };
+        self.holder.start(session).await?;
+        Ok(())
+    }
+
+    pub(super) async fn connect(&self, id: &ProcessId) -> Result<UnixStream, Error> {
+        for attempt in 1..=CONNECT_ATTEMPTS {
+            if let Ok(directory) = File::open(directory(&self.data_dir, id))
+                && let Ok(socket) = UnixStream::connect(short_path(&directory, SOCKET)).await
+            {
+                return Ok(socket);
+            }
+            let mut all = self.holder.list().await?.into_iter();
+            let session = all.find(|process| process.id == *id).ok_or(Error::Ended)?;
+            if let Some(mut exit) = session.exit {
+                // Except for a job, a session process prints only its own errors.
+                let reason = exit.last_lines.pop();
+                let reason = reason.filter(|_| id.as_str().starts_with(PREFIX));
+                return Err(reason.map_or(Error::Ended, Error::Failed));
+            }
+            tokio::time::sleep(Duration::from_millis(attempt)).await;
+        }
+        Err(Error::Unresponsive)
+    }
+
+    /// How a job ended, for when no holder saw it.
+    pub(super) fn recorded_status(&self, id: &ProcessId) -> Option<ExitStatus> {
+        fleet_container::recorded_status(&directory(&self.data_dir, id))
+    }
+
+    /// Removes the files of a session that has ended, if there are any.
+    pub(super) async fn remove(&self, id: &ProcessId) {
+        match tokio::fs::remove_dir_all(directory(&self.data_dir, id)).await {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => {
+                tracing::warn!(%id, %error, "cannot remove the directory of a session");
+            }
+            _ => {}
+        }
+    }
+}
+
+/// The holder's name for the session with a client's id.
+pub(super) fn session_id(id: &str) -> Result<ProcessId, Error> {
+    ProcessId::parse(&format!("{PREFIX}{id}"))
+        .ok()
+        .filter(|_| id.len() == 32 && id.bytes().all(|byte| byte.is_ascii_hexdigit()))
+        .ok_or(Error::Invalid(
+            "a session id must be 32 lower-case hex digits",
+        ))
+}
+
+fn validate(command: &SessionCommand) -> Result<(), Error> {
+    let SessionCommand { argv, env, .. } = command;
+    let mut texts = argv.iter().chain(env.keys()).chain(env.values());
+    Err(Error::Invalid(
+        if command.encoded_len() > MAX_COMMAND_BYTES {
+            "the command is longer than 64 KiB; pass the data on standard input"
+        } else if texts.any(|text| text.contains('\0')) {
+            "the command or a variable contains a NUL byte"
+        } else if env.keys().any(|name| name.is_empty() || name.contains('=')) {
+            "the name of a variable is empty or contains \"=\""
+        } else if argv.first().map_or(command.tool, String::is_empty) {
+            "the name of the command is empty"
+        } else if command.tool && command.terminal.is_some() {
+            "a built-in tool cannot have a terminal"
+        } else {
+            return Ok(());
+        },
+    ))
+}
+
+fn directory(data_dir: &Path, id: &ProcessId) -> PathBuf {
+    data_dir.join("worker/sessions").join(id.as_str())
+}
+
+/// A path that fits in a socket address. It is valid while `directory` is open, also for children.
+fn short_path(directory: &File, name: &str) -> PathBuf {
+    let (pid, fd) = (std::process::id(), directory.as_raw_fd());
+    format!("/proc/{pid}/fd/{fd}/{name}").into()
+}

@@ -1,0 +1,127 @@
+//! The input of a session process. Settings and variables are passed in its environment, which the
+//! holder does not write to disk.
+
+use std::{
+    env,
+    path::{Path, PathBuf},
+};
+
+use anyhow::Context as _;
+use fleet_proto::v1::TerminalSize;
+use serde::{Deserialize, Serialize};
+
+use super::process::SUBCOMMAND;
+use fleet_supervisor::{ProcessId, ProcessSpec, Sandbox, User};
+
+/// During an upgrade, an old agent can start a new session process. An incompatible change of
+/// [`Settings`] needs a new version in this name.
+const SETTINGS_VARIABLE: &str = "FLEET_SESSION_V1";
+
+/// Prevents the app's variables, such as `LD_PRELOAD`, from affecting the session process.
+const APP_PREFIX: &str = "FLEET_SESSION_ENV_";
+
+pub(super) struct Config {
+    pub(super) data_dir: PathBuf,
+    pub(super) id: ProcessId,
+    pub(super) kind: Kind,
+    pub(super) terminal: Option<TerminalSize>,
+    /// Its id is that of the frontend or job.
+    pub(super) command: ProcessSpec,
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) enum Kind {
+    Exec {
+        tool: bool,
+        /// The directory of the frontend's keeper.
+        container: Option<PathBuf>,
+    },
+    Job {
+        attached: bool,
+        /// The command is the keeper of a container.
+        keeper: bool,
+    },
+}
+
+#[derive(Serialize, Deserialize)]
+struct Settings {
+    data_dir: PathBuf,
+    kind: Kind,
+    terminal: Option<(u32, u32)>,
+    frontend: String,
+    cwd: PathBuf,
+    user: Option<User>,
+    sandbox: Sandbox,
+    pids: Option<u32>,
+}
+
+impl Config {
+    pub(super) fn new(
+        data_dir: &Path,
+        id: &ProcessId,
+        kind: Kind,
+        terminal: Option<TerminalSize>,
+        command: &ProcessSpec,
+    ) -> Self {
+        Self {
+            data_dir: data_dir.into(),
+            id: id.clone(),
+            kind,
+            terminal,
+            command: command.clone(),
+        }
+    }
+
+    /// `fleetd session ID PROGRAM [ARGUMENT]...`
+    pub(super) fn to_process(&self, fleetd: &Path) -> ProcessSpec {
+        let command = self.command.clone();
+        let settings = Settings {
+            data_dir: self.data_dir.clone(),
+            kind: self.kind.clone(),
+            terminal: self.terminal.map(|size| (size.rows, size.columns)),
+            frontend: command.id.to_string(),
+            cwd: command.cwd,
+            user: command.user,
+            sandbox: command.sandbox,
+            pids: command.limits.pids,
+        };
+        // Fails only for a path that is not UTF-8, which the holder does not support either.
+        let settings = serde_json::to_string(&settings).unwrap_or_default();
+        let argv = [&*fleetd.to_string_lossy(), SUBCOMMAND, self.id.as_str()].map(String::from);
+        let mut process = ProcessSpec::new(self.id.clone(), [argv.into(), command.argv].concat());
+        let app = command.env.into_iter();
+        process.env = app
+            .map(|(name, value)| (format!("{APP_PREFIX}{name}"), value))
+            .chain([(SETTINGS_VARIABLE.into(), settings)])
+            // For finding the OCI runtime.
+            .chain(env::var("PATH").map(|path| ("PATH".into(), path)))
+            .collect();
+        process
+    }
+
+    pub(super) fn of_this_process() -> anyhow::Result<Self> {
+        let settings = env::var(SETTINGS_VARIABLE).context(
+            "a session must be started by a compatible agent; restart fleetd after an upgrade",
+        )?;
+        let settings: Settings = serde_json::from_str(&settings)?;
+        let mut args = env::args().skip(2);
+        let id = ProcessId::parse(&args.next().unwrap_or_default())?;
+        let mut command = ProcessSpec::new(ProcessId::parse(&settings.frontend)?, args.collect());
+        command.env = env::vars()
+            .filter_map(|(name, value)| Some((name.strip_prefix(APP_PREFIX)?.to_owned(), value)))
+            .collect();
+        command.cwd = settings.cwd;
+        command.user = settings.user;
+        command.sandbox = settings.sandbox;
+        command.limits.pids = settings.pids;
+        Ok(Self {
+            data_dir: settings.data_dir,
+            id,
+            kind: settings.kind,
+            terminal: settings
+                .terminal
+                .map(|(rows, columns)| TerminalSize { rows, columns }),
+            command,
+        })
+    }
+}

@@ -1,0 +1,216 @@
+//! `fleetd session`: starts one command, serves its clients, and ends with its status.
+
+use std::{
+    fmt::Display,
+    fs::{self, File},
+    io::{self, Write as _},
+    os::{
+        fd::{AsFd as _, OwnedFd},
+        unix::{
+            fs::{DirBuilderExt as _, fchown},
+            net::UnixListener,
+        },
+    },
+    path::Path,
+    process::{ExitCode, ExitStatus},
+    time::Duration,
+};
+
+use anyhow::Context as _;
+use fleet_container::{Console, RunningContainer};
+use fleet_exec::{
+    session::{self, Command, Job, Options, Streams},
+    terminal::Pty,
+};
+use fleet_proto::v1::TerminalSize;
+use rustix::process::{self, Pid, WaitId, WaitIdOptions};
+
+use super::{
+    SOCKET,
+    config::{Config, Kind},
+    short_path,
+};
+use fleet_supervisor::{ProcessSpec, session as child, session::StartError};
+
+pub(super) const SUBCOMMAND: &str = "session";
+
+const EXEC_RECONNECT_TIMEOUT: Duration = Duration::from_secs(120);
+/// Shorter, because a job can block on its output, and cannot end, while it waits for its client.
+const JOB_RECONNECT_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Runs a session, if that is the subcommand. The process must still be single-threaded.
+#[must_use]
+pub fn dispatch() -> Option<ExitCode> {
+    (std::env::args_os().nth(1)? == SUBCOMMAND).then(|| match run() {
+        Ok(status) => fleet_container::exit_like(status),
+        Err(error) => fail(error, 125).into(),
+    })
+}
+
+fn run() -> anyhow::Result<ExitStatus> {
+    let terminate = child::catch_sigterm()?;
+    let config = Config::of_this_process()?;
+    let path = super::directory(&config.data_dir, &config.id);
+    // The holder does not sync its records, so after a power cut only the directory may be left.
+    anyhow::ensure!(
+        !path.exists(),
+        "the command may have run before the node restarted, and is not started again"
+    );
+    let (directory, listener) =
+        listen(&path).with_context(|| format!("cannot create a socket in {}", path.display()))?;
+    // A tool changes nothing before it gets input, and jobs are recorded in the worker's ledger.
+    if let (Kind::Exec { tool: false, .. }, Some(parent)) = (&config.kind, path.parent()) {
+        File::open(parent)
+            .and_then(|parent| parent.sync_all())
+            .with_context(|| format!("cannot sync {}", parent.display()))?;
+    }
+    let mut options = Options {
+        listener,
+        terminate,
+        reconnect_timeout: EXEC_RECONNECT_TIMEOUT,
+        job: None,
+    };
+    if let Kind::Job { attached, .. } = config.kind {
+        let stdout = io::stdout().as_fd().try_clone_to_owned()?;
+        let stderr = io::stderr().as_fd().try_clone_to_owned()?;
+        let log = [stdout.into(), stderr.into()];
+        options.job = Some(Job { attached, log });
+        options.reconnect_timeout = JOB_RECONNECT_TIMEOUT;
+    }
+    let command = start(&config, &directory).or_else(|error| report(&config, &error))?;
+    let status = session::run(command, options)?;
+    fleet_container::record_status(&path, status);
+    Ok(status)
+}
+
+fn listen(path: &Path) -> io::Result<(File, UnixListener)> {
+    fs::DirBuilder::new()
+        .recursive(true)
+        .mode(0o700)
+        .create(path)?;
+    let directory = File::open(path)?;
+    let listener = UnixListener::bind(short_path(&directory, SOCKET))?;
+    Ok((directory, listener))
+}
+
+fn start(config: &Config, directory: &File) -> Result<Command, StartError> {
+    let (mut streams, mut stdio) = Streams::pipes()?;
+    let mut spec = config.command.clone();
+    let in_container = match &config.kind {
+        Kind::Exec { container, .. } => container.is_some(),
+        Kind::Job { keeper, .. } => *keeper,
+    };
+    let (mut console, mut console_listener) = (None, None);
+    match config.terminal {
+        Some(TerminalSize { rows, columns }) if in_container => {
+            let socket = short_path(directory, "console");
+            console_listener = Some(UnixListener::bind(&socket)?);
+            console = Some(Console {
+                socket,
+                rows,
+                columns,
+            });
+        }
+        Some(size) => stdio = open_terminal(size, &mut spec, &mut streams)?,
+        None => {}
+    }
+    let join = Some(&*config.data_dir);
+    let pid = match &config.kind {
+        Kind::Job { .. } => {
+            spec.env
+                .extend(console.as_ref().map(Console::to_variable).transpose()?);
+            child::start(&spec, None, stdio, None)?
+        }
+        Kind::Exec {
+            tool: true,
+            container,
+        } => {
+            let run = || tool(&spec, container.as_deref()).unwrap_or_else(|e| fail(e, 125));
+            child::start(&spec, join, stdio, Some(&run))?
+        }
+        Kind::Exec { container, .. } => match container {
+            Some(keeper) => start_in_container(config, keeper, console.as_ref(), stdio)?,
+            None => child::start(&spec, join, stdio, None)?,
+        },
+    };
+    if let Some(listener) = console_listener
+        && let Some(master) = Console::receive(&listener, pid)?
+    {
+        streams.use_terminal(master)?;
+    }
+    Ok(Command::new(pid, streams)?)
+}
+
+/// Starts a child that prints the error, which then reaches the client and the log like any output.
+fn report(config: &Config, error: &StartError) -> Result<Command, StartError> {
+    let (streams, stdio) = Streams::pipes()?;
+    let spec = ProcessSpec::new(config.id.clone(), vec![SUBCOMMAND.into()]);
+    let pid = child::start(&spec, None, stdio, Some(&|| fail(error, error.exit_code)))?;
+    Ok(Command::new(pid, streams)?)
+}
+
+/// Returns the standard streams of a plain process, and lets it open its terminal by name.
+fn open_terminal(
+    size: TerminalSize,
+    spec: &mut ProcessSpec,
+    streams: &mut Streams,
+) -> io::Result<[OwnedFd; 3]> {
+    let pty = Pty::open(size)?;
+    fchown(&pty.slave, spec.user.map(|user| user.uid), None)?;
+    if let Some(rules) = &mut spec.sandbox.landlock {
+        rules.write.extend([pty.path, "/dev/tty".into()]);
+    }
+    streams.use_terminal(pty.master)?;
+    Ok([pty.slave.try_clone()?, pty.slave.try_clone()?, pty.slave])
+}
+
+/// A child calls the OCI runtime and exits, and this process inherits the command. If the child
+/// fails, it takes the command's place.
+fn start_in_container(
+    config: &Config,
+    keeper: &Path,
+    console: Option<&Console>,
+    stdio: [OwnedFd; 3],
+) -> Result<Pid, StartError> {
+    let spec = &config.command;
+    let pid_file = super::directory(&config.data_dir, &config.id).join("pid");
+    let run = || {
+        let started = RunningContainer::open(keeper).and_then(|mut container| {
+            container.env.extend(spec.env.clone());
+            container.exec(&spec.argv, console, &pid_file)
+        });
+        started.map_or_else(|error| fail(&error, error.exit_code()), |()| 0)
+    };
+    process::set_child_subreaper(Some(process::getpid())).map_err(io::Error::from)?;
+    let starter = child::start(spec, Some(&config.data_dir), stdio, Some(&run))?;
+    let wait = |options| process::waitid(WaitId::Pid(starter), options).map_err(io::Error::from);
+    wait(WaitIdOptions::EXITED | WaitIdOptions::NOWAIT)?;
+    let pid = fs::read_to_string(&pid_file).unwrap_or_default();
+    match pid.trim().parse().ok().and_then(Pid::from_raw) {
+        Some(pid) => Ok(wait(WaitIdOptions::EXITED).map(|_| pid)?),
+        None => Ok(starter),
+    }
+}
+
+/// Runs a built-in tool, in a child that already has the rights of a plain frontend.
+fn tool(spec: &ProcessSpec, keeper: Option<&Path>) -> anyhow::Result<u8> {
+    let mut env = spec.env.clone();
+    if let Some(keeper) = keeper {
+        let container = RunningContainer::open(keeper)?;
+        container.enter()?;
+        child::forbid_new_code()?;
+        env = container.env.into_iter().chain(env).collect();
+    }
+    child::set_environment(&env)?;
+    match &spec.argv[..] {
+        [name] if name == "sftp" => fleet_ssh::sftp::serve_stdio()?,
+        [name, arguments @ ..] if name == "scp" => fleet_ssh::scp::serve_stdio(arguments)?,
+        argv => return Ok(fleet_exec::tools::run(argv)),
+    }
+    Ok(0)
+}
+
+fn fail(error: impl Display, exit_code: u8) -> u8 {
+    let _ = io::stderr().write_all(format!("fleet: {error:#}\n").as_bytes());
+    exit_code
+}

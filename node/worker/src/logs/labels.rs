@@ -1,0 +1,81 @@
+//! Tells the holder to which environment the output of a frontend or job belongs.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use fleet_logs::{LogName, Source, Store};
+
+use crate::assignment::Assignment;
+use crate::ledger::Ledger;
+use crate::runtime::{FrontendKey, process::process_id};
+
+/// Not fatal if it fails: the output then goes to text files, which the next agent imports.
+pub(crate) fn label(logs_dir: &Path, assignment: &Assignment) {
+    let source = Source {
+        process: assignment.id.0,
+        created_ms: assignment.environment_created_unix_ms,
+        app: &assignment.app,
+        environment: &assignment.environment,
+        release_id: &assignment.release_id,
+        release_name: &assignment.release_name,
+        service: &assignment.service,
+        group: match assignment.log_group.as_str() {
+            "" => &assignment.service,
+            group => group,
+        },
+        step: "",
+    };
+    let dir = logs_dir.join(process_id(FrontendKey(assignment.id.0)).as_str());
+    if fleet_supervisor::read_labels(&dir) != Some(source.to_string())
+        && let Err(error) = fleet_supervisor::write_labels(&dir, source)
+    {
+        tracing::warn!(frontend = %assignment.id, %error, "cannot label the log");
+    }
+}
+
+/// Labels the frontends that version 0.1.0 started, and imports their output in the background.
+pub(crate) async fn adopt(
+    logs_dir: PathBuf,
+    ledger: &Ledger,
+    holder: &fleet_supervisor::Client,
+) -> Result<(), fleet_supervisor::Error> {
+    // The supervisor reports a ledger that cannot be read.
+    for frontend in ledger.read().ok().flatten().unwrap_or_default().frontends {
+        if let Some(Ok(assignment)) = frontend.assignment.map(Assignment::try_from) {
+            label(&logs_dir, &assignment);
+        }
+    }
+    // The holder has one thread, so after this reply it no longer writes their text files.
+    if holder.ping().await?.version.starts_with("0.1.") {
+        tracing::warn!(
+            "logs are not stored while the holder of version 0.1.0 runs; \
+             replace it with `fleetd stop` and a new start"
+        );
+        return Ok(());
+    }
+    tokio::task::spawn_blocking(move || {
+        for (name, files) in text_files(&logs_dir) {
+            if let Err(error) = Store::new(&logs_dir).import(&name, &files) {
+                tracing::warn!(log = name.as_str(), %error, "cannot import earlier output");
+            }
+        }
+    });
+    Ok(())
+}
+
+/// The text files of labelled processes, with their sources.
+fn text_files(logs_dir: &Path) -> BTreeMap<LogName, Vec<(PathBuf, String)>> {
+    let mut files = BTreeMap::<_, Vec<_>>::new();
+    for entry in std::fs::read_dir(logs_dir).into_iter().flatten().flatten() {
+        let dir = entry.path();
+        for path in [dir.join("previous"), dir.join("current")] {
+            if path.exists()
+                && let Some(source) = fleet_supervisor::read_labels(&dir)
+                && let Some(name) = Source::parse(&source).and_then(|source| source.log_name())
+            {
+                files.entry(name).or_default().push((path, source));
+            }
+        }
+    }
+    files
+}

@@ -1,6 +1,6 @@
-# The manifest of the shop; docs/manifest.md explains every key.
+# docs/manifest.md describes all keys.
 services:
-  # No scale here: the environment decides how many there are.
+  # Without `scale`, the autoscaling limits of the environment apply.
   www:
     command: [/usr/bin/python3, -I, -B, shop.py]
     port: 8000

@@ -1,10 +1,10 @@
-"""A small shop: what an app must do to be released without losing a request, and little more.
+"""A small app that shuts down gracefully, so that a deploy loses no request.
 
-It needs Python 3.9 and nothing else. Both services of fleet.yml run this file and learn from the
-environment who they are: SERVICE, RELEASE and PORT, as every frontend does.
+It needs only Python 3.9. Both services of fleet.yml run this file and read SERVICE, RELEASE and
+PORT from the environment.
 
-It answers HTTP/1.1 on its own asyncio protocol instead of http.server, which costs several times
-as much CPU for a request; the tests send hundreds of them per second beside a whole cluster.
+It implements HTTP/1.1 on asyncio because http.server needs several times as much CPU per request,
+and the tests send hundreds of requests per second on a machine that also runs a cluster.
 """
 
 import asyncio
@@ -23,15 +23,15 @@ HOST = os.environ.get("HOST", "0.0.0.0")
 PORT = int(os.environ.get("PORT", "8000"))
 VERSION = (pathlib.Path(__file__).parent / "VERSION").read_text().strip()
 
-# Ways to be a bad release, for tests and for those who want to see what happens.
+# Simulated faults; see README.md.
 FAIL = os.environ.get("FAIL", "")
-FAILS = ("", "exit", "never-listen", "wrong-port", "unhealthy", "flap", "crash", "errors", "memory")
+FAIL_MODES = ("", "exit", "never-listen", "wrong-port", "unhealthy", "flap", "crash", "errors", "memory")
 FAIL_AFTER = int(os.environ.get("FAIL_AFTER_MS", "3000")) / 1000
 SLOW_START = int(os.environ.get("SLOW_START_MS", "0")) / 1000
 
-LONGEST_HEAD = 16 * 1024
-LONGEST_BODY = 1024 * 1024
-# After SIGTERM an idle connection stays this long, for a request that is already on its way.
+MAX_HEAD = 16 * 1024
+MAX_BODY = 1024 * 1024
+# After SIGTERM an idle connection stays open this long, because a request may be in transit.
 LINGER = 0.5
 
 REASONS = {
@@ -44,7 +44,7 @@ REASONS = {
     431: "Request Header Fields Too Large",
     500: "Internal Server Error",
 }
-WHO = {
+IDENTITY = {
     "app": "shop",
     "service": SERVICE,
     "version": VERSION,
@@ -52,13 +52,13 @@ WHO = {
     "pid": os.getpid(),
     "port": PORT,
 }
-VERSION_JSON = (json.dumps(WHO) + "\n").encode()
+VERSION_JSON = (json.dumps(IDENTITY) + "\n").encode()
 WELCOME = f"shop {SERVICE}, version {VERSION}, release {RELEASE}\n".encode()
-STAMP = f"X-Version: {VERSION}\r\nX-Release: {RELEASE}\r\nX-Pid: {os.getpid()}\r\n"
+IDENTITY_HEADERS = f"X-Version: {VERSION}\r\nX-Release: {RELEASE}\r\nX-Pid: {os.getpid()}\r\n"
 
 
 class Connection(asyncio.Protocol):
-    """One client. Answers its requests one after another."""
+    """A client connection. Its requests are handled in order."""
 
     def __init__(self, shop):
         self.shop = shop
@@ -74,17 +74,17 @@ class Connection(asyncio.Protocol):
     def connection_lost(self, _error):
         if self.answering:
             self.answering.cancel()
-        self.shop.lost(self)
+        self.shop.remove_connection(self)
 
     def data_received(self, data):
         self.received += data
         if self.answering is None:
             self.proceed()
-        elif len(self.received) > LONGEST_HEAD + LONGEST_BODY:
+        elif len(self.received) > MAX_HEAD + MAX_BODY:
             self.transport.pause_reading()
 
     def proceed(self):
-        """Answers what has arrived in full."""
+        """Handles the complete requests in the buffer."""
         while self.answering is None and not self.transport.is_closing():
             request = self.take_request()
             if request is None:
@@ -96,10 +96,10 @@ class Connection(asyncio.Protocol):
                 self.respond(*answer)
 
     def take_request(self):
-        """The next request as (method, path, query), None while it is not complete."""
+        """Returns the next request as (method, path, query), or None if it is incomplete."""
         end = self.received.find(b"\r\n\r\n")
         if end < 0:
-            if len(self.received) > LONGEST_HEAD:
+            if len(self.received) > MAX_HEAD:
                 self.refuse(431)
             return None
         lines = self.received[:end].decode("latin-1").split("\r\n")
@@ -115,7 +115,7 @@ class Connection(asyncio.Protocol):
         length = fields.get("content-length", "0")
         if not length.isdigit():
             return self.refuse(400)
-        if int(length) > LONGEST_BODY:
+        if int(length) > MAX_BODY:
             return self.refuse(413)
         total = end + 4 + int(length)
         if len(self.received) < total:
@@ -135,7 +135,7 @@ class Connection(asyncio.Protocol):
 
     async def finish(self, answer):
         try:
-            await answer_to(self, answer)
+            await send_when_ready(self, answer)
         finally:
             self.answering = None
         self.proceed()
@@ -145,10 +145,10 @@ class Connection(asyncio.Protocol):
         self.end()
 
     def head(self, status, fields, body=b""):
-        """Writes the head, and with it, in one segment, what is there of the body."""
+        """Writes the head and `body` together, so that they share a TCP segment."""
         self.close_after = self.close_after or self.shop.stopping
         closing = "Connection: close\r\n" if self.close_after else ""
-        head = f"HTTP/1.1 {status} {REASONS[status]}\r\n{fields}{STAMP}{closing}\r\n"
+        head = f"HTTP/1.1 {status} {REASONS[status]}\r\n{fields}{IDENTITY_HEADERS}{closing}\r\n"
         self.transport.write(head.encode("latin-1") + body)
 
     def end(self):
@@ -160,8 +160,8 @@ class Connection(asyncio.Protocol):
             self.transport.close()
 
 
-async def answer_to(connection, answer):
-    """Waits for a slow answer, which is a response or writes one by itself."""
+async def send_when_ready(connection, answer):
+    """Awaits a slow handler, which returns a response or a function that writes one."""
     response = await answer
     if callable(response):
         await response(connection)
@@ -170,7 +170,7 @@ async def answer_to(connection, answer):
 
 
 class Shop:
-    """The pages, and the way from the first to the last request."""
+    """The request handlers, and the server's start and shutdown."""
 
     def __init__(self):
         self.connections = set()
@@ -178,13 +178,13 @@ class Shop:
         self.stopped = None
         self.checks = 0
         self.broken = False
-        # One thread: what it burns is taken from the requests of this process alone.
-        self.burner = concurrent.futures.ThreadPoolExecutor(max_workers=1)
-        # Made where the loop runs: Python 3.9 ties a lock to the loop that is there when it is made.
-        self.cashier = None
+        # One thread, so that /work uses at most one core.
+        self.cpu_worker = concurrent.futures.ThreadPoolExecutor(max_workers=1)
+        # Created in run(): Python 3.9 binds a lock to the event loop that exists at its creation.
+        self.till_lock = None
 
     def answer(self, method, path, query):
-        """A response as (status, body), or a coroutine that returns one later."""
+        """Returns a response as (status, body), or a coroutine that produces one."""
         if method not in ("GET", "POST"):
             return 405, b"only GET and POST\n"
         if path == "/health":
@@ -206,19 +206,19 @@ class Shop:
         return 404, b"no such page\n"
 
     def health(self):
-        """Flapping: well for two checks, then ill for four."""
+        """With FAIL=flap, two checks succeed and the next four fail."""
         self.checks += 1
-        ill = FAIL == "unhealthy" or FAIL == "flap" and self.checks % 6 in (0, 3, 4, 5)
-        return (500, b"unhealthy on request\n") if ill else (200, b"ok\n")
+        failing = FAIL == "unhealthy" or FAIL == "flap" and self.checks % 6 in (0, 3, 4, 5)
+        return (500, b"unhealthy on request\n") if failing else (200, b"ok\n")
 
     async def work(self, ms):
-        """Burns CPU for ms milliseconds of its own time, not of the clock on the wall."""
-        await asyncio.get_running_loop().run_in_executor(self.burner, burn, ms / 1000)
+        """Uses ms milliseconds of CPU time."""
+        await asyncio.get_running_loop().run_in_executor(self.cpu_worker, burn, ms / 1000)
         return 200, f"worked {ms} ms in version {VERSION}\n".encode()
 
     async def till(self, ms):
-        """One customer at a time, and the others queue: load that shows and costs no CPU."""
-        async with self.cashier:
+        """Serves one request at a time, so that requests queue without using CPU."""
+        async with self.till_lock:
             await asyncio.sleep(ms / 1000)
         return 200, f"paid in {ms} ms in version {VERSION}\n".encode()
 
@@ -227,7 +227,7 @@ class Shop:
         return 200, f"waited {ms} ms in version {VERSION}\n".encode()
 
     async def stream(self, ms):
-        """Ten lines, spread over ms milliseconds."""
+        """Sends ten lines over ms milliseconds."""
 
         async def write(connection):
             connection.head(200, "Content-Type: text/plain\r\nTransfer-Encoding: chunked\r\n")
@@ -240,7 +240,7 @@ class Shop:
 
         return write
 
-    def lost(self, connection):
+    def remove_connection(self, connection):
         self.connections.discard(connection)
         if self.stopping and not self.connections:
             self.stopped.set()
@@ -248,20 +248,20 @@ class Shop:
     async def run(self):
         loop = asyncio.get_running_loop()
         self.stopped = asyncio.Event()
-        self.cashier = asyncio.Lock()
+        self.till_lock = asyncio.Lock()
         terminated = asyncio.Event()
         for number in (signal.SIGTERM, signal.SIGINT):
             loop.add_signal_handler(number, terminated.set)
         await wait_for(terminated, SLOW_START)
         if FAIL == "never-listen":
-            say("is not going to listen, as FAIL asks")
+            log("is not going to listen, as FAIL asks")
             await terminated.wait()
         if terminated.is_set():
             return
-        # 0: any port but the one that was asked for.
+        # Port 0 makes the kernel choose a free port.
         port = 0 if FAIL == "wrong-port" else PORT
         server = await loop.create_server(lambda: Connection(self), HOST, port, backlog=1024)
-        say(f"listens on {HOST}:{server.sockets[0].getsockname()[1]}")
+        log(f"listens on {HOST}:{server.sockets[0].getsockname()[1]}")
         if FAIL == "crash":
             loop.call_later(FAIL_AFTER, crash)
         if FAIL == "errors":
@@ -269,14 +269,14 @@ class Shop:
         if FAIL == "memory":
             loop.call_later(FAIL_AFTER, leak)
         await terminated.wait()
-        say("was asked to stop")
+        log("is stopping")
         self.stopping = True
         server.close()
         await self.drain()
-        say("has answered everything and stops")
+        log("has finished all requests")
 
     async def drain(self):
-        """Ends when every request has its answer; how long that may take, fleet decides."""
+        """Waits until all requests have finished. fleet's termination grace limits the time."""
         if not self.connections:
             return
         await wait_for(self.stopped, LINGER)
@@ -286,7 +286,7 @@ class Shop:
             await self.stopped.wait()
 
 
-# Pages that take a while; each is asked for with ?ms=.
+# Handlers that take a duration as ?ms=.
 SLOW = {"/work": Shop.work, "/till": Shop.till, "/slow": Shop.slow, "/stream": Shop.stream}
 
 
@@ -304,22 +304,22 @@ async def wait_for(event, seconds):
 
 
 def crash():
-    say("crashes, as FAIL asks")
+    log("crashes, as FAIL asks")
     os._exit(70)
 
 
 def leak():
-    say("takes 256 MiB, as FAIL asks")
+    log("takes 256 MiB, as FAIL asks")
     leak.memory = b"x" * (256 << 20)
 
 
-def say(text):
+def log(text):
     print(f"{SERVICE} version {VERSION} {text}", flush=True)
 
 
 def main():
-    if FAIL not in FAILS:
-        sys.exit(f"FAIL must be one of {', '.join(FAILS[1:])}")
+    if FAIL not in FAIL_MODES:
+        sys.exit(f"FAIL must be one of {', '.join(FAIL_MODES[1:])}")
     if FAIL == "exit":
         sys.exit("exits at once, as FAIL asks")
     asyncio.run(Shop().run())

@@ -6,11 +6,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::{BufMut, Bytes, BytesMut};
-use fleet_proto::stored;
+use fleet_proto::internal as proto;
 use openraft::impls::BasicNode;
 use openraft::vote::{RaftLeaderId, RaftVote};
 use prost::Message;
-use stored::raft_entry::Content;
+use proto::raft_entry::Content;
 
 use super::types::{
     Entry, LeaderId, LogId, Membership, Payload, Proposal, SnapshotMeta, StoredMembership, Vote,
@@ -75,21 +75,21 @@ pub(super) fn from_value<M: Message + Default>(mut value: Bytes) -> Result<M, De
 
 // === vote ===
 
-pub(super) fn vote_to_proto(vote: &Vote) -> stored::RaftVote {
-    stored::RaftVote {
+pub(super) fn vote_to_proto(vote: &Vote) -> proto::RaftVote {
+    proto::RaftVote {
         term: vote.leader_id().term(),
         node_id: *vote.leader_id().node_id(),
         committed: vote.is_committed(),
     }
 }
 
-pub(super) fn vote_from_proto(vote: &stored::RaftVote) -> Vote {
+pub(super) fn vote_from_proto(vote: &proto::RaftVote) -> Vote {
     Vote::from_leader_id(LeaderId::new(vote.term, vote.node_id), vote.committed)
 }
 
 /// A vote that a message must carry.
 pub(super) fn vote_required(
-    vote: Option<&stored::RaftVote>,
+    vote: Option<&proto::RaftVote>,
     message: &'static str,
 ) -> Result<Vote, DecodeError> {
     vote.map(vote_from_proto).ok_or(DecodeError::Missing {
@@ -100,27 +100,27 @@ pub(super) fn vote_required(
 
 // === log id ===
 
-pub(super) fn log_id_to_proto(id: &LogId) -> stored::RaftLogId {
+pub(super) fn log_id_to_proto(id: &LogId) -> proto::RaftLogId {
     let leader = id.committed_leader_id();
-    stored::RaftLogId {
+    proto::RaftLogId {
         term: leader.term(),
         node_id: *leader.node_id(),
         index: id.index(),
     }
 }
 
-pub(super) fn log_id_from_proto(id: &stored::RaftLogId) -> LogId {
+pub(super) fn log_id_from_proto(id: &proto::RaftLogId) -> LogId {
     LogId::new(LeaderId::new(id.term, id.node_id), id.index)
 }
 
 // === membership ===
 
-pub(super) fn membership_to_proto(membership: &Membership) -> stored::RaftMembership {
-    stored::RaftMembership {
+pub(super) fn membership_to_proto(membership: &Membership) -> proto::RaftMembership {
+    proto::RaftMembership {
         configs: membership
             .get_joint_config()
             .iter()
-            .map(|voters| stored::RaftVoters {
+            .map(|voters| proto::RaftVoters {
                 node_ids: voters.iter().copied().collect(),
             })
             .collect(),
@@ -129,7 +129,7 @@ pub(super) fn membership_to_proto(membership: &Membership) -> stored::RaftMember
             .map(|(id, node)| {
                 (
                     *id,
-                    stored::RaftMember {
+                    proto::RaftMember {
                         address: node.addr.clone(),
                     },
                 )
@@ -139,7 +139,7 @@ pub(super) fn membership_to_proto(membership: &Membership) -> stored::RaftMember
 }
 
 pub(super) fn membership_from_proto(
-    membership: stored::RaftMembership,
+    membership: proto::RaftMembership,
 ) -> Result<Membership, DecodeError> {
     let configs: Vec<BTreeSet<u64>> = membership
         .configs
@@ -156,15 +156,15 @@ pub(super) fn membership_from_proto(
 
 pub(super) fn stored_membership_to_proto(
     membership: &StoredMembership,
-) -> stored::RaftStoredMembership {
-    stored::RaftStoredMembership {
+) -> proto::RaftStoredMembership {
+    proto::RaftStoredMembership {
         log_id: membership.log_id().as_ref().map(log_id_to_proto),
         membership: Some(membership_to_proto(membership.membership())),
     }
 }
 
 pub(super) fn stored_membership_from_proto(
-    membership: stored::RaftStoredMembership,
+    membership: proto::RaftStoredMembership,
 ) -> Result<StoredMembership, DecodeError> {
     let log_id = membership.log_id.as_ref().map(log_id_from_proto);
     let membership = membership.membership.ok_or(DecodeError::Missing {
@@ -179,22 +179,22 @@ pub(super) fn stored_membership_from_proto(
 
 // === entry ===
 
-pub(super) fn entry_to_proto(entry: &Entry) -> stored::RaftEntry {
+pub(super) fn entry_to_proto(entry: &Entry) -> proto::RaftEntry {
     let content = match &entry.payload {
-        Payload::Blank => Content::Blank(stored::RaftBlank {}),
-        Payload::Normal(proposal) => Content::Proposal(stored::RaftProposal {
+        Payload::Blank => Content::Blank(proto::RaftBlank {}),
+        Payload::Normal(proposal) => Content::Proposal(proto::RaftProposal {
             time_ms: proposal.time_ms,
             payload: proposal.payload.clone(),
         }),
         Payload::Membership(membership) => Content::Membership(membership_to_proto(membership)),
     };
-    stored::RaftEntry {
+    proto::RaftEntry {
         log_id: Some(log_id_to_proto(&entry.log_id)),
         content: Some(content),
     }
 }
 
-pub(super) fn entry_from_proto(entry: stored::RaftEntry) -> Result<Entry, DecodeError> {
+pub(super) fn entry_from_proto(entry: proto::RaftEntry) -> Result<Entry, DecodeError> {
     let missing = |field| DecodeError::Missing {
         message: "RaftEntry",
         field,
@@ -217,8 +217,8 @@ pub(super) fn entry_from_proto(entry: stored::RaftEntry) -> Result<Entry, Decode
 
 // === snapshot ===
 
-pub(super) fn header_to_proto(cluster_id: &str, meta: &SnapshotMeta) -> stored::RaftSnapshotHeader {
-    stored::RaftSnapshotHeader {
+pub(super) fn header_to_proto(cluster_id: &str, meta: &SnapshotMeta) -> proto::RaftSnapshotHeader {
+    proto::RaftSnapshotHeader {
         cluster_id: cluster_id.to_owned(),
         last_log_id: meta.last_log_id.as_ref().map(log_id_to_proto),
         membership: Some(stored_membership_to_proto(&meta.last_membership)),
@@ -226,7 +226,7 @@ pub(super) fn header_to_proto(cluster_id: &str, meta: &SnapshotMeta) -> stored::
 }
 
 pub(super) fn header_from_proto(
-    header: stored::RaftSnapshotHeader,
+    header: proto::RaftSnapshotHeader,
 ) -> Result<SnapshotMeta, DecodeError> {
     let missing = |field| DecodeError::Missing {
         message: "RaftSnapshotHeader",
@@ -281,14 +281,14 @@ mod tests {
         for committed in [false, true] {
             let vote = Vote::from_leader_id(LeaderId::new(4, 3), committed);
             let value = to_value(&vote_to_proto(&vote));
-            let read: stored::RaftVote = from_value(value).unwrap();
+            let read: proto::RaftVote = from_value(value).unwrap();
             assert_eq!(vote_from_proto(&read), vote);
         }
     }
 
     #[test]
     fn what_is_not_understood_is_an_error_and_never_a_default() {
-        let decode = |bytes: &'static [u8]| from_value::<stored::RaftVote>(bytes.into());
+        let decode = |bytes: &'static [u8]| from_value::<proto::RaftVote>(bytes.into());
         assert_eq!(decode(b""), Err(DecodeError::Empty));
         assert_eq!(decode(b"\x02"), Err(DecodeError::Version(2)));
         assert!(matches!(
@@ -296,13 +296,13 @@ mod tests {
             Err(DecodeError::Malformed(_))
         ));
         assert_eq!(
-            entry_from_proto(stored::RaftEntry::default()),
+            entry_from_proto(proto::RaftEntry::default()),
             Err(DecodeError::Missing {
                 message: "RaftEntry",
                 field: "log_id"
             })
         );
-        let bare = stored::RaftEntry {
+        let bare = proto::RaftEntry {
             log_id: Some(Default::default()),
             content: None,
         };
@@ -317,8 +317,8 @@ mod tests {
 
     #[test]
     fn a_voter_without_an_address_is_refused() {
-        let membership = stored::RaftMembership {
-            configs: vec![stored::RaftVoters { node_ids: vec![1] }],
+        let membership = proto::RaftMembership {
+            configs: vec![proto::RaftVoters { node_ids: vec![1] }],
             nodes: BTreeMap::new(),
         };
         assert!(matches!(

@@ -378,7 +378,7 @@ fn damaged<H: Header>(fault: impl Into<Fault>) -> Error {
 mod tests {
     #![allow(clippy::unwrap_used)]
 
-    use fleet_proto::stored::RaftSnapshotHeader;
+    use fleet_proto::internal::RaftSnapshotHeader;
 
     use super::*;
 

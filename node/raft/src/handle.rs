@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use fleet_proto::internal::RaftRepair;
 use fleet_proto::internal::raft_server::RaftServer;
-use fleet_proto::stored::RaftRepair;
 use tokio::sync::watch;
 
 use super::checkpoints::Checkpoints;

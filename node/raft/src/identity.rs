@@ -9,7 +9,7 @@
 use std::io;
 use std::path::Path;
 
-use fleet_proto::stored::RaftIdentity;
+use fleet_proto::internal::RaftIdentity;
 
 use super::codec;
 use super::log_store::{Found, LogIo, MetaKey, Op};

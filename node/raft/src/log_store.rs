@@ -17,7 +17,7 @@ use std::io::Result;
 use std::ops::Deref;
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use fleet_proto::stored;
+use fleet_proto::internal as proto;
 use openraft::OptionalSend;
 use openraft::entry::RaftEntry;
 use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
@@ -367,7 +367,7 @@ fn load(io: &dyn LogIo) -> Result<Log> {
     let vote = match io.meta(MetaKey::Vote)? {
         None => None,
         Some(value) => {
-            let vote: stored::RaftVote = codec::from_value(value)?;
+            let vote: proto::RaftVote = codec::from_value(value)?;
             Some(codec::vote_from_proto(&vote))
         }
     };
@@ -425,6 +425,6 @@ pub(super) fn log_id(io: &dyn LogIo, key: MetaKey) -> Result<Option<LogId>> {
     let Some(value) = io.meta(key)? else {
         return Ok(None);
     };
-    let id: stored::RaftLogId = codec::from_value(value)?;
+    let id: proto::RaftLogId = codec::from_value(value)?;
     Ok(Some(codec::log_id_from_proto(&id)))
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
-use fleet_proto::stored::RaftRepair;
+use fleet_proto::internal::RaftRepair;
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::watch;
 

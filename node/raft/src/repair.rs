@@ -7,8 +7,7 @@
 use std::collections::BTreeMap;
 use std::io;
 
-use fleet_proto::internal::RaftVoteRequest;
-use fleet_proto::stored::{RaftRepair, RaftVote};
+use fleet_proto::internal::{RaftRepair, RaftVote, RaftVoteRequest};
 use futures::future::join_all;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use tokio::time::{sleep, timeout};

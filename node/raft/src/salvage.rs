@@ -10,7 +10,7 @@ use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 
-use fleet_proto::stored::RaftRepair;
+use fleet_proto::internal::RaftRepair;
 
 use super::log_store::{self, LogIo, Mark, MetaKey, Op, Rocks};
 use super::open::{failed, open_snapshots};

@@ -13,7 +13,7 @@ use std::fs::File;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use fleet_proto::stored::RaftSnapshotHeader;
+use fleet_proto::internal::RaftSnapshotHeader;
 
 use crate::framed::{self, Header};
 

@@ -50,15 +50,9 @@ pub enum Op {
     PutMeta(MetaKey, Bytes),
 }
 
-/// What is known to be durable, kept apart from the log so that a log that lost its tail, or a
-/// vote that fell back, is noticed. See [`super::mark`].
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Mark {
-    /// Greatest index of a durable entry.
-    pub index: u64,
-    /// Term of the durable vote.
-    pub term: u64,
-}
+/// The highest durable index and term. It is stored apart from the log, so that a node detects a
+/// log that lost its tail or a vote that was rolled back. See [`super::mark`].
+pub type Mark = fleet_proto::internal::RaftMark;
 
 /// What a scan hands to its visitor: one entry; `Break` ends the scan.
 pub type Visit<'a> = dyn FnMut(u64, Bytes) -> io::Result<ControlFlow<()>> + 'a;

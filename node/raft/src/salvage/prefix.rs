@@ -4,10 +4,10 @@ use std::io;
 use std::ops::ControlFlow;
 use std::path::Path;
 
-use fleet_proto::stored::{RaftMark, RaftVote};
+use fleet_proto::internal::RaftVote;
 
 use crate::codec::{self, DecodeError};
-use crate::log_store::{self, LogIo, MetaKey, Rocks};
+use crate::log_store::{self, LogIo, Mark, MetaKey, Rocks};
 use crate::open::{failed, snapshot_failed};
 use crate::snapshot::{SnapshotDir, SnapshotError, SnapshotFile};
 use crate::types::{Entry, LogId, SnapshotMeta};
@@ -26,7 +26,7 @@ pub(crate) struct Prefix {
     /// The first damage found, or the reason of an unfinished repair.
     pub(crate) damage: Option<String>,
     /// The durable mark, if the intact part ends before it.
-    pub(crate) lost: Option<RaftMark>,
+    pub(crate) lost: Option<Mark>,
     rocks: Option<Rocks>,
 }
 
@@ -67,7 +67,7 @@ impl Prefix {
                 "the log was durable up to entry {index} in term {term}"
             ));
             let index = index.max(prefix.lost.map_or(0, |lost| lost.index));
-            prefix.lost = Some(RaftMark { term, index });
+            prefix.lost = Some(Mark { term, index });
         }
         prefix.term = prefix.term.max(mark.term);
         prefix.rocks = rocks;

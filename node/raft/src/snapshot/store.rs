@@ -5,7 +5,7 @@ use std::io::{self, BufReader, BufWriter};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
-use fleet_proto::stored::RaftSnapshotHeader;
+use fleet_proto::internal::RaftSnapshotHeader;
 
 use super::{SnapshotError, SnapshotFile};
 use crate::codec;

@@ -1,8 +1,7 @@
 //! Disks and calls that must be refused.
 
 use bytes::Bytes;
-use fleet_proto::internal::RaftVoteRequest;
-use fleet_proto::stored::RaftVote;
+use fleet_proto::internal::{RaftVote, RaftVoteRequest};
 use tonic::Code;
 
 use super::harness::{Home, Journal, PATIENCE, until};

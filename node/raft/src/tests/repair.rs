@@ -4,8 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use fleet_proto::internal::RaftVoteRequest;
-use fleet_proto::stored::RaftVote;
+use fleet_proto::internal::{RaftVote, RaftVoteRequest};
 use openraft::async_runtime::watch::WatchReceiver as _;
 
 use super::harness::{Home, Journal, Node, Trio, until};

@@ -1,11 +1,10 @@
 //! The messages between nodes against the library's requests and answers.
 
 use fleet_proto::internal::{
-    RaftAppendRequest, RaftAppendResponse, RaftMatched, RaftTransferAccepted,
+    RaftAppendRequest, RaftAppendResponse, RaftLogId, RaftMatched, RaftTransferAccepted,
     RaftTransferNotFlushed, RaftTransferRequest, RaftTransferResponse, RaftTransferVoteChanged,
-    RaftVoteRequest, RaftVoteResponse, raft_append_response, raft_transfer_response,
+    RaftVote, RaftVoteRequest, RaftVoteResponse, raft_append_response, raft_transfer_response,
 };
-use fleet_proto::stored::{RaftLogId, RaftVote};
 use openraft::raft::{
     AppendEntriesRequest, StreamAppendError, StreamAppendResult, TransferLeaderError,
     TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,

@@ -21,8 +21,10 @@ pub enum FirstStart {
     Join,
     /// Go on, as the only voter, with a log that begins with a state. Meant for one generation: a
     /// recovery that was cut short leaves the marker of a log that never came to be.
+    #[serde(rename = "anew")]
     Anew {
         /// Of the identity it belongs to.
+        #[serde(rename = "generation")]
         generation: u64,
     },
 }

@@ -24,7 +24,7 @@ pub struct Identity {
     /// As registered with the cluster: "control", "worker", "ingress".
     pub roles: Vec<String>,
     /// How often the cluster's log began anew before this node's did; see docs/backup.md.
-    #[serde(default)]
+    #[serde(default, rename = "generation")]
     pub generation: u64,
 }
 

@@ -8,9 +8,9 @@ use std::collections::BTreeMap;
 
 use openraft::async_runtime::watch::WatchReceiver;
 
+use super::applier::Raft;
 use super::handle::Handle;
 use super::transport::Pool;
-use super::types::Raft;
 
 impl Handle {
     /// The current addresses of this node and of all members.

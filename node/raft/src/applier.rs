@@ -1,8 +1,7 @@
-//! Between the consensus library and the [`StateMachine`]: applies, snapshots, restores.
+//! Adapts the [`StateMachine`] to openraft: applies entries, and builds and installs snapshots.
 //!
-//! The state machine is touched by one task only, so it needs no lock here. What is published (the
-//! applied index) is published after the state machine returned: whoever sees the index sees the
-//! state.
+//! Only one task uses the state machine, so it needs no lock. The applied index is published after
+//! the state machine returns, so a reader that sees an index also sees its state.
 
 use std::any::Any;
 use std::io::{self, Result};
@@ -21,9 +20,10 @@ use super::machine::{Committed, SnapshotView, StateMachine};
 use super::snapshot::{SnapshotDir, SnapshotFile};
 use super::types::{Entry, LogId, Payload, Proposal, SnapshotMeta, StoredMembership, TypeConfig};
 
+pub(crate) type Raft = openraft::Raft<TypeConfig, Applier>;
 pub(super) type RaftSnapshot = openraft::type_config::alias::SnapshotOf<TypeConfig, SnapshotFile>;
 
-/// The state machine as the consensus library sees it.
+/// The state machine as openraft sees it.
 pub(crate) struct Applier {
     machine: Box<dyn StateMachine>,
     snapshots: SnapshotDir,
@@ -60,7 +60,7 @@ impl Applier {
         }
     }
 
-    /// Applies one batch and answers whoever waits for it.
+    /// Applies one batch and responds to the waiting callers.
     fn apply_batch(&mut self, batch: &mut Vec<EntryResponder<TypeConfig>>) -> Result<()> {
         if batch.is_empty() {
             return Ok(());
@@ -96,13 +96,13 @@ impl Applier {
             return Ok(Vec::new());
         }
         let machine = &mut self.machine;
-        // A panic would end the task that applies and leave the rest of the node waiting for it; as
-        // an error it stops consensus, and the process is told.
+        // A panic would end this task and leave the rest of the node waiting. An error stops Raft
+        // and is reported to the process.
         let answers = std::panic::catch_unwind(AssertUnwindSafe(|| machine.apply(&proposals)))
-            .map_err(|panic| broken(format!("panicked: {}", message(&*panic))))?
+            .map_err(|panic| machine_error(format!("panicked: {}", panic_message(&*panic))))?
             .map_err(io::Error::other)?;
         if answers.len() != proposals.len() {
-            return Err(broken(format!(
+            return Err(machine_error(format!(
                 "{} answers to {} entries",
                 answers.len(),
                 proposals.len()
@@ -147,7 +147,7 @@ impl RaftStateMachine<TypeConfig> for Applier {
     }
 
     async fn get_snapshot_builder(&mut self) -> Builder {
-        // Taken here, between two applies: the view and the meta are of the same moment.
+        // No entry is being applied here, so the view and the metadata are consistent.
         Builder {
             meta: self.meta(),
             view: self.machine.view().into(),
@@ -160,13 +160,13 @@ impl RaftStateMachine<TypeConfig> for Applier {
         meta: &SnapshotMeta,
         snapshot: SnapshotFile,
     ) -> Result<()> {
-        // The file was verified when it arrived, or when the directory was opened. Parse first:
-        // a file the state machine cannot read must not become the one the next start depends on.
+        // The file was verified when it arrived or when the directory was opened. Restore it before
+        // adopting it: the next start must not depend on a file that the state machine cannot read.
         let machine = &mut self.machine;
         let mut body = snapshot.body()?;
         machine
             .restore(&mut body)
-            .map_err(|error| broken(format!("cannot restore: {error}")))?;
+            .map_err(|error| machine_error(format!("cannot restore: {error}")))?;
         io::copy(&mut body, &mut io::sink())?;
         self.snapshots.adopt(meta, &snapshot)?;
         self.last_applied = meta.last_log_id;
@@ -183,7 +183,7 @@ impl RaftStateMachine<TypeConfig> for Applier {
     }
 }
 
-/// Writes one snapshot, while applying goes on.
+/// Writes one snapshot while entries continue to be applied.
 pub(crate) struct Builder {
     meta: SnapshotMeta,
     view: Arc<dyn SnapshotView>,
@@ -203,9 +203,9 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
     }
 }
 
-/// Writes a snapshot. One that cannot be written, as on a full disk, must not stop consensus: then the
-/// library is given the one before. It sees that this is no newer, purges nothing, and asks again after
-/// as many entries as between any two snapshots.
+/// Writes a snapshot. A failure, such as a full disk, must not stop Raft, so this then returns the
+/// previous snapshot. openraft sees that it is not newer, purges nothing, and retries after the
+/// usual number of entries.
 fn write_or_keep(
     snapshots: &SnapshotDir,
     meta: SnapshotMeta,
@@ -234,12 +234,12 @@ pub(super) fn committed(entry: &Entry) -> Option<Committed<'_>> {
     })
 }
 
-fn message(panic: &(dyn Any + Send)) -> &str {
+fn panic_message(panic: &(dyn Any + Send)) -> &str {
     let text = panic.downcast_ref::<String>().map(String::as_str);
     text.or_else(|| panic.downcast_ref::<&str>().copied())
         .unwrap_or("no message")
 }
 
-fn broken(what: String) -> io::Error {
+fn machine_error(what: String) -> io::Error {
     io::Error::other(format!("the state machine {what}"))
 }

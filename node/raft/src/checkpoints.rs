@@ -1,7 +1,8 @@
 //! Recent states, kept so that replicas can be compared at the same index.
 //!
-//! Replicas of a quiet cluster meet at the latest index. Under load they apply different batches, so
-//! each of them also ends a batch at every multiple of [`INTERVAL`] and keeps that state.
+//! In an idle cluster, all replicas are at the latest index. Under load they apply different
+//! batches, so each replica also ends a batch at every multiple of [`INTERVAL`] and keeps that
+//! state.
 
 use std::collections::VecDeque;
 use std::io;

@@ -1,7 +1,7 @@
-//! Our protobuf against the library's types: the only place that knows both.
+//! Converts between the protobuf messages and the types of openraft.
 //!
-//! Everything decoded here is required to be complete. A vote that cannot be read is an error and
-//! never "no vote": a node that forgets its vote can vote twice in one term.
+//! Decoding requires complete messages. An unreadable vote is an error and never "no vote", because
+//! a node that forgets its vote can vote twice in one term.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,28 +16,21 @@ use super::types::{
     Entry, LeaderId, LogId, Membership, Payload, Proposal, SnapshotMeta, StoredMembership, Vote,
 };
 
-/// First byte of every value in the database. A store with another one was written by another
-/// version.
+/// The first byte of every value in the database: the version of its format.
 const VERSION: u8 = 1;
 
-/// Bytes are not what they should be.
+/// A stored value or a message cannot be decoded.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum DecodeError {
-    /// Not even a version byte.
     #[error("empty value")]
     Empty,
-    /// A version this program does not know.
     #[error("value of version {0}, only {VERSION} is known")]
     Version(u8),
-    /// Not the protobuf message it should be.
     #[error("malformed message: {0}")]
     Malformed(String),
-    /// A field that must be there is not.
     #[error("{message} without {field}")]
     Missing {
-        /// The message.
         message: &'static str,
-        /// The field.
         field: &'static str,
     },
     /// A membership whose voters are not among its nodes, or with an empty set of voters.
@@ -87,7 +80,7 @@ pub(super) fn vote_from_proto(vote: &proto::RaftVote) -> Vote {
     Vote::from_leader_id(LeaderId::new(vote.term, vote.node_id), vote.committed)
 }
 
-/// A vote that a message must carry.
+/// Decodes a vote that the message must contain.
 pub(super) fn vote_required(
     vote: Option<&proto::RaftVote>,
     message: &'static str,
@@ -251,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn entries_survive_the_way_to_disk_and_back() {
+    fn entries_round_trip() {
         let nodes = BTreeMap::from([(1, BasicNode::new("a:1")), (2, BasicNode::new("b:2"))]);
         let joint = vec![BTreeSet::from([1]), BTreeSet::from([1, 2])];
         let contents = [
@@ -277,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn votes_keep_the_leader_and_whether_it_won() {
+    fn votes_round_trip() {
         for committed in [false, true] {
             let vote = Vote::from_leader_id(LeaderId::new(4, 3), committed);
             let value = to_value(&vote_to_proto(&vote));
@@ -287,7 +280,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_understood_is_an_error_and_never_a_default() {
+    fn invalid_values_are_errors_and_not_defaults() {
         let decode = |bytes: &'static [u8]| from_value::<proto::RaftVote>(bytes.into());
         assert_eq!(decode(b""), Err(DecodeError::Empty));
         assert_eq!(decode(b"\x02"), Err(DecodeError::Version(2)));

@@ -1,4 +1,4 @@
-//! Our options as the consensus library's configuration.
+//! Builds the openraft configuration from [`Options`].
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -15,19 +15,19 @@ use tonic::Status;
 
 use super::checkpoints::{self, Checkpoint};
 use super::snapshot::SnapshotFile;
-use super::transport::{Lane, receive_snapshot};
+use super::transport::{Purpose, receive_snapshot};
 use super::{Fault, Handle};
 
 /// The pause between comparisons starts short, because a state is most likely to diverge when it is
 /// loaded from disk, and doubles.
 const FIRST_PAUSE: Duration = Duration::from_secs(1);
 const LONGEST_PAUSE: Duration = Duration::from_secs(30);
-/// For another node to hash its state.
+/// The time for another node to hash its state.
 const HASH_TIMEOUT: Duration = Duration::from_secs(10);
-/// For another node to write a snapshot, and for this one to apply the log up to it.
+/// The time for another node to write a snapshot, and for this one to apply the log up to it.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Only logged.
+/// These errors are only logged.
 type Failure = Box<dyn std::error::Error + Send + Sync>;
 
 #[derive(Debug, PartialEq, Eq)]
@@ -78,8 +78,9 @@ async fn compare(handle: &Handle, checkpoint: Arc<Checkpoint>) -> Verdict {
         return Verdict::Confirmed;
     }
     let others = voters.iter().filter(|(id, _)| **id != own_id);
-    let asked = others
-        .map(|(id, address)| async move { Some((*id, ask(handle, *id, address, index).await?)) });
+    let asked = others.map(|(id, address)| async move {
+        Some((*id, request_hash(handle, *id, address, index).await?))
+    });
     let mut hashes: BTreeMap<_, _> = join_all(asked).await.into_iter().flatten().collect();
     if hashes.is_empty() {
         return Verdict::Unknown;
@@ -90,10 +91,10 @@ async fn compare(handle: &Handle, checkpoint: Arc<Checkpoint>) -> Verdict {
     if voters.contains_key(&own_id) {
         hashes.insert(own_id, own.clone());
     }
-    judge(&own, &hashes, voters.len())
+    verdict(&own, &hashes, voters.len())
 }
 
-fn judge<H: Eq>(own: &H, hashes: &BTreeMap<u64, H>, voters: usize) -> Verdict {
+fn verdict<H: Eq>(own: &H, hashes: &BTreeMap<u64, H>, voters: usize) -> Verdict {
     for hash in hashes.values() {
         let equal: Vec<u64> = hashes
             .keys()
@@ -112,9 +113,9 @@ fn judge<H: Eq>(own: &H, hashes: &BTreeMap<u64, H>, voters: usize) -> Verdict {
     other.map_or(Verdict::Unknown, |(id, _)| Verdict::Disputed(*id))
 }
 
-async fn ask(handle: &Handle, node: u64, address: &str, index: u64) -> Option<Bytes> {
+async fn request_hash(handle: &Handle, node: u64, address: &str, index: u64) -> Option<Bytes> {
     let core = handle.core();
-    let mut client = core.pool.client(node, address, Lane::Control).ok()?;
+    let mut client = core.pool.client(node, address, Purpose::Control).ok()?;
     let request = RaftStateHashRequest {
         index,
         state_format: core.state_format,
@@ -133,8 +134,8 @@ async fn replace(handle: &Handle, index: u64, majority: &[u64]) {
     handle.set_fault(Some(Fault::Diverged { index }));
     let mut pause = FIRST_PAUSE;
     for &node in majority.iter().cycle() {
-        let leads = handle.leadership().borrow().is_self;
-        if leads && let Err(error) = handle.transfer_leader(node).await {
+        let is_leader = handle.leadership().borrow().is_self;
+        if is_leader && let Err(error) = handle.transfer_leader(node).await {
             tracing::warn!(node, %error, "cannot transfer leadership");
         }
         if let Err(error) = keep_own_state(handle, index).await {
@@ -165,7 +166,7 @@ async fn fetch(handle: &Handle, node: u64) -> Result<(), Failure> {
         .voters
         .remove(&node)
         .ok_or("it is no longer a voter")?;
-    let mut client = core.pool.client(node, &address, Lane::Snapshot)?;
+    let mut client = core.pool.client(node, &address, Purpose::Snapshot)?;
     let index = *core.applied.borrow();
     let call = client.fetch_snapshot(
         core.credentials
@@ -247,7 +248,7 @@ mod tests {
         ] {
             let by_node = (1..).zip(hashes.chars()).collect();
             assert_eq!(
-                judge(&'a', &by_node, voters),
+                verdict(&'a', &by_node, voters),
                 expected,
                 "{hashes} of {voters}"
             );

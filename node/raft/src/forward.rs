@@ -1,12 +1,11 @@
 //! Proposals and linearizable reads from any node.
 //!
-//! Only the leader can do either, so a node that does not lead asks the one that does. What is hard
-//! is not to lie about the outcome: a proposal that was certainly not appended is tried again until
-//! a short limit and then refused as unavailable; one that may have been appended is never tried
-//! again here and never called refused.
+//! Only the leader can serve them, so other nodes forward them. The reported outcome must be
+//! accurate. A proposal that was certainly not appended is retried for a short time and then
+//! refused as unavailable. A proposal that may have been appended is never retried here and never
+//! reported as refused.
 
 mod batch;
-mod queue;
 
 use std::time::Duration;
 
@@ -18,30 +17,28 @@ use fleet_proto::internal::{
 use openraft::errors::{LinearizableReadError, RaftError};
 use openraft::raft::ReadPolicy;
 use tokio::time::{Instant, timeout_at};
-use tonic::Status;
 
-use batch::Attempt;
 pub(super) use batch::answer_proposals;
-pub(super) use queue::Queue;
 
 use super::error::{ProposeError, ReadError};
-use super::handle::{Applied, Handle};
-use super::membership::Peer;
+use super::handle::Handle;
+use super::leadership::Peer;
 use super::options::MAX_PROPOSAL_BYTES;
-use super::transport::Lane;
+use super::proposal_queue::{Applied, Attempt};
+use super::transport::{Purpose, describe};
 
-/// Pause before asking again, unless the leadership changes first.
+/// The pause before a retry, unless the leadership changes first.
 const RETRY: Duration = Duration::from_millis(25);
 
 impl Handle {
-    /// Proposes bytes, from any node; answers when they are committed and applied at the leader.
+    /// Proposes a payload from any node. Returns when the leader has committed and applied it.
     ///
-    /// The leader stamps its wall clock. Without a leader that has a quorum this gives up after
-    /// [`super::Timers::unavailable_after`], however long `timeout` is.
+    /// The leader adds its wall-clock time. Without a leader that has a quorum, this fails after
+    /// [`super::Timers::unavailable_after`], even if `timeout` is longer.
     ///
     /// # Errors
-    /// [`ProposeError::Unavailable`]: certainly not applied. [`ProposeError::Unknown`]: perhaps.
-    /// [`ProposeError::TooLarge`]: over [`MAX_PROPOSAL_BYTES`].
+    /// [`ProposeError::Unavailable`] if it was certainly not applied, [`ProposeError::Unknown`] if
+    /// it may have been, and [`ProposeError::TooLarge`] above [`MAX_PROPOSAL_BYTES`].
     pub async fn propose(
         &self,
         payload: Bytes,
@@ -71,8 +68,8 @@ impl Handle {
         }
     }
 
-    /// Makes sure that a read of the local state, after this returns, sees everything that was
-    /// acknowledged before it was called, by any node. Returns the index applied here.
+    /// Waits until the local state includes everything that any node acknowledged before this call.
+    /// Returns the applied index.
     ///
     /// # Errors
     /// [`ReadError::Unavailable`] after [`super::Timers::unavailable_after`].
@@ -95,25 +92,25 @@ impl Handle {
         }
     }
 
-    /// Makes sure with a quorum that this very node leads in `term` at some moment after the call,
-    /// and that everything committed before is applied here. Unlike [`read_barrier`](Self::read_barrier)
-    /// it asks no other node: who is relied on to lead must do so itself.
+    /// Confirms with a quorum that this node is the leader in `term` at some time after the call,
+    /// and waits until all earlier commits are applied. Unlike
+    /// [`read_barrier`](Self::read_barrier), it never forwards to another leader.
     ///
     /// # Errors
-    /// [`ReadError::Unavailable`] if it does not, or no quorum answers in time.
+    /// [`ReadError::Unavailable`] if this node is not the leader, or no quorum responds in time.
     pub async fn leads_still(&self, term: u64) -> Result<(), ReadError> {
         let give_up = Instant::now() + self.core().timers.unavailable_after;
         let unavailable = |reason| ReadError::Unavailable { reason };
         let index = self.read_index_here(give_up).await.map_err(unavailable)?;
         self.wait_applied(index, give_up - Instant::now()).await?;
-        let leads = {
+        let is_leader = {
             let now = self.core().leadership.borrow();
             now.is_self && now.term == term
         };
-        match leads {
+        match is_leader {
             true => Ok(()),
             false => Err(unavailable(format!(
-                "this node no longer leads in term {term}"
+                "this node is no longer the leader in term {term}"
             ))),
         }
     }
@@ -122,7 +119,7 @@ impl Handle {
         self.core().leadership.borrow().leader.clone()
     }
 
-    /// Waits a moment, or until the leadership changes. False: the time is up.
+    /// Waits for [`RETRY`], or until the leadership changes. Returns false after the deadline.
     async fn pause(&self, give_up: Instant) -> bool {
         let now = Instant::now();
         if now >= give_up {
@@ -130,25 +127,27 @@ impl Handle {
         }
         let mut leadership = self.leadership();
         leadership.mark_unchanged();
-        // Both outcomes mean: try again.
+        // Retry after a timeout as well as after a change.
         let _ = timeout_at(give_up.min(now + RETRY), leadership.changed()).await;
         true
     }
 
-    /// A follower keeps naming a leader that hangs, and a proposal sent there has an unknown
+    /// A follower keeps reporting a leader that hangs, and a proposal sent to it has an unknown
     /// outcome. So a leader that missed two heartbeats must first answer a read.
     async fn responsive_leader(&self, give_up: Instant) -> Result<(), String> {
         let core = self.core();
         let leader = self.leader().ok_or("no leader is known")?;
-        if leader.id == core.node_id || core.vigil.silence(leader.id) < 2 * core.timers.heartbeat {
+        if leader.id == core.node_id
+            || core.leader_contact.silence(leader.id) < 2 * core.timers.heartbeat
+        {
             return Ok(());
         }
         self.read_index_there(&leader, give_up).await.map(drop)
     }
 
-    /// Resolves when `leader` has not been the leader for as long as users are asked to wait: an
-    /// answer it may still give no longer matters.
-    async fn deposed(&self, leader: u64) {
+    /// Resolves [`super::Timers::unavailable_after`] after `leader` lost the leadership. Its
+    /// response is no longer awaited then.
+    async fn leader_replaced(&self, leader: u64) {
         let mut leadership = self.leadership();
         let gone =
             leadership.wait_for(|now| now.leader.as_ref().is_none_or(|peer| peer.id != leader));
@@ -159,13 +158,13 @@ impl Handle {
     }
 
     async fn read_index_here(&self, give_up: Instant) -> Result<u64, String> {
-        // ReadIndex: the leader hears a quorum before it answers. Never a lease: a paused process
-        // believes in leases that ended.
+        // Use ReadIndex, which asks a quorum. A lease is unsafe, because a paused process does not
+        // notice that its lease has expired.
         let confirmed = self.core().raft.get_read_linearizer(ReadPolicy::ReadIndex);
         match timeout_at(give_up, confirmed).await {
             Ok(Ok(read)) => Ok(read.read_log_id().index()),
             Ok(Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(_)))) => {
-                Err("this node does not lead".to_owned())
+                Err("this node is not the leader".to_owned())
             }
             Ok(Err(error)) => Err(error.to_string()),
             Err(_) => Err("no quorum answered the leader".to_owned()),
@@ -177,27 +176,29 @@ impl Handle {
         let core = self.core();
         let mut client = core
             .pool
-            .client(leader.id, &leader.address, Lane::Forward)?;
+            .client(leader.id, &leader.address, Purpose::Forward)?;
         let request = core.credentials.request(leader.id, RaftReadIndexRequest {});
         let response = tokio::select! {
             response = timeout_at(give_up, client.read_index(request)) => {
                 response.map_err(|_| format!("node {} did not answer in time", leader.id))?
             }
-            () = self.deposed(leader.id) => return Err("the leader changed".to_owned()),
+            () = self.leader_replaced(leader.id) => return Err("the leader changed".to_owned()),
         };
         match response
-            .map_err(|status| text(&status))?
+            .map_err(|status| describe(&status))?
             .into_inner()
             .outcome
         {
             Some(Outcome::Index(index)) => Ok(index),
             Some(Outcome::NoQuorum(none)) => Err(none.reason),
-            Some(Outcome::NotLeader(_)) | None => Err(format!("node {} does not lead", leader.id)),
+            Some(Outcome::NotLeader(_)) | None => {
+                Err(format!("node {} is not the leader", leader.id))
+            }
         }
     }
 }
 
-/// Answers what index a read at another node has to wait for.
+/// Returns the index that a read on another node must wait for.
 pub(super) async fn answer_read_index(handle: &Handle) -> RaftReadIndexResponse {
     use raft_read_index_response::Outcome;
     let give_up = Instant::now() + handle.core().timers.unavailable_after;
@@ -212,8 +213,4 @@ pub(super) async fn answer_read_index(handle: &Handle) -> RaftReadIndexResponse 
     RaftReadIndexResponse {
         outcome: Some(outcome),
     }
-}
-
-fn text(status: &Status) -> String {
-    format!("{:?}: {}", status.code(), status.message())
 }

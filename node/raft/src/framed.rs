@@ -1,4 +1,4 @@
-//! Files that prove their own integrity: snapshots and backups. All numbers are little-endian.
+//! The checksummed file format of snapshots and backups. All numbers are little-endian.
 //!
 //! ```text
 //! magic, 8 bytes | version u32 | header length u32 | header (protobuf) | CRC32C of all before
@@ -7,9 +7,9 @@
 //! trailer: 0 u32 | blocks u64 | raw bytes u64 | SHA-256 of all before | magic "FLEETEND"
 //! ```
 //!
-//! The checksums of header and blocks let a reader stop at the first bad byte while it streams; the
-//! counts and the hash in the trailer prove that nothing is missing, added or exchanged. What kind of
-//! file it is says its header's type ([`Header`]).
+//! The checksums of the header and the blocks let a streaming reader stop at the first damaged
+//! block. The counts and the hash in the trailer prove that nothing is missing, added or reordered.
+//! The type of the header ([`Header`]) determines the kind of file.
 
 use std::io::{self, Read, Write};
 
@@ -18,39 +18,30 @@ use sha2::{Digest, Sha256};
 
 /// The first section of a kind of file.
 pub trait Header: Message + Default {
-    /// What the kind is called in sentences: "snapshot".
+    /// The name of this kind of file in messages, such as "snapshot".
     const KIND: &'static str;
     /// First bytes of every file of this kind.
     const MAGIC: &'static [u8; 8];
-    /// The version written and the only one read.
+    /// The format version. No other version is read.
     const VERSION: u32;
 }
 
 /// A file cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The file system failed.
     #[error("the file cannot be read or written")]
     Io(#[from] io::Error),
-    /// It is of another kind altogether.
+    /// The file has another magic number.
     #[error("this is not a {0} file")]
     Kind(&'static str),
-    /// It is torn or damaged.
+    /// The file is truncated or damaged.
     #[error("the {kind} is damaged: {what}")]
-    Damaged {
-        /// What the file should be.
-        kind: &'static str,
-        /// The first thing that is wrong.
-        what: String,
-    },
+    Damaged { kind: &'static str, what: String },
     /// It was written by another version.
     #[error("the {kind} is of format {found}, only {known} is known")]
     Version {
-        /// What the file is.
         kind: &'static str,
-        /// The version in it.
         found: u32,
-        /// The one this program reads.
         known: u32,
     },
 }
@@ -65,11 +56,11 @@ impl From<Error> for io::Error {
 }
 
 const END: &[u8; 8] = b"FLEETEND";
-/// Raw bytes per block: large enough to compress, small enough to hold one in memory.
+/// Uncompressed bytes per block: large enough to compress well, small enough to keep in memory.
 pub const BLOCK: usize = 256 * 1024;
-/// zstd level: the state compresses several times at the cheapest level already.
+/// The fastest zstd level already compresses the state several times.
 const LEVEL: i32 = 1;
-/// A header holds the members; a longer one is damage, not a header.
+/// A header contains only the members, so a greater length indicates damage.
 const MAX_HEADER: u32 = 1 << 20;
 
 /// Writes a file.
@@ -82,9 +73,6 @@ pub struct Writer<W: Write> {
 
 impl<W: Write> Writer<W> {
     /// Starts a file with its header.
-    ///
-    /// # Errors
-    /// Those of `out`.
     pub fn new<H: Header>(out: W, header: &H) -> io::Result<Self> {
         let header = header.encode_to_vec();
         let mut head = Vec::with_capacity(header.len() + 20);
@@ -107,10 +95,7 @@ impl<W: Write> Writer<W> {
         })
     }
 
-    /// Writes the trailer and returns what was written to, flushed.
-    ///
-    /// # Errors
-    /// Those of the file.
+    /// Writes the trailer, then flushes and returns the inner writer.
     pub fn finish(mut self) -> io::Result<W> {
         self.end_block()?;
         self.out.write_all(&0u32.to_le_bytes())?;
@@ -151,13 +136,13 @@ impl<W: Write> Write for Writer<W> {
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        // A block ends when it is full; a short one would only cost compression.
+        // Blocks are only written when full, because short blocks compress worse.
         Ok(())
     }
 }
 
-/// Reads a file from its first byte; the body comes out of [`Read`]. Reading it to the
-/// end verifies the trailer.
+/// Reads a file from its start. [`Read`] returns the body, and reading to the end verifies the
+/// trailer.
 pub struct Reader<R: Read, H: Header> {
     input: Hashing<R>,
     header: H,
@@ -172,7 +157,7 @@ impl<R: Read, H: Header> Reader<R, H> {
     /// Reads and checks the header.
     ///
     /// # Errors
-    /// If this is not the head of an intact file of this kind and of the known version.
+    /// If the header is damaged, or has another kind or version.
     pub fn new(input: R) -> Result<Self, Error> {
         let mut input = Hashing {
             inner: input,
@@ -180,8 +165,8 @@ impl<R: Read, H: Header> Reader<R, H> {
         };
         let mut head = vec![0; 16];
         match input.fill(&mut head[..8], "header") {
-            // Too short to say what it is: not this, for all anybody knows.
-            Err(Fault::Damaged(_)) => return Err(Error::Kind(H::KIND)),
+            // The file is too short to have a magic number.
+            Err(ReadFailure::Damaged(_)) => return Err(Error::Kind(H::KIND)),
             read => read.map_err(damaged::<H>)?,
         }
         if &head[..8] != H::MAGIC {
@@ -220,16 +205,13 @@ impl<R: Read, H: Header> Reader<R, H> {
         })
     }
 
-    /// Reads to the end and throws the body away: checks everything.
-    ///
-    /// # Errors
-    /// At the first byte that is wrong.
+    /// Verifies the whole file and discards the body.
     pub fn verify(mut self) -> Result<H, Error> {
         while self.next_block()? {}
         Ok(self.header)
     }
 
-    /// Moves on to the next block. False at the end of an intact file.
+    /// Reads the next block. Returns false at the end of an intact file.
     fn next_block(&mut self) -> Result<bool, Error> {
         if self.ended {
             return Ok(false);
@@ -244,7 +226,7 @@ impl<R: Read, H: Header> Reader<R, H> {
         let mut sizes = [0; 8];
         self.input.fill(&mut sizes, "block").map_err(damaged::<H>)?;
         let (raw, sum) = (u32_at(&sizes, 0) as usize, u32_at(&sizes, 4));
-        // zstd adds a little to what it cannot compress.
+        // zstd slightly enlarges incompressible data.
         if raw == 0 || raw > BLOCK || stored > 2 * BLOCK {
             return Err(damaged::<H>(format!(
                 "block {} has an impossible size",
@@ -260,7 +242,7 @@ impl<R: Read, H: Header> Reader<R, H> {
             .map_err(|error| damaged::<H>(format!("block {}: {error}", self.blocks)))?;
         if self.block.len() != raw {
             return Err(damaged::<H>(format!(
-                "block {} is shorter than it says",
+                "block {} is shorter than its declared size",
                 self.blocks
             )));
         }
@@ -314,7 +296,7 @@ impl<R: Read, H: Header> Read for Reader<R, H> {
     }
 }
 
-/// Hashes everything that passes.
+/// Hashes all bytes that are read or written.
 struct Hashing<T> {
     inner: T,
     hash: Sha256,
@@ -328,12 +310,14 @@ impl<W: Write> Hashing<W> {
 }
 
 impl<R: Read> Hashing<R> {
-    fn fill(&mut self, bytes: &mut [u8], part: &str) -> Result<(), Fault> {
+    fn fill(&mut self, bytes: &mut [u8], part: &str) -> Result<(), ReadFailure> {
         self.inner
             .read_exact(bytes)
             .map_err(|error| match error.kind() {
-                io::ErrorKind::UnexpectedEof => Fault::from(format!("it ends within its {part}")),
-                _ => Fault::Io(error),
+                io::ErrorKind::UnexpectedEof => {
+                    ReadFailure::from(format!("it ends within its {part}"))
+                }
+                _ => ReadFailure::Io(error),
             })?;
         self.hash.update(&*bytes);
         Ok(())
@@ -352,22 +336,22 @@ fn u64_at(bytes: &[u8], at: usize) -> u64 {
     u64::from_le_bytes(word)
 }
 
-/// What went wrong, before it is known of which kind of file.
-enum Fault {
+/// An error that does not yet name the kind of file.
+enum ReadFailure {
     Io(io::Error),
     Damaged(String),
 }
 
-impl<T: Into<String>> From<T> for Fault {
+impl<T: Into<String>> From<T> for ReadFailure {
     fn from(what: T) -> Self {
         Self::Damaged(what.into())
     }
 }
 
-fn damaged<H: Header>(fault: impl Into<Fault>) -> Error {
+fn damaged<H: Header>(fault: impl Into<ReadFailure>) -> Error {
     match fault.into() {
-        Fault::Io(error) => Error::Io(error),
-        Fault::Damaged(what) => Error::Damaged {
+        ReadFailure::Io(error) => Error::Io(error),
+        ReadFailure::Damaged(what) => Error::Damaged {
             kind: H::KIND,
             what,
         },
@@ -399,7 +383,7 @@ mod tests {
         writer.finish().unwrap()
     }
 
-    /// Bytes that do not compress, so that blocks are as long on disk as in memory.
+    /// Incompressible bytes, so that blocks have the same length on disk as in memory.
     fn noise(length: usize) -> Vec<u8> {
         let mut state = 1u64;
         let step = |_| {
@@ -412,7 +396,7 @@ mod tests {
     }
 
     #[test]
-    fn bodies_of_every_shape_come_back() {
+    fn bodies_of_all_sizes_round_trip() {
         for length in [0, 1, BLOCK - 1, BLOCK, BLOCK + 1, 3 * BLOCK + 7] {
             let body = noise(length);
             let file = file(&body);
@@ -425,7 +409,7 @@ mod tests {
     }
 
     #[test]
-    fn a_torn_file_is_refused_wherever_it_was_torn() {
+    fn a_truncated_file_is_refused_at_any_length() {
         let file = file(&noise(BLOCK + 100));
         let cuts = (0..80)
             .chain((80..file.len()).step_by(4099))
@@ -440,7 +424,7 @@ mod tests {
     }
 
     #[test]
-    fn a_flipped_bit_is_noticed_wherever_it_is() {
+    fn a_flipped_bit_is_detected_at_any_position() {
         let file = file(&noise(2000));
         for at in 0..file.len() {
             let mut bad = file.clone();

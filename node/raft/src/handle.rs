@@ -1,32 +1,21 @@
-//! What the rest of the node holds.
+//! The handle through which the rest of the node uses Raft.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use bytes::Bytes;
 use fleet_proto::internal::RaftRepair;
-use fleet_proto::internal::raft_server::RaftServer;
 use tokio::sync::watch;
 
+use super::applier::Raft;
 use super::checkpoints::Checkpoints;
 use super::error::{FailedReason, ReadError};
 use super::fault::Fault;
+use super::leadership::{LeaderContact, Leadership};
 use super::log_store::{Counters, LogMeter};
-use super::membership::Leadership;
-use super::options::{Clock, Expelled, Timers};
+use super::options::{Clock, RemovalReason, Timers};
 use super::snapshot::SnapshotDir;
-use super::transport::{Credentials, MAX_MESSAGE_BYTES, Pool, Service};
-use super::types::Raft;
-
-/// A proposal that was committed and applied.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Applied {
-    /// Its index in the log.
-    pub index: u64,
-    /// What the leader's state machine answered.
-    pub answer: Bytes,
-}
+use super::transport::{Credentials, Pool};
 
 /// Proposes, reads, and changes members. Clones share one node.
 #[derive(Clone)]
@@ -39,10 +28,10 @@ pub(super) struct Core {
     pub(super) advertise: String,
     pub(super) timers: Timers,
     pub(super) clock: Clock,
-    pub(super) expelled: Expelled,
+    pub(super) expelled: RemovalReason,
     pub(super) credentials: Credentials,
     pub(super) pool: Pool,
-    pub(super) proposals: super::forward::Queue,
+    pub(super) proposals: super::proposal_queue::Queue,
     pub(super) snapshots: SnapshotDir,
     pub(super) snapshot_bytes_per_second: u64,
     pub(super) checkpoints: Checkpoints,
@@ -55,8 +44,8 @@ pub(super) struct Core {
     pub(super) leadership: watch::Receiver<Leadership>,
     pub(super) failed: watch::Receiver<Option<FailedReason>>,
     pub(super) closing: Arc<AtomicBool>,
-    /// Held while a leader that may have died is looked after.
-    pub(super) vigil: super::vigil::Watch,
+    /// Tracks the connection from the leader, to detect that its process has died.
+    pub(super) leader_contact: LeaderContact,
 }
 
 impl Handle {
@@ -68,17 +57,8 @@ impl Handle {
         &self.0
     }
 
-    /// This node's id.
     pub fn node_id(&self) -> u64 {
         self.0.node_id
-    }
-
-    /// The gRPC service to mount in the node's server, which should ping silent connections
-    /// (HTTP/2 keepalive) and have `tcp_nodelay` set.
-    pub fn service(&self) -> RaftServer<Service> {
-        RaftServer::new(Service::new(self.clone()))
-            .max_decoding_message_size(MAX_MESSAGE_BYTES)
-            .max_encoding_message_size(MAX_MESSAGE_BYTES)
     }
 
     /// Sets the protocol version of outgoing calls. Nodes that do not support it refuse them.
@@ -86,22 +66,22 @@ impl Handle {
         self.0.credentials.set_version(version);
     }
 
-    /// Who leads, now and from now on.
+    /// Returns a watch of the current leader.
     pub fn leadership(&self) -> watch::Receiver<Leadership> {
         self.0.leadership.clone()
     }
 
-    /// Index of the last entry applied here, now and from now on. It counts all entries, also those
-    /// the state machine never sees. Whoever sees an index here sees the state it belongs to.
+    /// Returns a watch of the last applied index. It counts all entries, including those that the
+    /// state machine never sees. When an index is visible here, its state is visible too.
     pub fn applied(&self) -> watch::Receiver<u64> {
         self.0.applied.clone()
     }
 
-    /// Waits until the entry at `index` is applied here: after a proposal that another node led,
-    /// before reading its effect from the local state.
+    /// Waits until this node has applied the entry at `index`. Call it before reading the effect of
+    /// a forwarded proposal from the local state.
     ///
     /// # Errors
-    /// [`ReadError::Unavailable`] if it takes longer than `timeout`.
+    /// [`ReadError::Unavailable`] after `timeout`.
     pub async fn wait_applied(&self, index: u64, timeout: Duration) -> Result<u64, ReadError> {
         let mut applied = self.applied();
         let reached = tokio::time::timeout(timeout, applied.wait_for(|now| *now >= index)).await;
@@ -117,7 +97,8 @@ impl Handle {
         }
     }
 
-    /// Resolves when consensus has stopped for good and not by `shutdown`: the process has to exit.
+    /// Resolves when Raft has stopped permanently, other than by `shutdown`. The process must then
+    /// exit.
     pub async fn failed(&self) -> FailedReason {
         let mut failed = self.0.failed.clone();
         match failed
@@ -126,24 +107,24 @@ impl Handle {
             .map(|reason| reason.clone())
         {
             Ok(Some(reason)) => reason,
-            // Shut down on purpose: this never resolves.
+            // After `shutdown`, this never resolves.
             Ok(None) | Err(_) => std::future::pending().await,
         }
     }
 
-    /// Whether this process is about to stop on purpose.
+    /// Whether `shutdown` has been called.
     pub(super) fn is_closing(&self) -> bool {
         self.0.closing.load(Ordering::SeqCst)
     }
 
-    /// Numbers of the log since the start of the process.
+    /// Returns the log counters since the start of the process.
     pub fn counters(&self) -> Counters {
         self.0.meter.counters()
     }
 
-    /// Asks for a snapshot now; it is written in the background.
+    /// Requests a snapshot, which is written in the background.
     pub async fn trigger_snapshot(&self) {
-        // Fails only if consensus has stopped, which `failed` tells.
+        // Fails only if Raft has stopped, which `failed` reports.
         let _ = self.0.raft.trigger().snapshot().await;
     }
 
@@ -151,6 +132,40 @@ impl Handle {
     pub fn snapshot_index(&self) -> Option<u64> {
         let (meta, _) = self.0.snapshots.current()?;
         meta.last_log_id.map(|id| id.index)
+    }
+
+    /// Returns a watch of this replica's fault.
+    pub fn fault(&self) -> watch::Receiver<Option<Fault>> {
+        self.core().fault.subscribe()
+    }
+
+    /// Whether the state in memory is known to be wrong, and must not be served.
+    pub fn has_diverged(&self) -> bool {
+        matches!(
+            *self.core().fault.borrow(),
+            Some(Fault::Diverged { .. } | Fault::Replaced { .. })
+        )
+    }
+
+    /// Must be checked before an election is triggered, because disabling elections in openraft
+    /// stops only its timer.
+    pub(super) fn may_lead(&self) -> bool {
+        matches!(
+            *self.core().fault.borrow(),
+            None | Some(Fault::Disputed { .. })
+        )
+    }
+
+    pub(super) fn set_fault(&self, fault: Option<Fault>) {
+        let core = self.core();
+        if *core.fault.borrow() != fault {
+            match &fault {
+                Some(fault) => tracing::error!("{fault}"),
+                None => tracing::info!("this replica is consistent again"),
+            }
+            core.fault.send_replace(fault);
+        }
+        core.raft.runtime_config().elect(self.may_lead());
     }
 
     pub(super) async fn stop(&self) {

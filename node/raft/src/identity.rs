@@ -1,10 +1,9 @@
-//! Whose disk is this? A node id lives on exactly one disk, for ever.
+//! Binds a store to one node id, permanently.
 //!
-//! When a store is made, the cluster and node id are written into it, durably, before anything
-//! else. From then on the node starts only on that store: an empty directory or
-//! another node's store is refused with exit code 3. Starting empty under an old id would
-//! let the node vote twice in one term, or elect a leader from a membership of the past; the way
-//! back is to join as a new node.
+//! The cluster id and the node id are written durably to a new store before anything else. From
+//! then on the node starts only on that store, and refuses an empty directory or another node's
+//! store with exit code 3. A node that starts empty with an old id could vote twice in one term, or
+//! elect a leader from an outdated membership. It must join as a new node instead.
 
 use std::io;
 use std::path::Path;
@@ -12,13 +11,10 @@ use std::path::Path;
 use fleet_proto::internal::RaftIdentity;
 
 use super::codec;
-use super::log_store::{Found, LogIo, MetaKey, Op};
+use super::log_store::{LogIo, MetaKey, Op, Summary};
 use super::{OpenError, Options};
 
-/// Reads the identity of a store; none if it was never completed.
-///
-/// # Errors
-/// If it cannot be read or decoded.
+/// Reads the identity of a store. Returns `None` if its creation was not completed.
 pub(super) fn read(io: &dyn LogIo) -> io::Result<Option<RaftIdentity>> {
     match io.meta(MetaKey::Identity)? {
         None => Ok(None),
@@ -26,10 +22,7 @@ pub(super) fn read(io: &dyn LogIo) -> io::Result<Option<RaftIdentity>> {
     }
 }
 
-/// Writes the identity of a new store, durably.
-///
-/// # Errors
-/// Those of the disk.
+/// Writes the identity of a new store durably.
 pub fn write(io: &dyn LogIo, cluster_id: &str, node_id: u64) -> io::Result<()> {
     let identity = RaftIdentity {
         cluster_id: cluster_id.to_owned(),
@@ -42,7 +35,7 @@ pub fn write(io: &dyn LogIo, cluster_id: &str, node_id: u64) -> io::Result<()> {
     io.sync()
 }
 
-/// Refuses a store that is not this node's.
+/// Refuses a store that belongs to another node.
 pub(super) fn check(found: Option<RaftIdentity>, options: &Options) -> Result<(), OpenError> {
     let Some(found) = found else {
         return Err(wiped(options));
@@ -59,8 +52,8 @@ pub(super) fn check(found: Option<RaftIdentity>, options: &Options) -> Result<()
     })
 }
 
-/// Refuses a store that lost what was once durable.
-pub(super) fn check_tail(found: &Found, dir: &Path) -> Result<(), OpenError> {
+/// Refuses a store that has lost durable data.
+pub(super) fn check_tail(found: &Summary, dir: &Path) -> Result<(), OpenError> {
     if !found.lost_data() {
         return Ok(());
     }

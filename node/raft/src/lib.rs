@@ -1,32 +1,27 @@
-//! Consensus: one log, agreed on by the control nodes, moving opaque bytes.
+//! The Raft log of the control nodes. Its payloads are opaque bytes.
 //!
-//! The rest of fleet sees a [`StateMachine`] that it provides, and a [`Handle`] with which it
-//! proposes, reads and changes the members. This is the only room that names the consensus
-//! library; docs/consensus.md tells why it was chosen and how to move to another version.
+//! The rest of fleet provides a [`StateMachine`] and uses a [`Handle`] to propose, read and change
+//! the membership. This is the only crate that uses openraft. See docs/architecture.md.
 //!
 //! Invariants:
 //!
-//! 1. Nothing is acknowledged before it is durable on a quorum: an append answers after the fsync
+//! 1. Nothing is acknowledged before it is durable on a quorum: an append completes after the fsync
 //!    that covers it ([`log_store`]).
-//! 2. Vote and log share one write-ahead log, one flusher and one order, so a durable vote implies
-//!    that everything written before it is durable.
-//! 3. After one failed fsync nothing is ever written or acknowledged again; the process aborts.
+//! 2. The vote and the log share one write-ahead log, one flusher and one order, so a durable vote
+//!    implies that everything written before it is durable.
+//! 3. After a failed fsync nothing is written or acknowledged again, and the process aborts.
 //! 4. The log is purged only below a durable, verified snapshot ([`snapshot`]).
-//! 5. A node id lives on one disk only. A disk that was wiped or exchanged is refused at start
-//!    ([`identity`]). A damaged store is rebuilt ([`salvage`]), and the node does not help to elect
-//!    a leader that lacks what was lost ([`repair`]).
-//! 6. Every call names the cluster and the node it is meant for; others are refused
-//!    ([`transport`]).
+//! 5. A node id belongs to one disk. A wiped or replaced disk is refused at start ([`identity`]). A
+//!    damaged store is rebuilt ([`salvage`]), and the node does not vote for a leader that lacks
+//!    the lost entries ([`repair`]).
+//! 6. Every call names its cluster and its recipient, and other nodes refuse it ([`transport`]).
+//! 7. A log that starts from an existing state has its own store and cluster id, so it never mixes
+//!    with the log that the state came from ([`recovery`]).
 //!
-//! 7. A log may begin with a state instead of nothing, in a store of its own and under another name
-//!    of the cluster, so that it never meets the log it came from ([`anew`]).
-//!
-//! Absent on purpose: lease reads, reuse of node ids, restoring a leader without an election, any
-//! knowledge of what the bytes mean, and the gRPC port (the node mounts [`Handle::service`] into
-//! its one server).
+//! Not provided, on purpose: lease reads, reuse of node ids, restoring a leader without an
+//! election, and a gRPC port (the node adds [`Handle::service`] to its own server).
 
 mod addresses;
-mod anew;
 mod applier;
 mod checkpoints;
 mod codec;
@@ -38,30 +33,37 @@ mod forward;
 pub mod framed;
 mod handle;
 mod identity;
+mod leader_watch;
+mod leadership;
 mod log_store;
 mod machine;
 mod membership;
+mod monitor;
 mod open;
 mod options;
+mod proposal_queue;
+mod recovery;
 mod repair;
 mod salvage;
 mod snapshot;
 mod status;
+mod storage;
 mod transport;
 mod types;
-mod vigil;
 
 #[cfg(test)]
 mod tests;
 
-pub use anew::{Damage, Position, Remains, begin_with, read_remains};
 pub use error::{FailedReason, MembershipError, OpenError, ProposeError, ReadError};
 pub use fault::Fault;
-pub use handle::{Applied, Handle};
+pub use handle::Handle;
 pub use identity::write as write_identity;
-pub use log_store::{Counters, LogIo, Mark, MemoryDisk, MetaKey, Op, Rocks, Visit};
+pub use leadership::{Leadership, Peer};
+pub use log_store::{Counters, EntryVisitor, LogIo, Mark, MemoryDisk, MetaKey, Op, Rocks};
 pub use machine::{ApplyError, Committed, RestoreError, SnapshotView, StateMachine};
-pub use membership::{Leadership, Members, Peer};
+pub use membership::Members;
 pub use open::Consensus;
-pub use options::{Clock, Connect, Expelled, Fatal, MAX_PROPOSAL_BYTES, Options, Timers};
+pub use options::{Clock, Connect, FatalHook, MAX_PROPOSAL_BYTES, Options, RemovalReason, Timers};
+pub use proposal_queue::Applied;
+pub use recovery::{Damage, Position, StoredState, begin_with, read_remains};
 pub use transport::{FROM, PROTOCOL_VERSIONS, Service};

@@ -1,8 +1,8 @@
-//! The raft log and the vote, on a [`LogIo`].
+//! Stores the Raft log and the vote on a [`LogIo`].
 //!
-//! Appending writes to the page cache, makes the entries readable and returns; the flusher calls
-//! back when they are durable. The vote waits for its fsync in the same queue. Cutting and purging
-//! need no fsync of their own: they lie in the same write-ahead log before whatever follows.
+//! An append writes to the page cache, makes the entries readable and returns. The flusher calls
+//! back when they are durable. A vote waits for its fsync in the same queue. Truncating and purging
+//! need no fsync of their own, because they precede all later writes in the same write-ahead log.
 
 mod flusher;
 mod io;
@@ -25,37 +25,37 @@ use openraft::vote::RaftLeaderId;
 use tokio::sync::{mpsc, oneshot};
 
 pub use flusher::Counters;
-pub use io::{LogIo, Mark, MetaKey, Op, Visit};
+pub use io::{EntryVisitor, LogIo, Mark, MetaKey, Op};
 pub use memory::MemoryDisk;
 pub(crate) use reader::LogReader;
 pub use rocks::Rocks;
 
 use super::codec;
-use super::options::Fatal;
+use super::options::FatalHook;
 use super::types::{Entry, LogId, TypeConfig, Vote};
 use flusher::{Flusher, Health, Request};
 use recent::Recent;
 
-/// The log store the consensus library writes to.
+/// The log storage for openraft.
 pub(crate) struct LogStore {
     shared: Arc<Shared>,
     flusher: Flusher,
-    fatal: Fatal,
+    fatal: FatalHook,
     closed: Option<mpsc::Receiver<Infallible>>,
 }
 
-/// What readers, which outlive no store by long, share with it.
+/// The state that the store shares with its readers.
 struct Shared {
     log: Mutex<Log>,
     health: Arc<Health>,
     io: OpenIo,
 }
 
-/// The disk, in use. Once every clone is gone the disk is closed, and [`Closed`] resolves.
+/// The open disk. When the last clone is dropped, the disk is closed and [`Closed`] resolves.
 #[derive(Clone)]
 struct OpenIo {
     io: Arc<dyn LogIo>,
-    // Never sent on; dropped after `io`, in the order of the fields.
+    // Nothing is sent on it. It is declared after `io`, so it is dropped after it.
     _open: mpsc::Sender<Infallible>,
 }
 
@@ -67,11 +67,10 @@ impl Deref for OpenIo {
     }
 }
 
-/// Resolves when the store and all its readers are gone, and with them the disk's lock.
+/// Resolves when the store and all its readers are dropped, which releases the lock of the disk.
 pub(crate) struct Closed(Option<mpsc::Receiver<Infallible>>);
 
 impl Closed {
-    /// Waits for it.
     pub(crate) async fn wait(&mut self) {
         if let Some(open) = &mut self.0 {
             // Nothing is ever sent: this returns when the last sender is gone.
@@ -80,38 +79,37 @@ impl Closed {
     }
 }
 
-/// The log as it reads now, durable or not.
+/// The current state of the log, including writes that are not durable yet.
 #[derive(Default)]
 struct Log {
     vote: Option<Vote>,
     purged: Option<LogId>,
-    // Of the last entry; none if every entry was purged or none was ever written.
+    // The id of the last entry. `None` if the log is empty or completely purged.
     last: Option<LogId>,
     first_index: u64,
     recent: Recent,
 }
 
-/// What a store held when it was opened.
+/// A summary of a store at the time when it was opened.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Found {
+pub(crate) struct Summary {
     /// Index of the last entry, or of the last purged one.
     pub(crate) last_index: u64,
     /// Index of the last purged entry.
     pub(crate) purged_index: Option<u64>,
     /// Term of the vote.
     pub(crate) term: u64,
-    /// What had been durable.
     pub(crate) mark: Mark,
 }
 
-impl Found {
-    /// Whether something that was once durable is gone.
+impl Summary {
+    /// Whether the store has lost durable entries or a durable vote.
     pub(crate) fn lost_data(&self) -> bool {
         self.last_index < self.mark.index || self.term < self.mark.term
     }
 }
 
-/// Numbers of a log, for as long as anyone asks.
+/// Reads the counters of a log. It may outlive the store.
 #[derive(Clone)]
 pub(super) struct LogMeter(Arc<Health>);
 
@@ -122,20 +120,20 @@ impl LogMeter {
 }
 
 impl LogStore {
-    /// Reads what `io` holds and starts the flusher.
+    /// Loads the log from `io` and starts the flusher.
     ///
     /// # Errors
-    /// If anything cannot be read. A vote that cannot be decoded is an error, never "no vote".
-    pub(crate) fn open(io: Arc<dyn LogIo>, fatal: Fatal) -> Result<(Self, Found)> {
+    /// If anything is unreadable. A vote that cannot be decoded is an error, never "no vote".
+    pub(crate) fn open(io: Arc<dyn LogIo>, fatal: FatalHook) -> Result<(Self, Summary)> {
         let log = load(io.as_ref())?;
         let mut mark = io.read_mark()?;
-        let found = found(&log, mark);
-        if !found.lost_data() {
-            // The mark may lag, or be missing. What is in the log now is acknowledged without another
-            // write, so it is marked first.
+        let summary = summary_of(&log, mark);
+        if !summary.lost_data() {
+            // The mark may lag or be missing. The existing entries can be acknowledged without
+            // another write, so the mark must cover them first.
             let current = Mark {
-                index: found.last_index,
-                term: found.term,
+                index: summary.last_index,
+                term: summary.term,
             };
             if current != mark {
                 io.write_mark(current)?;
@@ -158,11 +156,11 @@ impl LogStore {
                 fatal,
                 closed: Some(closed),
             },
-            found,
+            summary,
         ))
     }
 
-    /// What tells when this store is closed; only the first call gets it.
+    /// Returns the signal that this store is closed. Only the first call gets a working one.
     pub(super) fn closed(&mut self) -> Closed {
         Closed(self.closed.take())
     }
@@ -271,7 +269,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             return Ok(());
         }
         let last_index = keep_until.unwrap_or(0);
-        self.wait(|done| Request::Lower { last_index, done })
+        self.wait(|done| Request::LowerMark { last_index, done })
             .await?;
         let from = from.max(self.shared.lock().first_index);
         self.write(vec![Op::TruncateEntries(from..end)])?;
@@ -381,7 +379,7 @@ fn load(io: &dyn LogIo) -> Result<Log> {
         first_index = index;
         Ok(std::ops::ControlFlow::Break(()))
     })?;
-    // Entries at or below the purge point can only be left over from a store that is damaged.
+    // Only a damaged store ends at or below its purge point.
     if let (Some(last), Some(purged)) = (last, purged)
         && last.index <= purged.index
     {
@@ -402,9 +400,9 @@ fn load(io: &dyn LogIo) -> Result<Log> {
     })
 }
 
-/// What a store holds. Nothing is started on it.
-pub(super) fn survey(io: &dyn LogIo) -> Result<Found> {
-    Ok(found(&load(io)?, io.read_mark()?))
+/// Returns the summary of a store without starting a flusher.
+pub(super) fn summarize(io: &dyn LogIo) -> Result<Summary> {
+    Ok(summary_of(&load(io)?, io.read_mark()?))
 }
 
 /// The last entry of a store, or the last purged one.
@@ -412,8 +410,8 @@ pub(super) fn last_id(io: &dyn LogIo) -> Result<Option<LogId>> {
     Ok(load(io)?.last_id())
 }
 
-fn found(log: &Log, mark: Mark) -> Found {
-    Found {
+fn summary_of(log: &Log, mark: Mark) -> Summary {
+    Summary {
         last_index: log.last_id().map_or(0, |id| id.index),
         purged_index: log.purged.map(|id| id.index),
         term: log.vote.as_ref().map_or(0, |vote| vote.leader_id().term()),

@@ -1,11 +1,11 @@
-//! What the consensus room asks of the state it replicates.
+//! The interface of the replicated state machine.
 
 use bytes::Bytes;
 
-/// A committed proposal on its way into the state machine.
+/// A committed proposal, as it is passed to the state machine.
 #[derive(Debug, Clone, Copy)]
 pub struct Committed<'a> {
-    /// Position in the log. Strictly increasing, with gaps: the log also holds entries of its own.
+    /// The log index. It strictly increases, with gaps for the entries that Raft writes itself.
     pub index: u64,
     /// Term of the leader that wrote it.
     pub term: u64,
@@ -16,37 +16,34 @@ pub struct Committed<'a> {
     pub payload: &'a [u8],
 }
 
-/// The replicated state. It lives in memory; its durability is the log's and the snapshot's.
+/// The replicated state. It is kept in memory, and the log and the snapshots make it durable.
 pub trait StateMachine: Send + Sync + 'static {
-    /// Applies `entries` in order and answers each of them, in the same order.
+    /// Applies `entries` in order and returns one response for each, in the same order.
     ///
-    /// Must be deterministic (no clock, no randomness, no iteration over a hash map) and total: a
-    /// panic, or a wrong number of answers, stops this node for good. Readers may see the new state
-    /// as soon as this returns.
+    /// Must be deterministic (no clock, no randomness, no iteration over a hash map). A panic or a
+    /// wrong number of responses stops this node permanently. Readers may see the new state as soon
+    /// as this returns.
     ///
     /// # Errors
     /// If this version cannot apply an entry. The node stops, because skipping it would diverge.
     fn apply(&mut self, entries: &[Committed<'_>]) -> Result<Vec<Bytes>, ApplyError>;
 
-    /// The state as it is now, cheap to take (called between applies) and written out later, while
-    /// applying goes on.
+    /// Returns a view of the current state. It is called between applies and must be cheap. The
+    /// view is written later, while entries continue to be applied.
     fn view(&self) -> Box<dyn SnapshotView>;
 
-    /// Replaces the whole state by the one a [`SnapshotView`] wrote into `body`.
+    /// Replaces the whole state with the one that a [`SnapshotView`] wrote to `body`.
     ///
     /// # Errors
-    /// [`RestoreError`] if `body` cannot be read or understood; the state must then be untouched,
-    /// so parse everything before swapping.
+    /// If `body` cannot be read or decoded. The state must then be unchanged, so decode everything
+    /// before replacing it.
     fn restore(&mut self, body: &mut dyn std::io::Read) -> Result<(), RestoreError>;
 }
 
-/// A frozen state that can write itself out.
+/// An immutable state that can be serialised.
 pub trait SnapshotView: Send + Sync {
-    /// Writes everything `restore` needs. The bytes are framed, checksummed and compressed by the
-    /// consensus module. Equal states must write equal bytes: replicas compare their hashes.
-    ///
-    /// # Errors
-    /// Those of `out`.
+    /// Writes everything that `restore` needs. This crate frames, checksums and compresses the
+    /// bytes. Equal states must write equal bytes, because replicas compare their hashes.
     fn write(&self, out: &mut dyn std::io::Write) -> std::io::Result<()>;
 }
 
@@ -56,19 +53,16 @@ pub trait SnapshotView: Send + Sync {
     "cannot decode log entry {index}: {reason}; install the version of fleet that the other control nodes run"
 )]
 pub struct ApplyError {
-    /// Index of the entry.
     pub index: u64,
-    /// The decoder's error.
     pub reason: String,
 }
 
-/// A snapshot's body could not become a state.
+/// The state cannot be restored from a snapshot.
 #[derive(Debug, thiserror::Error)]
 pub enum RestoreError {
-    /// The file under the body failed.
-    #[error("failed reading the snapshot")]
+    #[error("cannot read the snapshot")]
     Read(#[from] std::io::Error),
-    /// The bytes were intact but are not a state this version understands.
-    #[error("cannot understand the snapshot: {0}")]
+    /// The file is intact, but this version cannot decode the state.
+    #[error("cannot decode the snapshot: {0}")]
     Invalid(String),
 }

@@ -1,9 +1,9 @@
-//! Who takes part, who leads, and how that changes.
+//! Reads and changes the membership, and transfers the leadership.
 //!
-//! Changes are made by the leader only and one at a time. A new node is added as a learner, catches
-//! up, and is then made a voter; the two steps are separate calls because the time between them is
-//! unbounded. A change that was interrupted half-way leaves a joint configuration behind
-//! ([`Members::joint`]): whoever reconciles issues [`Handle::set_voters`] again.
+//! Only the leader makes changes, one at a time. A new node is added as a learner, catches up, and
+//! then becomes a voter. These are separate calls, because catching up can take any time. An
+//! interrupted change leaves a joint configuration ([`Members::joint`]), and the caller must then
+//! call [`Handle::set_voters`] again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
@@ -23,51 +23,30 @@ use super::error::MembershipError;
 use super::handle::Handle;
 use super::types::TypeConfig;
 
-/// Entries a learner may miss and still be made a voter: what replication sends in a second or so.
+/// The number of entries that a learner may lag and still become a voter: about a second of
+/// replication.
 const MAX_LAG: u64 = 1_000;
 
-/// Pause before a change is tried again that found another one under way.
+/// The pause before retrying a change while another one is in progress.
 const RETRY: Duration = Duration::from_millis(50);
 
-type Changed =
+type ChangeResult =
     Result<ClientWriteResponse<TypeConfig>, RaftError<TypeConfig, ClientWriteError<TypeConfig>>>;
-
-/// A control node and where it is reached.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Peer {
-    /// Its id.
-    pub id: u64,
-    /// host:port of its gRPC server.
-    pub address: String,
-}
-
-/// Who leads, as far as this node knows.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Leadership {
-    /// The term this node is in.
-    pub term: u64,
-    /// The leader of that term, once known.
-    pub leader: Option<Peer>,
-    /// Whether it is this node. A new leader has yet to commit an entry of its own term; confirm
-    /// with `read_barrier` before acting on the state.
-    pub is_self: bool,
-}
 
 /// The members, as this node sees them; the newest change may not be committed yet.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Members {
-    /// Who votes, with addresses. Of both configurations, if the change is half done.
+    /// The voters and their addresses. In a joint configuration, those of both sets.
     pub voters: BTreeMap<u64, String>,
-    /// Who receives the log without a vote.
+    /// The non-voting members and their addresses.
     pub learners: BTreeMap<u64, String>,
-    /// How far each member's log is known to match, by index. Only the leader knows; empty elsewhere.
+    /// The index up to which each member's log is known to match. Empty except on the leader.
     pub matched: BTreeMap<u64, u64>,
-    /// When each other member last answered this leader, by how long that is ago. Only of those that
-    /// ever did, and empty where this node does not lead.
+    /// The time since each other member last responded, if it ever did. Empty except on the leader.
     pub answered: BTreeMap<u64, Duration>,
     /// Index of the last entry of this node's log.
     pub last_index: u64,
-    /// A change is half done.
+    /// Whether the membership is a joint configuration.
     pub joint: bool,
 }
 
@@ -94,7 +73,7 @@ impl Members {
 }
 
 impl Handle {
-    /// Who takes part.
+    /// Returns the current members.
     pub fn members(&self) -> Members {
         // Cloned at once: a borrowed watch blocks the consensus task.
         let metrics = self.core().raft.metrics().borrow_watched().clone();
@@ -124,10 +103,11 @@ impl Handle {
         }
     }
 
-    /// Founds a cluster with this node as its only voter.
+    /// Creates a cluster with this node as its only voter.
     ///
     /// # Errors
-    /// [`MembershipError::AlreadyBootstrapped`] unless the log is empty and no vote was ever cast.
+    /// [`MembershipError::AlreadyBootstrapped`] unless the log is empty and the node has never
+    /// voted.
     pub async fn bootstrap(&self) -> Result<(), MembershipError> {
         let core = self.core();
         let node = BasicNode::new(&core.advertise);
@@ -146,11 +126,8 @@ impl Handle {
         })
     }
 
-    /// Adds a node that receives the log and does not vote. Returns when that is committed; the node
-    /// itself may be unreachable. Adding a member again is no change.
-    ///
-    /// # Errors
-    /// See [`MembershipError`].
+    /// Adds a non-voting member. Returns when the change is committed, even if that node is
+    /// unreachable. Adding an existing member has no effect.
     pub async fn add_learner(&self, id: u64, address: &str) -> Result<(), MembershipError> {
         match self.members().address(id) {
             Some(known) if known == address => return self.require_leader(),
@@ -167,10 +144,8 @@ impl Handle {
             .await
     }
 
-    /// Writes [`Handle::addresses`] to the membership, if they differ and no change is half done.
-    ///
-    /// # Errors
-    /// See [`MembershipError`].
+    /// Writes [`Handle::addresses`] to the membership, if they differ and the configuration is not
+    /// joint.
     pub async fn commit_addresses(&self) -> Result<(), MembershipError> {
         let members = self.members();
         let moved: BTreeMap<_, _> = self
@@ -187,11 +162,8 @@ impl Handle {
             .await
     }
 
-    /// Makes exactly these members voters; voters left out become learners. All of them must be
-    /// members, and new voters must have caught up.
-    ///
-    /// # Errors
-    /// See [`MembershipError`].
+    /// Sets the voters. Other voters become learners. All ids must be members, and new voters must
+    /// have caught up.
     pub async fn set_voters(&self, voters: BTreeSet<u64>) -> Result<(), MembershipError> {
         self.require_leader()?;
         let members = self.members();
@@ -206,11 +178,8 @@ impl Handle {
             .await
     }
 
-    /// Removes a member, voter or learner. A leader that removes itself hands leadership over once
-    /// that is committed. The removed node must be shut down by other means.
-    ///
-    /// # Errors
-    /// See [`MembershipError`]. The last voter cannot be removed.
+    /// Removes a voter or learner. The last voter cannot be removed. A leader that removes itself
+    /// transfers the leadership after the commit. This does not shut down the removed node.
     pub async fn remove(&self, id: u64) -> Result<(), MembershipError> {
         self.require_leader()?;
         let members = self.members();
@@ -226,10 +195,11 @@ impl Handle {
             .await
     }
 
-    /// Hands leadership to a voter that has caught up, and returns when this node sees it lead.
+    /// Transfers the leadership to a voter that has caught up. Returns when this node sees the new
+    /// leader.
     ///
     /// # Errors
-    /// [`MembershipError::Unknown`] if it does not lead in time: it may be unreachable or behind.
+    /// [`MembershipError::Unknown`] after a timeout. The voter may be unreachable or behind.
     pub async fn transfer_leader(&self, to: u64) -> Result<(), MembershipError> {
         self.require_leader()?;
         if to == self.core().node_id {
@@ -239,7 +209,8 @@ impl Handle {
         if !members.voters.contains_key(&to) {
             return Err(MembershipError::UnknownNode { id: to });
         }
-        // From here on the leader takes no proposals: a successor that lags would make that long.
+        // The leader accepts no proposals during a transfer, and a lagging successor would prolong
+        // it.
         members.require_caught_up(to)?;
         self.core()
             .raft
@@ -248,13 +219,13 @@ impl Handle {
             .await
             .map_err(|fatal| stopped(&fatal))?;
         let mut leadership = self.leadership();
-        let leads =
+        let transferred =
             leadership.wait_for(|now| now.leader.as_ref().is_some_and(|peer| peer.id == to));
-        match tokio::time::timeout(self.core().timers.change, leads).await {
+        match tokio::time::timeout(self.core().timers.change, transferred).await {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(_)) => Err(MembershipError::Stopped("shut down".to_owned())),
             Err(_) => Err(MembershipError::Unknown {
-                reason: format!("node {to} does not lead yet"),
+                reason: format!("node {to} is not the leader yet"),
             }),
         }
     }
@@ -269,14 +240,14 @@ impl Handle {
         })
     }
 
-    /// Makes a change. One that is under way, or a new leader that is not settled yet,
-    /// is waited for as long as users are asked to wait.
+    /// Makes a change. Retries for `Timers::unavailable_after` while another change is in progress
+    /// or a new leader is not confirmed yet.
     async fn change<F>(&self, change: impl Fn() -> F) -> Result<(), MembershipError>
     where
-        F: Future<Output = Changed>,
+        F: Future<Output = ChangeResult>,
     {
         let timers = &self.core().timers;
-        let patience = Instant::now() + timers.unavailable_after;
+        let deadline = Instant::now() + timers.unavailable_after;
         loop {
             let result = tokio::time::timeout(timers.change, Box::pin(change())).await;
             let error = match result {
@@ -288,7 +259,7 @@ impl Handle {
                     MembershipError::Unknown { reason }
                 }
             };
-            if error != MembershipError::InProgress || Instant::now() >= patience {
+            if error != MembershipError::InProgress || Instant::now() >= deadline {
                 return Err(error);
             }
             tokio::time::sleep(RETRY).await;
@@ -298,7 +269,7 @@ impl Handle {
     fn refused(&self, error: ClientWriteError<TypeConfig>) -> MembershipError {
         let unknown = |reason: String| MembershipError::Unknown { reason };
         match error {
-            // A leader refuses until it has heard a quorum: that is a moment after it was elected.
+            // A new leader refuses changes until a quorum has responded to it.
             ClientWriteError::ForwardToLeader(_) if self.leadership().borrow().is_self => {
                 MembershipError::InProgress
             }

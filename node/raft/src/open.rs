@@ -1,6 +1,5 @@
 //! Starting and stopping a consensus node.
 
-use std::io;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
@@ -9,19 +8,18 @@ use fleet_proto::internal::RaftRepair;
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::watch;
 
-use super::applier::Applier;
+use super::applier::{Applier, Raft};
 use super::config::raft_config;
 use super::handle::{Core, Handle};
-use super::log_store::{Closed, Found, LogIo, LogStore, Rocks};
-use super::snapshot::{SnapshotDir, SnapshotError};
+use super::log_store::{Closed, LogIo, LogStore, Rocks, Summary};
 use super::status::watch_status;
+use super::storage::{failed, open_snapshots};
 use super::transport::{Credentials, NetworkFactory, Pool, Voters};
-use super::types::Raft;
 use super::{OpenError, Options, StateMachine};
-use super::{fault, identity, repair, salvage};
+use super::{identity, monitor, repair, salvage};
 
-/// How long closing the log may take before the directory is left to the process's end.
-const CLOSE: Duration = Duration::from_secs(10);
+/// How long `shutdown` waits for the log to close.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A consensus node and the threads it runs on.
 pub struct Consensus {
@@ -30,13 +28,13 @@ pub struct Consensus {
     threads: Threads,
 }
 
-/// The runtime of a node; none: the caller's.
+/// The runtime of a node. `None` if it uses the caller's runtime.
 struct Threads(Option<Runtime>);
 
 impl Threads {
     fn stop(&mut self) {
         if let Some(runtime) = self.0.take() {
-            // A runtime must not be waited for where other tasks run.
+            // Blocking on a runtime's shutdown is not allowed inside another runtime.
             runtime.shutdown_background();
         }
     }
@@ -49,35 +47,31 @@ impl Drop for Threads {
 }
 
 impl Consensus {
-    /// Starts for the first time, under an id that was never used before: makes an empty store, or
-    /// goes on with what a first start that was cut short has made of it. The node is then either
-    /// bootstrapped ([`Handle::bootstrap`], first node) or added by the leader.
+    /// Starts a node with a new id. Creates an empty store, or continues an interrupted first
+    /// start. The node must then be bootstrapped ([`Handle::bootstrap`]) or added by the leader.
     ///
     /// # Errors
-    /// [`OpenError::Foreign`] if the directory holds the store of another node.
+    /// [`OpenError::Foreign`] if the directory contains the store of another node.
     pub async fn create(options: Options, machine: impl StateMachine) -> Result<Self, OpenError> {
         let create = |options: &Options| {
             Rocks::open(&options.dir, true).map_err(|error| failed(options, error))
         };
         let io = rocks(&options, create).await?;
-        found(&options, io.as_ref())?;
+        ensure_identity(&options, io.as_ref())?;
         Self::start(options, io, machine).await
     }
 
-    /// Starts on the store of this node, and repairs it if it is damaged.
+    /// Starts a node on its existing store, and repairs the store if it is damaged.
     ///
     /// # Errors
-    /// If there is none, it is another's, or it cannot be repaired: see
-    /// [`OpenError`] and [`OpenError::exit_code`].
+    /// If the store is missing, belongs to another node, or cannot be repaired. See
+    /// [`OpenError::exit_code`].
     pub async fn open(options: Options, machine: impl StateMachine) -> Result<Self, OpenError> {
         let io = rocks(&options, salvage::open).await?;
         Self::start(options, io, machine).await
     }
 
-    /// Starts on a given disk that already carries an identity (simulation).
-    ///
-    /// # Errors
-    /// As [`Consensus::open`].
+    /// Starts a node on a disk that already has an identity. Tests pass an in-memory disk.
     pub async fn start(
         options: Options,
         io: Arc<dyn LogIo>,
@@ -100,13 +94,12 @@ impl Consensus {
         })
     }
 
-    /// What the rest of the node uses.
     pub fn handle(&self) -> Handle {
         self.handle.clone()
     }
 
-    /// Drops every task where it stands, as a killed process would, and returns when the directory
-    /// may be opened again.
+    /// Drops all tasks immediately, like a killed process. Returns when the directory can be opened
+    /// again.
     #[cfg(test)]
     pub(super) async fn kill(self) {
         let Self {
@@ -115,18 +108,18 @@ impl Consensus {
             mut threads,
         } = self;
         threads.stop();
-        // Requests that were queued on a connection, and with them readers of the log, live as long
-        // as whoever could still send on it.
+        // Requests that are queued on a connection hold log readers. They live as long as the
+        // handle, which can still send on the connection.
         drop(handle);
         closed.wait().await;
     }
 
-    /// Stops, and returns when the log is closed. Nothing acknowledged depends on it, and killing the
-    /// process is as safe; but a process that *returns* from `main` while the database is closing in
-    /// the background is aborted by it, so wait for this first.
+    /// Stops the node and waits until the log is closed. Killing the process is equally safe for
+    /// the data. But RocksDB aborts a process that returns from `main` while the database is still
+    /// closing, so call this first.
     pub async fn shutdown(mut self) {
         self.handle.stop().await;
-        if tokio::time::timeout(CLOSE, self.closed.wait())
+        if tokio::time::timeout(CLOSE_TIMEOUT, self.closed.wait())
             .await
             .is_err()
         {
@@ -137,13 +130,13 @@ impl Consensus {
 }
 
 /// Writes the identity of a store that has none yet.
-fn found(options: &Options, io: &dyn LogIo) -> Result<(), OpenError> {
-    let founded = match identity::read(io) {
+fn ensure_identity(options: &Options, io: &dyn LogIo) -> Result<(), OpenError> {
+    let written = match identity::read(io) {
         Ok(None) => identity::write(io, &options.cluster_id, options.node_id),
         Ok(Some(_)) => Ok(()),
         Err(error) => Err(error),
     };
-    founded.map_err(|error| failed(options, error))
+    written.map_err(|error| failed(options, error))
 }
 
 async fn build(
@@ -152,32 +145,32 @@ async fn build(
     machine: impl StateMachine,
 ) -> Result<(Handle, Closed), OpenError> {
     let repair = repair::unfinished(io.as_ref()).map_err(|error| failed(&options, error))?;
-    let (mut store, found) =
+    let (mut store, summary) =
         LogStore::open(io, options.on_fatal.clone()).map_err(|error| failed(&options, error))?;
     let mut closed = store.closed();
-    match assemble(options, store, found, repair, machine).await {
+    match assemble(options, store, summary, repair, machine).await {
         Ok(handle) => Ok((handle, closed)),
         Err(error) => {
-            // Whoever is refused may try again at once: the flusher must have let go of the disk.
+            // The caller may retry at once, so wait until the flusher has released the disk.
             closed.wait().await;
             Err(error)
         }
     }
 }
 
-/// Checks what the store and the snapshots hold, and starts the library on them.
+/// Checks the store and the snapshots, and starts openraft on them.
 async fn assemble(
     options: Options,
     store: LogStore,
-    found: Found,
+    summary: Summary,
     repair: Option<RaftRepair>,
     machine: impl StateMachine,
 ) -> Result<Handle, OpenError> {
     let config = raft_config(&options)?;
     let credentials =
         Credentials::new(&options.cluster_id, options.node_id).map_err(OpenError::Options)?;
-    identity::check_tail(&found, &options.dir)?;
-    let snapshots = open_snapshots(&options, found.purged_index)?;
+    identity::check_tail(&summary, &options.dir)?;
+    let snapshots = open_snapshots(&options, summary.purged_index)?;
     let pool = Pool::new(&options);
     let voters = Voters::default();
     let network = NetworkFactory {
@@ -207,7 +200,7 @@ async fn assemble(
         expelled: options.expelled,
         credentials,
         pool,
-        proposals: super::forward::Queue::default(),
+        proposals: super::proposal_queue::Queue::default(),
         snapshots,
         snapshot_bytes_per_second: options.snapshot_bytes_per_second,
         checkpoints,
@@ -219,37 +212,10 @@ async fn assemble(
         leadership: status.leadership,
         failed: status.failed,
         closing,
-        vigil: super::vigil::Watch::default(),
+        leader_contact: super::leadership::LeaderContact::default(),
     });
-    fault::monitor(&handle);
+    monitor::start(&handle);
     Ok(handle)
-}
-
-/// Opens the snapshots. The log must continue where the newest one ends, or before.
-pub(super) fn open_snapshots(
-    options: &Options,
-    purged: Option<u64>,
-) -> Result<SnapshotDir, OpenError> {
-    let snapshots = SnapshotDir::open(&options.snapshot_dir, &options.cluster_id, purged)
-        .map_err(|error| snapshot_failed(options, purged, error))?;
-    let Some(purged) = purged else {
-        return Ok(snapshots);
-    };
-    let covered = snapshots
-        .current()
-        .and_then(|(meta, _)| meta.last_log_id)
-        .map(|id| id.index);
-    if covered.is_some_and(|covered| covered >= purged) {
-        return Ok(snapshots);
-    }
-    let what = covered.map_or("there is none".to_owned(), |index| {
-        format!("it ends at {index}")
-    });
-    Err(OpenError::NoSnapshot {
-        dir: options.snapshot_dir.clone(),
-        purged,
-        what,
-    })
 }
 
 async fn rocks(
@@ -262,8 +228,8 @@ async fn rocks(
     Ok(Arc::new(rocks))
 }
 
-/// Consensus gets threads of its own: planning, encoding and proxied calls on the same ones would
-/// delay heartbeats, and a delayed heartbeat is an election.
+/// Raft gets its own threads. On shared ones, planning, encoding and proxied calls could delay
+/// heartbeats and cause elections.
 fn threads(options: &Options) -> Result<Threads, OpenError> {
     if options.threads == 0 {
         return Ok(Threads(None));
@@ -275,35 +241,4 @@ fn threads(options: &Options) -> Result<Threads, OpenError> {
         .build()
         .map(|runtime| Threads(Some(runtime)))
         .map_err(|error| failed(options, error))
-}
-
-pub(super) fn failed(options: &Options, error: io::Error) -> OpenError {
-    let dir = options.dir.clone();
-    match error.kind() {
-        io::ErrorKind::InvalidData => OpenError::Corrupt {
-            dir,
-            what: error.to_string(),
-        },
-        _ => OpenError::Io { dir, source: error },
-    }
-}
-
-pub(super) fn snapshot_failed(
-    options: &Options,
-    purged: Option<u64>,
-    error: SnapshotError,
-) -> OpenError {
-    let dir = options.snapshot_dir.clone();
-    match (error, purged) {
-        (SnapshotError::Io(source), _) => OpenError::Io { dir, source },
-        (error, Some(purged)) => OpenError::NoSnapshot {
-            dir,
-            purged,
-            what: error.to_string(),
-        },
-        (error, None) => OpenError::Corrupt {
-            dir,
-            what: error.to_string(),
-        },
-    }
 }

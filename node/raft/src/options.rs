@@ -1,4 +1,4 @@
-//! What a consensus node is started with.
+//! The options of a Raft node.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -6,23 +6,23 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use tonic::transport::{Channel, Endpoint};
 
-/// Largest payload of one proposal, in bytes. The log moves commands, not artefacts; with 300
-/// entries in one append at most, a larger one would make single messages of the append stream
-/// outgrow any deadline (engineering notes on consensus, section 4).
+/// The maximum payload of one proposal, in bytes. The log carries commands, not artefacts. One
+/// append has up to 300 entries, so larger payloads would make single messages miss their
+/// deadlines.
 pub const MAX_PROPOSAL_BYTES: usize = 512 * 1024;
 
 /// A wall clock: milliseconds since 1970-01-01T00:00:00Z.
 pub type Clock = Arc<dyn Fn() -> u64 + Send + Sync>;
 
-/// Called once, with the reason, when the log could not be made durable. It must not return control
-/// to a process that goes on serving; the default aborts.
-pub type Fatal = Arc<dyn Fn(&str) + Send + Sync>;
+/// Called once, with the reason, when the log cannot be made durable. The process must not continue
+/// to serve afterwards. The default aborts.
+pub type FatalHook = Arc<dyn Fn(&str) + Send + Sync>;
 
-/// Says why a node is refused for good, if it is: it was removed, and its id is never used again.
-pub type Expelled = Arc<dyn Fn(u64) -> Option<String> + Send + Sync>;
+/// Returns the reason for refusing a node that was removed from the cluster, or `None` for other
+/// nodes.
+pub type RemovalReason = Arc<dyn Fn(u64) -> Option<String> + Send + Sync>;
 
-/// Opens a lazy channel to a node by its id, at an endpoint with the timers' deadlines. The default is
-/// plain TCP; TLS brings its own.
+/// Opens a lazy channel to a node, given its id and an endpoint with the configured timeouts.
 pub type Connect = Arc<dyn Fn(u64, &Endpoint) -> Channel + Send + Sync>;
 
 /// How to start a consensus node.
@@ -42,30 +42,29 @@ pub struct Options {
     pub timers: Timers,
     /// A snapshot is written after this many entries, and the log below it is purged.
     pub snapshot_every: u64,
-    /// Entries kept in the log below a snapshot, so that a follower that was away for a moment
-    /// catches up from the log.
+    /// The number of entries kept below a snapshot, so that a briefly absent follower catches up
+    /// from the log.
     pub keep_entries: u64,
     /// Cap on the bytes per second of one snapshot being sent, so that it does not starve the
     /// append streams on the same link.
     pub snapshot_bytes_per_second: u64,
     /// Version of the state machine. Only replicas with the same one compare their states.
     pub state_format: u32,
-    /// Threads of the runtime that consensus runs on, away from the work of the rest of the
-    /// process. 0: the caller's runtime (simulation).
+    /// The number of threads of Raft's own runtime. With 0, it uses the caller's runtime.
     pub threads: usize,
-    /// How other nodes are reached; none: plain TCP, for tests. Whoever serves the calls sees to it that
-    /// they come from the node that they name.
+    /// Connects to other nodes. `None` uses plain TCP, for tests. The server must verify that a
+    /// call comes from the node that it names.
     pub connect: Option<Connect>,
-    /// Stamps proposals at the leader.
+    /// The clock for the timestamps that the leader adds to proposals.
     pub clock: Clock,
-    /// Whose votes and entries are refused; none by default.
-    pub expelled: Expelled,
-    /// What to do after a failed fsync.
-    pub on_fatal: Fatal,
+    /// Calls from removed nodes are refused. By default, no node counts as removed.
+    pub expelled: RemovalReason,
+    /// Called after a failed fsync.
+    pub on_fatal: FatalHook,
 }
 
 impl Options {
-    /// Options with every default; see [`Timers::default`] for the timers.
+    /// Returns options with default values.
     pub fn new(
         dir: impl Into<PathBuf>,
         snapshot_dir: impl Into<PathBuf>,
@@ -93,27 +92,26 @@ impl Options {
     }
 }
 
-/// Timers. The defaults suit machines with two starved cores, where an fsync was seen to take
-/// 480 ms: fail-over takes 3-4 s. On dedicated cores 100 / 500-1000 ms halve that.
+/// The Raft timers. The defaults suit machines with two overloaded cores, where an fsync took up to
+/// 480 ms. Failover then takes 3-4 s. On dedicated cores, 100 ms and 500-1000 ms halve that.
 #[derive(Debug, Clone)]
 pub struct Timers {
-    /// Between two heartbeats of the leader.
+    /// The interval between heartbeats of the leader.
     pub heartbeat: Duration,
     /// Shortest election timeout.
     pub election_min: Duration,
-    /// Longest election timeout, and the length of the leader's lease: followers that heard a
-    /// leader within it refuse to vote, and a leader that heard no quorum within it refuses
-    /// proposals.
+    /// The longest election timeout, and the length of the leader's lease. A follower refuses to
+    /// vote within this time after a message from the leader. A leader refuses proposals if no
+    /// quorum has responded within this time.
     pub election_max: Duration,
-    /// After this long without a leader or a quorum, proposals and reads are refused. A little under
-    /// the two seconds promised to users, so that the answer still travels.
+    /// Proposals and reads are refused after this long without a leader or a quorum. It is slightly
+    /// below the documented two seconds, to leave time for the response.
     pub unavailable_after: Duration,
     /// Longest wait for a change of the members or of the leader.
     pub change: Duration,
     /// Longest time to connect to another node.
     pub connect: Duration,
-    /// Silence on a connection after which a ping is sent, and after which an unanswered ping
-    /// closes it.
+    /// The idle time after which a connection is pinged, and the timeout of that ping.
     pub keepalive: Duration,
 }
 
@@ -132,7 +130,7 @@ impl Default for Timers {
 }
 
 fn wall_clock() -> u64 {
-    // A clock before 1970 is a broken clock; the state machine clamps what runs backwards.
+    // A time before 1970 becomes 0. The state machine clamps times that go backwards.
     SystemTime::now()
         .duration_since(UNIX_EPOCH)
         .map_or(0, |since| since.as_millis() as u64)
@@ -141,7 +139,7 @@ fn wall_clock() -> u64 {
 fn abort(reason: &str) {
     tracing::error!(
         reason,
-        "aborting: what was not made durable must not be acknowledged"
+        "aborting, because the Raft log cannot be made durable"
     );
     std::process::abort();
 }

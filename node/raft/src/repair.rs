@@ -2,7 +2,7 @@
 //!
 //! Raft relies on a voter to refuse a candidate that lacks an entry the voter has acknowledged. A
 //! node with a damaged log cannot make that comparison, so it supports a candidate, itself included,
-//! only if [`is_electable`] holds. docs/consensus.md explains why this is sufficient.
+//! only if [`is_electable`] holds. docs/architecture.md explains why this is sufficient.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -13,7 +13,7 @@ use openraft::async_runtime::watch::WatchReceiver as _;
 use tokio::time::{sleep, timeout};
 
 use super::log_store::{self, LogIo, MetaKey};
-use super::transport::Lane;
+use super::transport::Purpose;
 use super::types::LogId;
 use super::{Fault, Handle, codec};
 
@@ -91,7 +91,7 @@ async fn is_electable(
 /// Whether the log of a node ends after `last`; `None` if it does not answer.
 async fn is_ahead(handle: &Handle, node: u64, address: &str, last: Option<LogId>) -> Option<bool> {
     let core = handle.core();
-    let mut client = core.pool.client(node, address, Lane::Control).ok()?;
+    let mut client = core.pool.client(node, address, Purpose::Control).ok()?;
     // A pre-vote changes nothing, and every version answers it with the end of its log.
     let probe = RaftVoteRequest {
         vote: Some(RaftVote::default()),

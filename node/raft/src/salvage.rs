@@ -2,7 +2,8 @@
 //!
 //! The damaged files are hard-linked into a subdirectory, and a new database is written in their
 //! place. The store's own directory is not renamed, because it may be a mount point. While the
-//! subdirectory is called [`REBUILDING`], the new database is incomplete and a start repeats the work.
+//! subdirectory is called [`REBUILDING`], the new database is incomplete and a start repeats the
+//! work.
 
 mod prefix;
 
@@ -13,7 +14,7 @@ use std::path::{Path, PathBuf};
 use fleet_proto::internal::RaftRepair;
 
 use super::log_store::{self, LogIo, Mark, MetaKey, Op, Rocks};
-use super::open::{failed, open_snapshots};
+use super::storage::{failed, open_snapshots};
 use super::types::Vote;
 use super::{OpenError, Options, codec, identity};
 pub(super) use prefix::Prefix;
@@ -80,7 +81,7 @@ fn source(options: &Options) -> Result<PathBuf, OpenError> {
 fn open_intact(options: &Options) -> Result<Rocks, OpenError> {
     let io_failed = |error| failed(options, error);
     let rocks = Rocks::open(&options.dir, false).map_err(io_failed)?;
-    let found = log_store::survey(&rocks).map_err(io_failed)?;
+    let found = log_store::summarize(&rocks).map_err(io_failed)?;
     identity::check_tail(&found, &options.dir)?;
     identity::check(identity::read(&rocks).map_err(io_failed)?, options)?;
     // RocksDB skips zeroed blocks of its write-ahead log silently, and verifies the checksums of a

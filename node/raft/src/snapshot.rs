@@ -1,10 +1,10 @@
 //! Durable snapshot files.
 //!
-//! A snapshot is the state up to one entry, in one file that proves its own integrity
-//! ([`crate::framed`]). A file appears under its final name only after it was synced, and the name is
-//! synced before anyone is told ([`SnapshotDir`]): the consensus library purges the log below a
-//! snapshot as soon as it hears of it. A file that travels to another node is the same file, byte
-//! for byte; it is verified there before anything is done with it.
+//! A snapshot is the state up to one entry, in one checksummed file ([`crate::framed`]). openraft
+//! purges the log below a snapshot as soon as it learns of it. So a file gets its final name only
+//! after it was synced, and the directory is synced before the snapshot is reported
+//! ([`SnapshotDir`]). A snapshot is sent to other nodes unchanged, and they verify it before using
+//! it.
 
 mod incoming;
 mod store;
@@ -20,7 +20,7 @@ use crate::framed::{self, Header};
 pub(crate) use incoming::Incoming;
 pub(crate) use store::SnapshotDir;
 
-/// A snapshot file, opened: it can be read to the end even after a newer one replaced it.
+/// An open snapshot file. It stays readable after a newer snapshot replaces it.
 #[derive(Debug, Clone)]
 pub(crate) struct SnapshotFile {
     pub(super) file: Arc<File>,
@@ -32,23 +32,17 @@ pub(crate) struct SnapshotFile {
 /// A snapshot file cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum SnapshotError {
-    /// The file system failed.
-    #[error("failed reading or writing the snapshot")]
+    #[error("cannot read or write the snapshot")]
     Io(#[from] std::io::Error),
-    /// It is not a snapshot of this version, or one that is torn or damaged.
+    /// The file is truncated, damaged, or has another kind or version.
     #[error(transparent)]
     Frame(framed::Error),
-    /// What it holds contradicts itself.
+    /// The content is inconsistent.
     #[error("damaged snapshot: {0}")]
     Damaged(String),
     /// It belongs to another cluster.
     #[error("snapshot of cluster {found}, expected {expected}")]
-    Foreign {
-        /// The cluster in the file.
-        found: String,
-        /// Ours.
-        expected: String,
-    },
+    Foreign { found: String, expected: String },
 }
 
 impl Header for fleet_proto::stored::BackupHeader {

@@ -1,4 +1,4 @@
-//! Turns the library's metrics into what the rest of the node watches.
+//! Derives the leadership and the failure status from the metrics of openraft.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -8,11 +8,11 @@ use openraft::async_runtime::watch::WatchReceiver;
 use openraft::metrics::RaftMetrics;
 use tokio::sync::watch;
 
+use super::applier::Raft;
 use super::error::FailedReason;
-use super::membership::{Leadership, Peer};
-use super::types::{Raft, TypeConfig};
+use super::leadership::{Leadership, Peer};
+use super::types::TypeConfig;
 
-/// The receiving ends.
 pub(super) struct Status {
     pub(super) leadership: watch::Receiver<Leadership>,
     pub(super) failed: watch::Receiver<Option<FailedReason>>,

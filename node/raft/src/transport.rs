@@ -1,12 +1,11 @@
-//! Control node to control node, over tonic.
+//! The gRPC transport between control nodes.
 //!
-//! Three connections per peer, so that none waits behind another: the log stream, heartbeats and
-//! votes, and snapshots. The log stream is bidirectional and pipelined: the leader sends on while
-//! the follower syncs. Everything that fails on the way is reported as *unreachable*, which makes
-//! the consensus library back off; nothing here retries.
+//! Each peer has separate connections for the log stream, for heartbeats and votes, for snapshots
+//! and for forwarded requests, so that none delays another. Every transport failure is reported as
+//! *unreachable*, which makes openraft back off. This module does not retry.
 //!
-//! Every call has a deadline, and every connection is pinged when it is silent: a peer that vanished
-//! without closing would otherwise hang a stream for as long as TCP likes.
+//! Every call has a deadline, and idle connections are pinged. Otherwise a peer that vanished
+//! without closing would block a stream until TCP times out.
 
 mod append;
 mod client;
@@ -14,18 +13,19 @@ mod credentials;
 mod granted;
 mod message;
 mod pool;
+mod receive;
 mod server;
 mod snapshot;
 mod voters;
 
-pub(super) use client::NetworkFactory;
+pub(super) use client::{NetworkFactory, describe};
 pub(super) use credentials::Credentials;
 pub use credentials::{FROM, PROTOCOL_VERSIONS};
-pub(super) use pool::{Lane, Pool};
+pub(super) use pool::{Pool, Purpose};
+pub(super) use receive::receive_snapshot;
 pub use server::Service;
-pub(super) use server::receive_snapshot;
 pub(super) use voters::Voters;
 
-/// Largest message accepted, in bytes. A batch of entries is cut at 4 MiB and a proposal at
-/// 512 KiB, so nothing legitimate comes near it.
+/// The maximum size of a received message, in bytes. A batch of entries is limited to 4 MiB and a
+/// proposal to 512 KiB, so valid messages are far smaller.
 pub(crate) const MAX_MESSAGE_BYTES: usize = 16 << 20;

@@ -1,4 +1,4 @@
-//! The consensus library's types, bound to ours. Nothing here reaches disk or wire: see
+//! The type configuration of openraft. These types are never serialised directly: see
 //! [`super::codec`].
 
 use std::fmt;
@@ -6,15 +6,14 @@ use std::fmt;
 use bytes::Bytes;
 use openraft::impls::BasicNode;
 
-use super::applier::Applier;
-
-// The macro names a re-export that this pre-release deprecates in favour of one more crate to pin.
+// The macro uses a re-export that this pre-release deprecates. Its replacement would be one more
+// dependency to pin.
 #[allow(deprecated)]
 mod declared {
     use super::{Bytes, Proposal};
 
     openraft::declare_raft_types!(
-        /// Binds the library to opaque proposals, opaque answers and `u64` node ids.
+        /// Configures openraft with opaque proposals, opaque responses and `u64` node ids.
         pub(crate) TypeConfig:
             D = Proposal,
             R = Bytes,
@@ -27,17 +26,15 @@ pub(crate) type LeaderId = openraft::type_config::alias::LeaderIdOf<TypeConfig>;
 pub(crate) type LogId = openraft::type_config::alias::LogIdOf<TypeConfig>;
 pub(crate) type Membership = openraft::Membership<u64, BasicNode>;
 pub(crate) type Payload = openraft::EntryPayload<Proposal, u64, BasicNode>;
-pub(crate) type Raft = openraft::Raft<TypeConfig, Applier>;
 pub(crate) type SnapshotMeta = openraft::type_config::alias::SnapshotMetaOf<TypeConfig>;
 pub(crate) type StoredMembership = openraft::type_config::alias::StoredMembershipOf<TypeConfig>;
 pub(crate) type Vote = openraft::type_config::alias::VoteOf<TypeConfig>;
 
-/// What a client proposed, with the leader's stamp.
+/// A client's proposal with the leader's timestamp.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Proposal {
     /// Milliseconds since 1970, at the leader that accepted it.
     pub time_ms: u64,
-    /// Opaque.
     pub payload: Bytes,
 }
 

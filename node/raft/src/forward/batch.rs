@@ -1,4 +1,4 @@
-//! One attempt to commit a batch of proposals, on this node or through the leader.
+//! Commits batches of proposals, on this node or through the leader.
 
 use std::time::Duration;
 
@@ -13,33 +13,72 @@ use futures::future::join_all;
 use openraft::Instant as _;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::errors::{ClientWriteError, Fatal};
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::sync::oneshot;
+use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 use tonic::{Code, Status};
 
-use super::text;
-use crate::handle::{Applied, Handle};
-use crate::membership::Peer;
+use crate::handle::Handle;
+use crate::leadership::Peer;
 use crate::options::MAX_PROPOSAL_BYTES;
-use crate::transport::Lane;
+use crate::proposal_queue::{Applied, Attempt, Pending};
+use crate::transport::{Purpose, describe};
 use crate::types::{Proposal, TypeConfig};
 
-/// The result of one attempt to propose.
-#[derive(Clone)]
-pub(super) enum Attempt {
-    Applied(Applied),
-    /// Certainly not in any log: try again.
-    NotAppended(String),
-    /// Perhaps in a log: never try again.
-    Unknown(String),
-}
+/// How long a batch waits for the previous one. Bounds the added latency on slow disks and links.
+const MAX_WAIT: Duration = Duration::from_millis(20);
+
+/// The pause after a batch of several proposals, in which the next one grows. A single caller never
+/// waits for it.
+const GROUP_DELAY: Duration = Duration::from_millis(1);
 
 impl Handle {
+    /// Proposes at most [`MAX_PROPOSAL_BYTES`] once, as part of the next batch.
+    pub(super) async fn submit(&self, payload: Bytes, deadline: Instant) -> Attempt {
+        let (reply, answer) = oneshot::channel();
+        let pending = Pending {
+            payload,
+            deadline,
+            reply,
+        };
+        if self.core().proposals.push(pending) {
+            tokio::spawn(self.clone().send_batches());
+        }
+        match timeout_at(deadline, answer).await {
+            Ok(Ok(attempt)) => attempt,
+            Ok(Err(_)) => Attempt::Unknown("the leader gave no answer".to_owned()),
+            Err(_) => Attempt::Unknown("not committed in time".to_owned()),
+        }
+    }
+
+    async fn send_batches(self) {
+        while let Some(batch) = self.core().proposals.next_batch() {
+            let concurrent = batch.len() > 1;
+            let mut sending = Box::pin(self.clone().send_batch(batch));
+            if timeout(MAX_WAIT, &mut sending).await.is_err() {
+                tokio::spawn(sending);
+            } else if concurrent {
+                sleep(GROUP_DELAY).await;
+            }
+        }
+    }
+
+    async fn send_batch(self, batch: Vec<Pending>) {
+        let Some(deadline) = batch.iter().map(|pending| pending.deadline).max() else {
+            return;
+        };
+        let (payloads, replies): (Vec<_>, Vec<_>) = batch
+            .into_iter()
+            .map(|pending| (pending.payload, pending.reply))
+            .unzip();
+        let attempts = self.propose_batch(payloads, deadline).await;
+        for (reply, attempt) in replies.into_iter().zip(attempts) {
+            // The caller may have given up.
+            let _ = reply.send(attempt);
+        }
+    }
+
     /// Returns the results in the order of `payloads`.
-    pub(super) async fn propose_batch(
-        &self,
-        payloads: Vec<Bytes>,
-        deadline: Instant,
-    ) -> Vec<Attempt> {
+    async fn propose_batch(&self, payloads: Vec<Bytes>, deadline: Instant) -> Vec<Attempt> {
         let count = payloads.len();
         let Some(leader) = self.leader() else {
             return vec![Attempt::NotAppended("no leader is known".to_owned()); count];
@@ -50,8 +89,8 @@ impl Handle {
         let reason = tokio::select! {
             attempts = self.propose_there(&leader, payloads, deadline) => return attempts,
             () = sleep_until(deadline) => "did not answer in time",
-            () = self.silent(|| self.core().vigil.silence(leader.id)) => {
-                "lost the lead before it answered"
+            () = self.silence_timeout(|| self.core().leader_contact.silence(leader.id)) => {
+                "lost the leadership before it answered"
             }
         };
         vec![Attempt::Unknown(format!("node {} {reason}", leader.id)); count]
@@ -88,7 +127,7 @@ impl Handle {
                 Err(error) => error.to_string(),
             },
             () = sleep_until(deadline) => "not committed in time".to_owned(),
-            () = self.silent(|| self.quorum_silence()) => {
+            () = self.silence_timeout(|| self.quorum_silence()) => {
                 "the quorum was lost while the proposal waited".to_owned()
             }
         };
@@ -103,7 +142,10 @@ impl Handle {
         deadline: Instant,
     ) -> Vec<Attempt> {
         let core = self.core();
-        let mut client = match core.pool.client(leader.id, &leader.address, Lane::Forward) {
+        let mut client = match core
+            .pool
+            .client(leader.id, &leader.address, Purpose::Forward)
+        {
             Ok(client) => client,
             Err(error) => return vec![Attempt::NotAppended(error); payloads.len()],
         };
@@ -148,7 +190,7 @@ impl Handle {
         }
     }
 
-    /// The time since this leader heard a quorum.
+    /// Returns the time since a quorum last responded to this leader.
     fn quorum_silence(&self) -> Duration {
         // A single voter is its own quorum, however slow its disk is.
         if self.members().voters.into_keys().eq([self.node_id()]) {
@@ -163,8 +205,8 @@ impl Handle {
         acked.map_or(Duration::MAX, |acked| acked.into_inner().elapsed())
     }
 
-    /// Resolves when both this call and `silence` have lasted as long as users are asked to wait.
-    async fn silent(&self, silence: impl Fn() -> Duration) {
+    /// Resolves when both this call and `silence` have lasted for `Timers::unavailable_after`.
+    async fn silence_timeout(&self, silence: impl Fn() -> Duration) {
         let limit = self.core().timers.unavailable_after;
         let mut silent = Duration::ZERO;
         while silent < limit {
@@ -219,14 +261,14 @@ fn decode(response: RaftProposeResponse, leader: u64) -> Attempt {
 
 fn failed(status: &Status) -> Attempt {
     if never_arrived(status) {
-        Attempt::NotAppended(text(status))
+        Attempt::NotAppended(describe(status))
     } else {
-        Attempt::Unknown(text(status))
+        Attempt::Unknown(describe(status))
     }
 }
 
-/// Whether a call certainly never reached the other node's consensus: no connection, or refused at
-/// the door.
+/// Whether a call certainly never reached Raft on the other node: there was no connection, or the
+/// call was refused before its handler ran.
 fn never_arrived(status: &Status) -> bool {
     let refused = [
         Code::Unauthenticated,

@@ -1,12 +1,12 @@
-//! One thread that makes writes durable, in order, many at a time.
+//! The thread that makes writes durable, in order and in batches.
 //!
-//! The consensus library keeps only the newest completion it was told of: "append 7 is durable"
-//! means that everything before is. So there is exactly one lane. The thread takes whatever is
-//! waiting, syncs once, and completes in the order of submission. While it syncs, the next batch
-//! gathers: that is the whole of group commit, and it needs no timer.
+//! openraft keeps only the newest completion: "append 7 is durable" implies that all earlier
+//! appends are. So there is exactly one thread. It takes all waiting requests, syncs once, and
+//! completes them in the order of submission. The next batch accumulates during the sync, which
+//! gives group commit without a timer.
 //!
-//! After a failed sync nothing is known about the disk, and a second sync that succeeds would prove
-//! nothing. The failure is latched, everything waiting fails, and the process is told to die.
+//! After a failed sync the state of the disk is unknown, and a later successful sync proves
+//! nothing. The failure is latched, all waiting requests fail, and the process is aborted.
 
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -19,15 +19,15 @@ use tokio::sync::oneshot;
 
 use super::OpenIo;
 use super::io::Mark;
-use crate::options::Fatal;
+use crate::options::FatalHook;
 use crate::types::TypeConfig;
 
-/// At most this often the mark is written: it costs an fsync of its own.
+/// The minimum time between routine writes of the mark, each of which costs an extra fsync.
 const MARK_INTERVAL: Duration = Duration::from_secs(1);
-/// Most requests completed by one sync; bounds how long the first of them waits for the last.
+/// The maximum number of requests per sync. Bounds how long the first one waits for the last.
 const MAX_BATCH: usize = 4096;
 
-/// What waits for the next sync.
+/// A request that waits for the next sync.
 pub(super) enum Request {
     /// Entries up to an index.
     Append {
@@ -42,14 +42,14 @@ pub(super) enum Request {
         term: u64,
         done: oneshot::Sender<io::Result<()>>,
     },
-    /// The log is about to be cut after `last_index`: the mark must not promise more.
-    Lower {
+    /// The log will be truncated after `last_index`, so the mark must be lowered first.
+    LowerMark {
         last_index: u64,
         done: oneshot::Sender<io::Result<()>>,
     },
 }
 
-/// Numbers of the log since the store was opened.
+/// Counters of the log since the store was opened.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Counters {
     /// Syncs of the write-ahead log that succeeded.
@@ -79,7 +79,7 @@ impl Health {
     }
 
     /// Latches the first failure and calls the hook for it.
-    pub(super) fn fail(&self, reason: String, fatal: &Fatal) {
+    pub(super) fn fail(&self, reason: String, fatal: &FatalHook) {
         if self.poison.set(reason.clone()).is_ok() {
             fatal(&reason);
         }
@@ -96,7 +96,7 @@ impl Health {
 
 /// The store's end of the queue. Dropping it ends the thread once the queue is empty.
 pub(super) struct Flusher {
-    // `Sender` is not `Sync`; the lock is never contended, since the library writes from one task.
+    // `Sender` is not `Sync`. The lock is never contended, because openraft writes from one task.
     queue: Mutex<Sender<Request>>,
 }
 
@@ -104,11 +104,11 @@ impl Flusher {
     pub(super) fn start(
         io: OpenIo,
         health: Arc<Health>,
-        fatal: Fatal,
+        fatal: FatalHook,
         mark: Mark,
     ) -> io::Result<Self> {
         let (queue, requests) = channel();
-        let lane = Lane {
+        let thread = FlushThread {
             io,
             health,
             fatal,
@@ -118,13 +118,13 @@ impl Flusher {
         };
         std::thread::Builder::new()
             .name("raft-flush".to_owned())
-            .spawn(move || lane.run(&requests))?;
+            .spawn(move || thread.run(&requests))?;
         Ok(Self {
             queue: Mutex::new(queue),
         })
     }
 
-    /// Queues a request behind all earlier ones. What it covers must already be written.
+    /// Queues a request after all earlier ones. Its data must already be written.
     pub(super) fn submit(&self, request: Request) -> io::Result<()> {
         let queue = self
             .queue
@@ -136,25 +136,25 @@ impl Flusher {
     }
 }
 
-struct Lane {
+struct FlushThread {
     io: OpenIo,
     health: Arc<Health>,
-    fatal: Fatal,
-    // What is durable, and what the mark on disk says.
+    fatal: FatalHook,
+    // `mark` is what is durable now. `written` is the mark on disk.
     mark: Mark,
     written: Mark,
     written_at: Instant,
 }
 
-impl Lane {
+impl FlushThread {
     fn run(mut self, requests: &Receiver<Request>) {
         let mut batch = Vec::new();
-        while self.gather(requests, &mut batch) {
+        while self.next_batch(requests, &mut batch) {
             match self.flush(&batch) {
                 Ok(()) => batch.drain(..).for_each(|request| complete(request, None)),
                 Err(error) => {
                     let reason = format!("the raft log cannot be made durable: {error}");
-                    // Waiters first: the hook may never return.
+                    // Complete the requests first, because the hook may never return.
                     for request in batch.drain(..) {
                         complete(request, Some(&reason));
                     }
@@ -164,8 +164,8 @@ impl Lane {
         }
     }
 
-    /// Waits for requests and takes all there are. False: nobody will ever send again.
-    fn gather(&mut self, requests: &Receiver<Request>, batch: &mut Vec<Request>) -> bool {
+    /// Waits for requests and takes all that are queued. Returns false when the queue is closed.
+    fn next_batch(&mut self, requests: &Receiver<Request>, batch: &mut Vec<Request>) -> bool {
         let first = if self.mark == self.written || self.health.check().is_err() {
             requests.recv().map_err(|_| RecvTimeoutError::Disconnected)
         } else {
@@ -190,7 +190,7 @@ impl Lane {
         let mut urgent = false;
         if batch
             .iter()
-            .any(|request| !matches!(request, Request::Lower { .. }))
+            .any(|request| !matches!(request, Request::LowerMark { .. }))
         {
             self.io.sync()?;
             self.health.fsyncs.fetch_add(1, Ordering::Relaxed);
@@ -209,15 +209,15 @@ impl Lane {
                     self.health.batches.fetch_add(1, Ordering::Relaxed);
                 }
                 Request::Vote { term, .. } => self.mark.term = self.mark.term.max(*term),
-                Request::Lower { last_index, .. } => {
+                Request::LowerMark { last_index, .. } => {
                     self.mark.index = self.mark.index.min(*last_index);
                     urgent |= self.mark.index < self.written.index;
                 }
             }
         }
-        // A mark that promises too much must be gone before the log is cut; one that promises too
-        // little is merely less useful, except that a repair relies on the term and on the index of
-        // the last membership entry.
+        // A mark that is too high must be lowered before the log is truncated. A mark that is too
+        // low is only less useful, except that a repair relies on the term and on the index of the
+        // last membership entry.
         urgent |= self.mark.term != self.written.term;
         let due = self.mark != self.written && self.written_at.elapsed() >= MARK_INTERVAL;
         if urgent || due {
@@ -233,8 +233,8 @@ fn complete(request: Request, failure: Option<&str>) {
     let result = failure.map_or(Ok(()), |reason| Err(poisoned(reason)));
     match request {
         Request::Append { done, .. } => done.io_completed(result),
-        // A receiver that is gone no longer cares.
-        Request::Vote { done, .. } | Request::Lower { done, .. } => drop(done.send(result)),
+        // The caller may have stopped waiting.
+        Request::Vote { done, .. } | Request::LowerMark { done, .. } => drop(done.send(result)),
     }
 }
 

@@ -1,20 +1,19 @@
-//! The seam under the log store: an ordered, crash-prone disk.
+//! The storage interface below the log store.
 //!
-//! [`super::LogStore`] runs unchanged on RocksDB ([`super::Rocks`]) and on a disk in memory that
-//! distinguishes written from synced ([`super::MemoryDisk`]), so that crashes and failing flushes
-//! can be tested, and simulated, with the code that runs in production.
+//! [`super::LogStore`] runs unchanged on RocksDB ([`super::Rocks`]) and on an in-memory disk that
+//! distinguishes written from synced data ([`super::MemoryDisk`]). So tests of crashes and failed
+//! syncs exercise the production code.
 
 use std::io;
 use std::ops::{ControlFlow, Range};
 
 use bytes::Bytes;
 
-/// Values beside the log. The discriminant's name is the key on disk and never changes.
+/// The keys of the metadata that is stored with the log. Their names on disk never change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum MetaKey {
-    /// Whose store this is; written once.
+    /// The cluster and node that own the store. Written once.
     Identity,
-    /// The vote.
     Vote,
     /// The last index known to be committed; may lag.
     Committed,
@@ -46,7 +45,7 @@ pub enum Op {
     TruncateEntries(Range<u64>),
     /// Removes a prefix of the log: many entries, removed as one range.
     PurgeEntries(Range<u64>),
-    /// Stores a value beside the log.
+    /// Stores a metadata value.
     PutMeta(MetaKey, Bytes),
 }
 
@@ -54,54 +53,41 @@ pub enum Op {
 /// log that lost its tail or a vote that was rolled back. See [`super::mark`].
 pub type Mark = fleet_proto::internal::RaftMark;
 
-/// What a scan hands to its visitor: one entry; `Break` ends the scan.
-pub type Visit<'a> = dyn FnMut(u64, Bytes) -> io::Result<ControlFlow<()>> + 'a;
+/// Receives each entry of a scan. `Break` ends the scan.
+pub type EntryVisitor<'a> = dyn FnMut(u64, Bytes) -> io::Result<ControlFlow<()>> + 'a;
 
-/// A disk for one raft log.
+/// The disk of one Raft log.
 ///
-/// Writes are atomic, ordered, and visible to reads when `write` returns; they are durable only
-/// after a later `sync` returned. A crash keeps a prefix of the writes, never a selection.
+/// Writes are atomic and ordered, and reads see them when `write` returns. They are durable only
+/// after a later `sync` returns. A crash keeps a prefix of the writes.
 pub trait LogIo: Send + Sync + 'static {
-    /// Applies `ops` as one unit.
+    /// Applies `ops` atomically.
     ///
     /// # Errors
-    /// Nothing of `ops` is visible then. The caller must not go on writing.
+    /// After an error, none of `ops` is visible and the caller must stop writing.
     fn write(&self, ops: Vec<Op>) -> io::Result<()>;
 
-    /// Makes every write that returned before this call durable.
+    /// Makes all earlier writes durable.
     ///
     /// # Errors
-    /// It is unknown what is durable, and a later success proves nothing: the kernel reports a
-    /// failed writeback once and drops the pages. The caller must never write again.
+    /// After an error it is unknown what is durable, and the caller must never write again. A later
+    /// success proves nothing, because the kernel reports a failed writeback once and drops the
+    /// pages.
     fn sync(&self) -> io::Result<()>;
 
-    /// Visits the entries of `range` in order, as they were when the scan began.
-    ///
-    /// # Errors
-    /// Those of the disk and of the visitor.
-    fn scan(&self, range: Range<u64>, visit: &mut Visit<'_>) -> io::Result<()>;
+    /// Visits the entries of `range` in order, as they were when the scan started.
+    fn scan(&self, range: Range<u64>, visit: &mut EntryVisitor<'_>) -> io::Result<()>;
 
-    /// The last entry.
-    ///
-    /// # Errors
-    /// Those of the disk.
+    /// Returns the last entry.
     fn last(&self) -> io::Result<Option<(u64, Bytes)>>;
 
-    /// A value beside the log.
-    ///
-    /// # Errors
-    /// Those of the disk.
+    /// Returns a metadata value.
     fn meta(&self, key: MetaKey) -> io::Result<Option<Bytes>>;
 
-    /// The last mark written; empty if no copy is intact.
-    ///
-    /// # Errors
-    /// Those of the disk.
+    /// Returns the last written mark, or an empty mark if no copy is intact.
     fn read_mark(&self) -> io::Result<Mark>;
 
-    /// Writes the mark durably, apart from the log.
-    ///
-    /// # Errors
-    /// Those of the disk; the older mark is then still readable.
+    /// Writes the mark durably, separately from the log. After an error, the previous mark is still
+    /// readable.
     fn write_mark(&self, mark: Mark) -> io::Result<()>;
 }

@@ -1,13 +1,13 @@
-//! The durable mark: a small file beside the log that says what must be in it.
+//! The durable mark: a small file that records how far the log must reach.
 //!
-//! A write-ahead log is recovered up to the first damaged record, quietly. For raft that quiet loss
-//! is an acknowledgement taken back: a node that restarts with a shorter log may vote for a leader
-//! that lacks a committed entry. So, at most once per second, the flusher notes what is durable in
-//! a file of its own, and a store whose log is shorter than its mark is repaired at start.
-//! A new term and a membership entry are marked before they are acknowledged.
+//! Recovery of a write-ahead log silently stops at the first damaged record. For Raft, that revokes
+//! an acknowledgement: a node that restarts with a shorter log may vote for a leader that lacks a
+//! committed entry. So the flusher records the durable index and term in a separate file, at most
+//! once per second, and a store whose log is shorter than its mark is repaired at start. A new term
+//! and a membership entry are marked before they are acknowledged.
 //!
-//! The file holds two slots that are written in turn, each with a sequence number and a checksum,
-//! so that a torn write leaves the older slot intact.
+//! The file has two slots that are written alternately. Each has a sequence number and a checksum,
+//! so a torn write leaves the older slot intact.
 
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -29,7 +29,7 @@ pub(super) struct MarkFile {
 }
 
 impl MarkFile {
-    /// Opens the file, or makes it with an empty mark.
+    /// Opens the file, or creates it with an empty mark.
     pub(super) fn open(path: &Path) -> io::Result<Self> {
         let file = OpenOptions::new()
             .read(true)
@@ -105,7 +105,7 @@ fn decode(slot: &[u8]) -> Option<(u64, Mark)> {
         .ok()
         .map(u32::from_le_bytes)?;
     let sequence = number(0)?;
-    // Sequence 0 is never written: a slot of zeroes is an unused one.
+    // Sequence 0 is never written, so a slot of zeroes is unused.
     let intact = sequence > 0 && sum == crc32c::crc32c(&slot[..BODY]);
     intact.then_some((
         sequence,
@@ -131,7 +131,7 @@ mod tests {
         for index in 1..=5 {
             file.write(Mark { index, term: 2 }).unwrap();
         }
-        // Lower marks count too: a truncated log writes one.
+        // A lower mark also replaces the previous one. Truncating the log writes one.
         file.write(Mark { index: 3, term: 4 }).unwrap();
         assert_eq!(
             MarkFile::open(&path).unwrap().read(),
@@ -146,7 +146,7 @@ mod tests {
         let file = MarkFile::open(&path).unwrap();
         file.write(Mark { index: 1, term: 1 }).unwrap();
         file.write(Mark { index: 2, term: 1 }).unwrap();
-        // Sequence 2 lies in slot 0.
+        // Sequence 2 is in slot 0.
         file.file.write_all_at(&[0xff; 4], 8).unwrap();
         assert_eq!(
             MarkFile::open(&path).unwrap().read(),

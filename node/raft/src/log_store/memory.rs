@@ -1,4 +1,4 @@
-//! A disk in memory that forgets what was not synced.
+//! An in-memory disk for tests, which loses unsynced writes in a crash.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -7,7 +7,7 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 
 use bytes::Bytes;
 
-use super::io::{LogIo, Mark, MetaKey, Op, Visit};
+use super::io::{EntryVisitor, LogIo, Mark, MetaKey, Op};
 
 /// A disk with a written and a synced state. Clones share the disk: keep one to crash it.
 #[derive(Debug, Clone, Default)]
@@ -41,13 +41,12 @@ struct Image {
 }
 
 impl MemoryDisk {
-    /// An empty disk.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// The disk as it is found after a power cut: of the writes that were never synced, only the
-    /// first `kept` survived. This one stays as it is, for whoever still writes to it in vain.
+    /// Returns a copy of the disk as after a power failure, which kept only the first `kept`
+    /// unsynced writes. The original is unchanged, so an open store can continue to use it.
     pub fn crash(&self, kept: usize) -> MemoryDisk {
         let state = self.lock();
         let mut image = state.synced.clone();
@@ -68,31 +67,31 @@ impl MemoryDisk {
         }
     }
 
-    /// Writes that were never synced.
+    /// Returns the number of unsynced writes.
     pub fn unsynced(&self) -> usize {
         self.lock().unsynced.len()
     }
 
-    /// Lets syncs wait until they are released: a disk that is busy.
+    /// Blocks or unblocks syncs, to simulate a busy disk.
     pub fn hold_syncs(&self, held: bool) {
         self.lock().held = held;
         self.shared.released.notify_all();
     }
 
-    /// Lets the next `good` syncs succeed and fails the one after. A failed disk then pretends that
-    /// all is well again, as kernels do: whoever goes on writing loses data.
+    /// Lets the next `good` syncs succeed and fails the following one. Like a real kernel, the disk
+    /// then reports success again but loses all further writes.
     pub fn fail_sync_after(&self, good: u64) {
         self.lock().fail_after = Some(good);
     }
 
-    /// Overwrites a value beside the log, durably: bit rot.
+    /// Overwrites a metadata value durably, to simulate bit rot.
     pub fn corrupt_meta(&self, key: MetaKey, value: Bytes) {
         let mut state = self.lock();
         state.written.meta.insert(key, value.clone());
         state.synced.meta.insert(key, value);
     }
 
-    /// How many syncs succeeded.
+    /// Returns the number of successful syncs.
     pub fn syncs(&self) -> u64 {
         self.lock().syncs
     }
@@ -137,7 +136,7 @@ impl LogIo for MemoryDisk {
         Ok(())
     }
 
-    fn scan(&self, range: Range<u64>, visit: &mut Visit<'_>) -> io::Result<()> {
+    fn scan(&self, range: Range<u64>, visit: &mut EntryVisitor<'_>) -> io::Result<()> {
         if range.is_empty() {
             return Ok(());
         }

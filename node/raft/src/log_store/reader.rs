@@ -1,4 +1,4 @@
-//! Reading the log: from memory when the entries are recent, else from disk.
+//! Reads the log: recent entries from memory, older ones from disk.
 
 use std::fmt::Debug;
 use std::io;
@@ -12,8 +12,8 @@ use super::recent::size;
 use crate::codec;
 use crate::types::{Entry, TypeConfig, Vote};
 
-/// Most bytes of entries sent in one append. Far below the decode limit of the receiver
-/// ([`crate::transport::MAX_MESSAGE_BYTES`]), so that one entry more never hurts.
+/// The maximum size of the entries in one append. It is far below the receiver's limit
+/// ([`crate::transport::MAX_MESSAGE_BYTES`]), so one additional entry always fits.
 const MAX_BATCH_BYTES: usize = 4 << 20;
 
 /// A handle for reading the log.
@@ -55,8 +55,8 @@ impl RaftLogReader<TypeConfig> for LogReader {
     }
 }
 
-/// The entries of `start..end` that the log holds, in order and without holes; at least one, and
-/// then as many as fit into `max_bytes`.
+/// Returns the stored entries of `start..end`, in order and without gaps. Returns as many as fit
+/// into `max_bytes`, but at least one.
 pub(super) fn read(
     shared: &Shared,
     start: u64,

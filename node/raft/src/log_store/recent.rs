@@ -1,13 +1,12 @@
-//! The last entries, decoded. Replication and applying read each entry again right after it was
-//! appended; without this every one would be read and decoded from the database several times.
+//! A cache of the last entries in decoded form. Replication and the state machine read each entry
+//! right after it is appended, which would otherwise read and decode it several times.
 
 use std::collections::VecDeque;
 
 use crate::types::{Entry, Payload};
 
-/// Most bytes of payload kept. With entries of the largest size that is 64 of them.
+/// The maximum size of the cache. It fits 64 entries of the largest size.
 const MAX_BYTES: usize = 32 << 20;
-/// Most entries kept.
 const MAX_ENTRIES: usize = 8192;
 
 /// A contiguous run of entries that ends with the last entry of the log.
@@ -47,7 +46,7 @@ impl Recent {
         }
     }
 
-    /// The entries from `start` up to, not including, `end`, if `start` is still here.
+    /// Returns the entries of `start..end`, if `start` is still cached.
     pub(super) fn range(&self, start: u64, end: u64) -> Option<impl Iterator<Item = &Entry>> {
         let first = self.entries.front()?.log_id.index;
         if start < first {
@@ -65,7 +64,7 @@ impl Recent {
     }
 }
 
-/// Bytes an entry takes on the wire, roughly: what bounds a batch.
+/// Returns the approximate encoded size of an entry, for limiting batches.
 pub(super) fn size(entry: &Entry) -> usize {
     const OVERHEAD: usize = 64;
     match &entry.payload {
@@ -103,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn it_serves_ranges_it_covers_and_no_others() {
+    fn returns_only_cached_ranges() {
         let mut recent = Recent::default();
         assert_eq!(indexes(&recent, 0, 9), None);
         for index in 5..10 {
@@ -120,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn it_is_bounded_in_entries_and_bytes() {
+    fn is_bounded_in_entries_and_bytes() {
         let mut recent = Recent::default();
         for index in 0..(MAX_ENTRIES as u64 + 10) {
             recent.push(entry(index, 0));

@@ -1,4 +1,4 @@
-//! The disk of production: RocksDB with two column families in one write-ahead log.
+//! The production disk: RocksDB with two column families and one write-ahead log.
 
 use std::io;
 use std::ops::{ControlFlow, Range};
@@ -10,30 +10,30 @@ use rocksdb::{
     ReadOptions, WriteBatch, WriteOptions,
 };
 
-use super::io::{LogIo, Mark, MetaKey, Op, Visit};
+use super::io::{EntryVisitor, LogIo, Mark, MetaKey, Op};
 use super::mark::MarkFile;
 
 const LOG: &str = "log";
 const META: &str = "meta";
 const MARK: &str = "durable-mark";
 
-/// An open database. One process at a time holds it.
+/// An open database. Only one process can open it at a time.
 pub struct Rocks {
     db: DB,
     mark: MarkFile,
 }
 
 impl Rocks {
-    /// Whether `dir` holds a database at all.
+    /// Whether `dir` contains a database.
     pub fn exists(dir: &Path) -> bool {
-        // RocksDB's pointer to its manifest: without it there is nothing to recover.
+        // This file points to the RocksDB manifest. Without it, nothing can be recovered.
         dir.join("CURRENT").exists()
     }
 
-    /// Opens the database in `dir`; makes it if `create` is set.
+    /// Opens the database in `dir`, and creates it if `create` is set.
     ///
     /// # Errors
-    /// If there is none and `create` is not set, if another process holds it, or if it is damaged.
+    /// If it is missing and `create` is not set, another process has it open, or it is damaged.
     pub fn open(dir: &Path, create: bool) -> io::Result<Self> {
         if create {
             std::fs::create_dir_all(dir)?;
@@ -46,8 +46,8 @@ impl Rocks {
         let db =
             DB::open_cf_descriptors(&database_options(create), dir, families).map_err(other)?;
         let rocks = Self { db, mark };
-        // Purging leaves range tombstones in the memtable, which every read has to look at; flush
-        // them out once there are a few.
+        // Purging leaves range tombstones in the memtable, which slow down every read. Flush them
+        // when there are a few.
         rocks
             .db
             .set_options_cf(
@@ -56,18 +56,14 @@ impl Rocks {
             )
             .map_err(other)?;
         if create {
-            // A store whose name is lost in a power cut would look like a wiped disk.
+            // If a power failure lost the directory entry, the store would look like a wiped disk.
             sync_directory(dir)?;
             dir.parent().map_or(Ok(()), sync_directory)?;
         }
         Ok(rocks)
     }
 
-    /// Opens the database in `dir` without changing it: what its log holds is replayed in memory.
-    /// Writing fails.
-    ///
-    /// # Errors
-    /// If there is none, or it is damaged.
+    /// Opens the database in `dir` read-only. Its write-ahead log is replayed in memory.
     pub fn open_to_read(dir: &Path) -> io::Result<Self> {
         Self::read_only(dir, &database_options(false))
     }
@@ -126,7 +122,7 @@ impl LogIo for Rocks {
         self.db.flush_wal(true).map_err(other)
     }
 
-    fn scan(&self, range: Range<u64>, visit: &mut Visit<'_>) -> io::Result<()> {
+    fn scan(&self, range: Range<u64>, visit: &mut EntryVisitor<'_>) -> io::Result<()> {
         if range.is_empty() {
             return Ok(());
         }
@@ -176,8 +172,8 @@ fn database_options(create: bool) -> Options {
     let mut options = Options::default();
     options.create_if_missing(create);
     options.create_missing_column_families(create);
-    // The default stops quietly at the first damaged record anywhere in the log; that would hide
-    // the need for a repair. Only an unfinished last record may be dropped.
+    // The default mode silently stops at the first damaged record, which would hide the need for a
+    // repair. Only an incomplete last record may be dropped.
     options.set_wal_recovery_mode(DBRecoveryMode::TolerateCorruptedTailRecords);
     options.set_track_and_verify_wals_in_manifest(true);
     options.set_paranoid_checks(true);
@@ -204,7 +200,7 @@ fn family_options(write_buffer: usize) -> Options {
     options
 }
 
-/// Makes the names in a directory durable.
+/// Makes the entries of a directory durable.
 fn sync_directory(dir: &Path) -> io::Result<()> {
     std::fs::File::open(dir)?.sync_all()
 }

@@ -8,8 +8,8 @@ use fleet_proto::internal::RaftVote;
 
 use crate::codec::{self, DecodeError};
 use crate::log_store::{self, LogIo, Mark, MetaKey, Rocks};
-use crate::open::{failed, snapshot_failed};
 use crate::snapshot::{SnapshotDir, SnapshotError, SnapshotFile};
+use crate::storage::{failed, snapshot_failed};
 use crate::types::{Entry, LogId, SnapshotMeta};
 use crate::{OpenError, Options, identity, repair};
 

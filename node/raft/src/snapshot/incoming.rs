@@ -1,4 +1,4 @@
-//! A snapshot on its way in: bytes to a temporary file, then proof, then use.
+//! Receives a snapshot into a temporary file and verifies it.
 
 use std::fs::File;
 use std::io::Write;
@@ -22,9 +22,6 @@ pub(crate) struct Incoming {
 
 impl Incoming {
     /// Starts receiving a file of `expected` bytes.
-    ///
-    /// # Errors
-    /// Those of the file system.
     pub(crate) fn start(dir: &SnapshotDir, expected: u64) -> Result<Self, SnapshotError> {
         let path = dir.temporary("receive");
         let file = File::options()
@@ -42,10 +39,7 @@ impl Incoming {
         })
     }
 
-    /// Adds the next bytes.
-    ///
-    /// # Errors
-    /// If there are more than announced, or the file system fails.
+    /// Appends bytes. Fails if the file becomes longer than announced.
     pub(crate) fn write(&mut self, bytes: &[u8]) -> Result<(), SnapshotError> {
         self.length += bytes.len() as u64;
         if self.length > self.expected {
@@ -58,10 +52,8 @@ impl Incoming {
         Ok(())
     }
 
-    /// Ends the file: compares length and hash, syncs, and verifies what is inside.
-    ///
-    /// # Errors
-    /// If anything differs from what was sent, or what was sent is no snapshot of this cluster.
+    /// Checks the length and the hash, syncs the file, and verifies that it is a snapshot of this
+    /// cluster.
     pub(crate) fn finish(
         mut self,
         sha256: &[u8],
@@ -73,7 +65,7 @@ impl Incoming {
             )));
         }
         if self.hash.finalize_reset()[..] != *sha256 {
-            return Err(SnapshotError::Damaged("changed on the way".to_owned()));
+            return Err(SnapshotError::Damaged("the hash does not match".to_owned()));
         }
         let Some(file) = self.file.as_ref() else {
             return Err(SnapshotError::Damaged("already finished".to_owned()));

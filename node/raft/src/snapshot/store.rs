@@ -1,4 +1,4 @@
-//! The directory of snapshot files: which one is current, and how one becomes it.
+//! The directory of snapshot files, which tracks the current snapshot.
 
 use std::fs::{self, File};
 use std::io::{self, BufReader, BufWriter};
@@ -15,7 +15,7 @@ use crate::types::SnapshotMeta;
 
 const SUFFIX: &str = ".snap";
 const TEMPORARY: &str = ".tmp";
-/// Where a snapshot goes that failed verification while the log could still replace it.
+/// The extension for a damaged snapshot that the log can still replace.
 const SET_ASIDE: &str = "damaged";
 
 /// The snapshots of one node. Clones share it.
@@ -32,14 +32,10 @@ struct Inner {
 }
 
 impl SnapshotDir {
-    /// Opens the directory (made if missing), removes unfinished files and verifies the newest
-    /// snapshot.
+    /// Opens or creates the directory, removes unfinished files and verifies the newest snapshot.
     ///
-    /// `purged` is the last index gone from the log: if there is one, a damaged snapshot cannot be
-    /// replaced by replaying the log and is an error; otherwise it is set aside.
-    ///
-    /// # Errors
-    /// If the directory cannot be used, or the snapshot is needed and damaged or foreign.
+    /// `purged` is the last purged index of the log. If it is set, replaying the log cannot replace
+    /// a damaged snapshot, so that is an error. Otherwise a damaged snapshot is set aside.
     pub(crate) fn open(
         dir: &Path,
         cluster_id: &str,
@@ -60,24 +56,23 @@ impl SnapshotDir {
                 names.push(path);
             }
         }
-        // Names begin with the index, padded: the last one is the newest.
+        // Names start with the zero-padded index, so the newest one sorts last.
         names.sort();
-        let this = Self::unread(dir, cluster_id);
+        let this = Self::empty(dir, cluster_id);
         let newest = this.newest(names, purged)?;
         this.set(newest);
         Ok(this)
     }
 
-    /// The newest intact snapshot of a directory that is only looked at: nothing is removed, nothing
-    /// set aside.
+    /// Returns the newest intact snapshot in a directory, without modifying the directory.
     ///
     /// # Errors
-    /// If the directory cannot be read, or all that is there is damaged or foreign.
+    /// If the directory is unreadable, or all its snapshots are damaged or from another cluster.
     pub(crate) fn newest_in(
         dir: &Path,
         cluster_id: &str,
     ) -> Result<Option<(SnapshotMeta, SnapshotFile)>, SnapshotError> {
-        let this = Self::unread(dir, cluster_id);
+        let this = Self::empty(dir, cluster_id);
         let mut paths = Vec::new();
         for entry in fs::read_dir(dir)? {
             let path = entry?.path();
@@ -97,7 +92,7 @@ impl SnapshotDir {
         damage.map_or(Ok(None), Err)
     }
 
-    fn unread(dir: &Path, cluster_id: &str) -> Self {
+    fn empty(dir: &Path, cluster_id: &str) -> Self {
         Self {
             inner: Arc::new(Inner {
                 dir: dir.to_owned(),
@@ -112,11 +107,8 @@ impl SnapshotDir {
         self.lock().clone()
     }
 
-    /// Writes a snapshot and makes it the current one. It is durable when this returns.
-    ///
-    /// # Errors
-    /// Those of the file system and of the view; the older snapshot is then still current, and nothing
-    /// of the new one is left.
+    /// Writes a snapshot durably and makes it the current one. After an error, the previous
+    /// snapshot stays current and the new file is removed.
     pub(crate) fn write(
         &self,
         meta: &SnapshotMeta,
@@ -125,7 +117,7 @@ impl SnapshotDir {
         let temporary = self.temporary("build");
         let written = self.write_to(&temporary, meta, view);
         if written.is_err() {
-            // It may be what has filled the disk. Where it cannot be removed, the next start does it.
+            // The file may have filled the disk. If this fails, the next start removes it.
             let _ = fs::remove_file(&temporary);
         }
         written?;
@@ -145,11 +137,8 @@ impl SnapshotDir {
         file.map_err(io::IntoInnerError::into_error)?.sync_all()
     }
 
-    /// Makes a verified file the current snapshot, durably: renames it if it lies unfinished in
-    /// this directory, leaves it if it is the current one already, and copies it otherwise.
-    ///
-    /// # Errors
-    /// Those of the file system.
+    /// Makes a verified file the current snapshot, durably. Renames a temporary file of this
+    /// directory, and copies a file from elsewhere.
     pub(crate) fn adopt(
         &self,
         meta: &SnapshotMeta,
@@ -162,19 +151,17 @@ impl SnapshotDir {
             return self.publish(&file.path, meta);
         }
         let temporary = self.temporary("copy");
-        let mut source = At::new(&file.file);
+        let mut source = PositionedReader::new(&file.file);
         let mut copy = File::create(&temporary)?;
         io::copy(&mut source, &mut copy)?;
         copy.sync_all()?;
         self.publish(&temporary, meta)
     }
 
-    /// Checks a file from its first byte to its last, and whose it is.
-    ///
-    /// # Errors
-    /// If it is damaged, of another version, or of another cluster.
+    /// Verifies a whole file, including its version and its cluster id.
     pub(crate) fn verify(&self, file: &File) -> Result<SnapshotMeta, SnapshotError> {
-        let reader = Reader::<_, RaftSnapshotHeader>::new(BufReader::new(At::new(file)))?;
+        let reader =
+            Reader::<_, RaftSnapshotHeader>::new(BufReader::new(PositionedReader::new(file)))?;
         let header = reader.verify()?;
         if header.cluster_id != self.inner.cluster_id {
             return Err(SnapshotError::Foreign {
@@ -195,7 +182,8 @@ impl SnapshotDir {
             .join(format!("{purpose}-{unique}{TEMPORARY}"))
     }
 
-    /// Gives a synced file its name, syncs the name, then removes older snapshots.
+    /// Renames a synced file to its final name, syncs the directory, and removes the older
+    /// snapshot.
     fn publish(&self, temporary: &Path, meta: &SnapshotMeta) -> io::Result<SnapshotFile> {
         let path = self.inner.dir.join(name(meta));
         let mut current = self.lock();
@@ -206,7 +194,7 @@ impl SnapshotDir {
             .as_ref()
             .is_some_and(|(now, _)| now.last_log_id > meta.last_log_id);
         if newer {
-            // A slow build finished after a newer snapshot was installed: it is of no use.
+            // A slow build finished after a newer snapshot was installed, so it is obsolete.
             fs::remove_file(&path)?;
             return Ok(file);
         }
@@ -256,13 +244,10 @@ impl SnapshotDir {
 }
 
 impl SnapshotFile {
-    /// The state inside, verified as it is read.
-    ///
-    /// # Errors
-    /// If the head of the file is damaged.
+    /// Returns a reader of the state, which verifies the file as it reads.
     pub(crate) fn body(&self) -> Result<impl io::Read, SnapshotError> {
         Ok(Reader::<_, RaftSnapshotHeader>::new(BufReader::new(
-            At::new(&self.file),
+            PositionedReader::new(&self.file),
         ))?)
     }
 }
@@ -285,19 +270,19 @@ fn name(meta: &SnapshotMeta) -> String {
     format!("{index:020}-{term:020}-{leader}{SUFFIX}")
 }
 
-/// Reads a shared file from its start, without moving the position others may use.
-struct At<'a> {
+/// Reads a shared file from its start, without changing the shared file position.
+struct PositionedReader<'a> {
     file: &'a File,
     offset: u64,
 }
 
-impl<'a> At<'a> {
+impl<'a> PositionedReader<'a> {
     fn new(file: &'a File) -> Self {
         Self { file, offset: 0 }
     }
 }
 
-impl io::Read for At<'_> {
+impl io::Read for PositionedReader<'_> {
     fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
         use std::os::unix::fs::FileExt;
         let read = self.file.read_at(out, self.offset)?;

@@ -1,5 +1,5 @@
-//! Power cuts and failing disks: what was acknowledged stays, what was not may go, and after one
-//! failed fsync nothing is acknowledged again.
+//! Power failures and failing disks. Acknowledged writes survive, others may be lost, and nothing
+//! is acknowledged after a failed fsync.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -11,9 +11,9 @@ use openraft::storage::{IOFlushed, RaftLogStorage};
 use openraft::type_config::TypeConfigExt;
 use openraft::vote::{RaftLeaderId, RaftVote};
 
-use super::harness::{Journal, PATIENCE, no_fatal};
+use super::harness::{Journal, TIMEOUT, no_fatal};
 use crate::log_store::{LogIo, LogStore, MemoryDisk, MetaKey, Op};
-use crate::options::Fatal;
+use crate::options::FatalHook;
 use crate::types::{Entry, LeaderId, LogId, Payload, Proposal, TypeConfig, Vote};
 use crate::{Consensus, OpenError, Options, ProposeError, identity};
 
@@ -44,7 +44,7 @@ fn open(disk: &MemoryDisk) -> LogStore {
 
 type Flushed = tokio::sync::oneshot::Receiver<std::io::Result<()>>;
 
-/// Appends and returns what tells of the flush.
+/// Appends entries and returns the receiver of the flush result.
 async fn append(store: &mut LogStore, entries: Vec<Entry>) -> std::io::Result<Flushed> {
     let (tx, rx) = TypeConfig::oneshot();
     store.append(entries, IOFlushed::signal(tx)).await?;
@@ -62,7 +62,7 @@ async fn indexes(store: &mut LogStore) -> Vec<u64> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_power_cut_takes_a_suffix_and_never_what_was_acknowledged() {
+async fn a_power_failure_loses_only_unacknowledged_entries() {
     for kept in 0..=3 {
         let disk = MemoryDisk::new();
         let mut store = open(&disk);
@@ -130,7 +130,7 @@ async fn a_durable_vote_means_everything_before_it_is_durable() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn one_sync_serves_all_that_wait() {
+async fn one_sync_completes_all_waiting_appends() {
     let disk = MemoryDisk::new();
     let mut store = open(&disk);
     let meter = store.meter();
@@ -145,16 +145,16 @@ async fn one_sync_serves_all_that_wait() {
     last.unwrap().await.unwrap().unwrap();
     let counters = meter.counters();
     assert_eq!((counters.appended_entries, counters.batches), (200, 200));
-    // One for whatever the flusher took first, one for the rest.
+    // One sync for the flusher's first batch, and one for the rest.
     assert!(counters.fsyncs <= 3, "{counters:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_failed_sync_poisons_the_store_for_good() {
+async fn a_failed_sync_poisons_the_store_permanently() {
     let disk = MemoryDisk::new();
     let reasons: Arc<Mutex<Vec<String>>> = Arc::default();
     let seen = reasons.clone();
-    let fatal: Fatal = Arc::new(move |reason| seen.lock().unwrap().push(reason.to_owned()));
+    let fatal: FatalHook = Arc::new(move |reason| seen.lock().unwrap().push(reason.to_owned()));
     let (mut store, _) = LogStore::open(Arc::new(disk.clone()), fatal).unwrap();
     append(&mut store, vec![entry(1, 1)])
         .await
@@ -169,8 +169,8 @@ async fn a_failed_sync_poisons_the_store_for_good() {
         .unwrap()
         .await
         .unwrap();
-    assert!(flushed.is_err(), "acknowledged what failed");
-    // The disk pretends to be well again. Nobody may believe it.
+    assert!(flushed.is_err(), "acknowledged a failed sync");
+    // The disk reports success again, but the store must not trust it.
     let refused = store.save_vote(&vote(2)).await;
     assert!(refused.is_err(), "voted on a failed disk");
     assert!(
@@ -178,13 +178,17 @@ async fn a_failed_sync_poisons_the_store_for_good() {
         "appended to a failed disk"
     );
     assert_eq!(disk.syncs(), 1, "synced again after a failure");
-    assert_eq!(reasons.lock().unwrap().len(), 1, "told exactly once");
+    assert_eq!(
+        reasons.lock().unwrap().len(),
+        1,
+        "the hook is called exactly once"
+    );
     let mut store = open(&disk.crash(9));
     assert_eq!(indexes(&mut store).await, [1]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn holes_are_refused_and_conflicts_are_cut() {
+async fn gaps_are_refused_and_conflicts_are_truncated() {
     let disk = MemoryDisk::new();
     let mut store = open(&disk);
     append(&mut store, (1..=5).map(|index| entry(1, index)).collect())
@@ -213,12 +217,12 @@ async fn holes_are_refused_and_conflicts_are_cut() {
         .unwrap()
         .unwrap();
     let mut store = open(&disk.crash(0));
-    // The first crash took a copy: this disk was purged by nobody.
+    // `crash` returned a copy, so the purge did not affect the original disk.
     assert_eq!(indexes(&mut store).await, [1, 2, 3]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_mark_follows_a_cut_log_down_before_it_is_cut() {
+async fn the_mark_is_lowered_before_the_log_is_truncated() {
     let disk = MemoryDisk::new();
     let mut store = open(&disk);
     append(&mut store, (1..=9).map(|index| entry(1, index)).collect())
@@ -227,7 +231,7 @@ async fn the_mark_follows_a_cut_log_down_before_it_is_cut() {
         .await
         .unwrap()
         .unwrap();
-    // Within two seconds the mark has followed the log up, without further traffic.
+    // The mark catches up with the log within two seconds, even without further writes.
     super::harness::until(|| async { (disk.read_mark().unwrap().index == 9).then_some(()) }).await;
     store.truncate_after(Some(log_id(1, 4))).await.unwrap();
     assert_eq!(disk.read_mark().unwrap().index, 4);
@@ -235,7 +239,7 @@ async fn the_mark_follows_a_cut_log_down_before_it_is_cut() {
         let found = LogStore::open(Arc::new(disk.crash(kept)), no_fatal())
             .unwrap()
             .1;
-        assert!(!found.lost_data(), "{found:?} after a cut that was meant");
+        assert!(!found.lost_data(), "{found:?} after an intended truncation");
     }
 }
 
@@ -249,12 +253,12 @@ fn options(dir: &tempfile::TempDir) -> Options {
         "127.0.0.1:1",
     );
     options.on_fatal = no_fatal();
-    options.timers.unavailable_after = PATIENCE;
+    options.timers.unavailable_after = TIMEOUT;
     options
 }
 
-/// A founded node on a disk in memory.
-async fn founded(options: Options) -> (MemoryDisk, Consensus) {
+/// Starts a bootstrapped node on an in-memory disk.
+async fn bootstrapped(options: Options) -> (MemoryDisk, Consensus) {
     let disk = MemoryDisk::new();
     identity::write(&disk, &options.cluster_id, options.node_id).unwrap();
     let node = Consensus::start(options, Arc::new(disk.clone()), Journal::default())
@@ -262,7 +266,7 @@ async fn founded(options: Options) -> (MemoryDisk, Consensus) {
         .unwrap();
     node.handle().bootstrap().await.unwrap();
     let mut leadership = node.handle().leadership();
-    tokio::time::timeout(PATIENCE, leadership.wait_for(|now| now.is_self))
+    tokio::time::timeout(TIMEOUT, leadership.wait_for(|now| now.is_self))
         .await
         .unwrap()
         .unwrap();
@@ -270,68 +274,68 @@ async fn founded(options: Options) -> (MemoryDisk, Consensus) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_whose_disk_fails_stops_and_says_so() {
+async fn a_node_stops_and_reports_a_failed_disk() {
     let dir = tempfile::tempdir().unwrap();
-    let (told, mut hears) = tokio::sync::mpsc::unbounded_channel();
+    let (sender, mut reasons) = tokio::sync::mpsc::unbounded_channel();
     let mut options = options(&dir);
-    options.on_fatal = Arc::new(move |reason| drop(told.send(reason.to_owned())));
-    let (disk, node) = founded(options).await;
+    options.on_fatal = Arc::new(move |reason| drop(sender.send(reason.to_owned())));
+    let (disk, node) = bootstrapped(options).await;
     let handle = node.handle();
     handle
-        .propose(Bytes::from_static(b"before"), PATIENCE)
+        .propose(Bytes::from_static(b"before"), TIMEOUT)
         .await
         .unwrap();
     disk.fail_sync_after(0);
-    let result = handle.propose(Bytes::from_static(b"after"), PATIENCE).await;
+    let result = handle.propose(Bytes::from_static(b"after"), TIMEOUT).await;
     assert!(
         matches!(result, Err(ProposeError::Unknown { .. })),
         "{result:?}"
     );
-    let reason = tokio::time::timeout(PATIENCE, hears.recv())
+    let reason = tokio::time::timeout(TIMEOUT, reasons.recv())
         .await
         .unwrap()
         .unwrap();
     assert!(reason.contains("injected"), "{reason}");
-    tokio::time::timeout(PATIENCE, handle.failed())
+    tokio::time::timeout(TIMEOUT, handle.failed())
         .await
-        .expect("nobody was told");
+        .expect("the failure was not reported");
     assert!(!handle.leadership().borrow().is_self);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_state_machine_that_panics_stops_the_node() {
     let dir = tempfile::tempdir().unwrap();
-    let (_disk, node) = founded(options(&dir)).await;
+    let (_disk, node) = bootstrapped(options(&dir)).await;
     let handle = node.handle();
-    let result = handle.propose(Bytes::from_static(b"panic"), PATIENCE).await;
+    let result = handle.propose(Bytes::from_static(b"panic"), TIMEOUT).await;
     assert!(
         matches!(result, Err(ProposeError::Unknown { .. })),
         "{result:?}"
     );
-    let reason = tokio::time::timeout(PATIENCE, handle.failed())
+    let reason = tokio::time::timeout(TIMEOUT, handle.failed())
         .await
-        .expect("nobody was told");
+        .expect("the failure was not reported");
     assert!(reason.to_string().contains("asked to panic"), "{reason}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_disk_that_lost_what_was_durable_is_refused() {
+async fn a_disk_that_lost_durable_entries_is_refused() {
     let dir = tempfile::tempdir().unwrap();
-    let (disk, node) = founded(options(&dir)).await;
+    let (disk, node) = bootstrapped(options(&dir)).await;
     let index = node
         .handle()
-        .propose(Bytes::from_static(b"kept"), PATIENCE)
+        .propose(Bytes::from_static(b"kept"), TIMEOUT)
         .await
         .unwrap()
         .index;
     super::harness::until(|| async { (disk.read_mark().unwrap().index >= index).then_some(()) })
         .await;
     node.shutdown().await;
-    let rotten = disk.crash(0);
-    rotten
+    let damaged = disk.crash(0);
+    damaged
         .write(vec![Op::TruncateEntries(index..index + 9)])
         .unwrap();
-    let result = Consensus::start(options(&dir), Arc::new(rotten), Journal::default()).await;
+    let result = Consensus::start(options(&dir), Arc::new(damaged), Journal::default()).await;
     let error = result.err().expect("voted with a shorter log than it had");
     assert!(matches!(error, OpenError::LostTail { .. }), "{error}");
     assert_eq!(error.exit_code(), 3);
@@ -340,12 +344,12 @@ async fn a_disk_that_lost_what_was_durable_is_refused() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_vote_that_cannot_be_read_is_fatal() {
     let dir = tempfile::tempdir().unwrap();
-    let (disk, node) = founded(options(&dir)).await;
+    let (disk, node) = bootstrapped(options(&dir)).await;
     node.shutdown().await;
-    for rot in [&b""[..], b"\x01\xff\xff\xff", b"\x07\x08\x01"] {
-        let rotten = disk.crash(0);
-        rotten.corrupt_meta(MetaKey::Vote, Bytes::from_static(rot));
-        let result = Consensus::start(options(&dir), Arc::new(rotten), Journal::default()).await;
+    for value in [&b""[..], b"\x01\xff\xff\xff", b"\x07\x08\x01"] {
+        let damaged = disk.crash(0);
+        damaged.corrupt_meta(MetaKey::Vote, Bytes::from_static(value));
+        let result = Consensus::start(options(&dir), Arc::new(damaged), Journal::default()).await;
         let error = result.err().expect("started without its vote");
         assert!(matches!(error, OpenError::Corrupt { .. }), "{error}");
     }

@@ -1,4 +1,4 @@
-//! A state machine that remembers everything, and nodes that can be killed.
+//! A state machine that records all proposals, and nodes that can be killed.
 
 use std::collections::BTreeSet;
 use std::future::Future;
@@ -14,14 +14,14 @@ use tokio::runtime::{Builder, Runtime};
 use tokio_stream::wrappers::TcpListenerStream;
 use tonic::transport::Server;
 
-use crate::options::Fatal;
+use crate::options::FatalHook;
 use crate::{
     ApplyError, Committed, Consensus, Handle, MembershipError, OpenError, Options, ProposeError,
     RestoreError, SnapshotView, StateMachine, Timers,
 };
 
-/// How long anything may take on a machine that is busy with other tests.
-pub(super) const PATIENCE: Duration = Duration::from_secs(60);
+/// The timeout for every wait. It is long, because other tests load the machine.
+pub(super) const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// One applied proposal.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -31,7 +31,7 @@ pub(super) struct Line {
     pub(super) text: String,
 }
 
-/// A state machine that keeps every proposal, and answers how many it has.
+/// A state machine that records every proposal and responds with their number.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Journal(Arc<Mutex<Vec<Line>>>);
 
@@ -71,7 +71,7 @@ impl StateMachine for Journal {
     }
 
     fn view(&self) -> Box<dyn SnapshotView> {
-        Box::new(Frozen(self.lines()))
+        Box::new(JournalView(self.lines()))
     }
 
     fn restore(&mut self, body: &mut dyn Read) -> Result<(), RestoreError> {
@@ -94,9 +94,9 @@ impl StateMachine for Journal {
     }
 }
 
-struct Frozen(Vec<Line>);
+struct JournalView(Vec<Line>);
 
-impl SnapshotView for Frozen {
+impl SnapshotView for JournalView {
     fn write(&self, out: &mut dyn Write) -> std::io::Result<()> {
         for line in &self.0 {
             writeln!(out, "{} {} {}", line.index, line.time_ms, line.text)?;
@@ -106,22 +106,22 @@ impl SnapshotView for Frozen {
 }
 
 /// For tests in which no fsync fails.
-pub(super) fn no_fatal() -> Fatal {
+pub(super) fn no_fatal() -> FatalHook {
     Arc::new(|reason| panic!("fatal: {reason}"))
 }
 
-/// What makes a node, kept over its restarts.
-pub(super) struct Home {
+/// The directory, id and port of a node, which survive its restarts.
+pub(super) struct NodeFixture {
     pub(super) dir: TempDir,
     pub(super) id: u64,
     pub(super) port: u16,
-    /// Never listens. As long as it is bound, the kernel gives the port to nobody who does not ask for it,
-    /// also while the node is down.
+    /// Never listens. While it is bound, the kernel does not assign the port to another socket,
+    /// even when the node is down.
     _reserved: TcpSocket,
     pub(super) snapshot_every: u64,
 }
 
-impl Home {
+impl NodeFixture {
     pub(super) fn new(id: u64) -> Self {
         let reserved = TcpSocket::new_v4().unwrap();
         reserved.set_reuseaddr(true).unwrap();
@@ -159,7 +159,7 @@ impl Home {
         options.keep_entries = 0;
         options.timers = Timers {
             heartbeat: Duration::from_millis(200),
-            // Longer than a machine stands still that others work on: nobody was lost then, and no quorum.
+            // Longer than the stalls of a loaded machine, which must not cause elections.
             election_min: Duration::from_secs(3),
             election_max: Duration::from_secs(4),
             unavailable_after: Duration::from_secs(10),
@@ -181,6 +181,14 @@ impl Home {
         .await
     }
 
+    /// Creates a cluster of this one node, and waits until it is the leader.
+    pub(super) async fn bootstrap(&self) -> Node {
+        let node = self.create().await;
+        node.handle.bootstrap().await.unwrap();
+        node.wait_until_leader().await;
+        node
+    }
+
     pub(super) async fn open(&self) -> Node {
         self.try_open().await.unwrap()
     }
@@ -199,7 +207,7 @@ pub(super) struct Node {
     pub(super) handle: Handle,
     pub(super) journal: Journal,
     consensus: Consensus,
-    // The connections die with their runtime, as they would with their process.
+    // Dropping the runtime closes the connections, as the end of a process would.
     server: Connections,
 }
 
@@ -220,7 +228,7 @@ impl Drop for Connections {
 }
 
 impl Node {
-    pub(super) async fn run(home: &Home, consensus: Consensus, journal: Journal) -> Self {
+    pub(super) async fn run(fixture: &NodeFixture, consensus: Consensus, journal: Journal) -> Self {
         let server = Builder::new_multi_thread()
             .worker_threads(1)
             .enable_all()
@@ -228,7 +236,7 @@ impl Node {
             .unwrap();
         let handle = consensus.handle();
         let service = handle.service();
-        let address = home.address();
+        let address = fixture.address();
         let bind = address.clone();
         let bound = server
             .spawn(async move { TcpListener::bind(bind).await })
@@ -241,7 +249,7 @@ impl Node {
                 .serve_with_incoming(incoming),
         );
         Self {
-            id: home.id,
+            id: fixture.id,
             address,
             handle,
             journal,
@@ -250,12 +258,12 @@ impl Node {
         }
     }
 
-    /// Proposes; refusals, which a busy machine may cause, are tried again. An outcome that is not
-    /// known fails the test: nothing was killed.
+    /// Proposes, and retries refusals, which a loaded machine can cause. An unknown outcome fails
+    /// the test, because no node was killed.
     pub(super) async fn propose(&self, text: &str) -> u64 {
         until(|| async {
             let payload = Bytes::copy_from_slice(text.as_bytes());
-            match self.handle.propose(payload, PATIENCE).await {
+            match self.handle.propose(payload, TIMEOUT).await {
                 Ok(applied) => Some(applied.index),
                 Err(ProposeError::Unavailable { .. }) => None,
                 Err(error) => panic!("{error}"),
@@ -269,11 +277,11 @@ impl Node {
         until(|| async { self.handle.read_barrier().await.ok() }).await
     }
 
-    /// Proposes until it is applied, over elections.
-    pub(super) async fn insist(&self, text: &str) -> u64 {
+    /// Proposes until the proposal is applied, also across elections.
+    pub(super) async fn propose_until_applied(&self, text: &str) -> u64 {
         let propose = || async {
             let payload = Bytes::copy_from_slice(text.as_bytes());
-            self.handle.propose(payload, PATIENCE).await.ok()
+            self.handle.propose(payload, TIMEOUT).await.ok()
         };
         until(propose).await.index
     }
@@ -281,69 +289,69 @@ impl Node {
     pub(super) async fn wait_leader(&self) -> u64 {
         let mut leadership = self.handle.leadership();
         let known = leadership.wait_for(|now| now.leader.is_some());
-        let now = tokio::time::timeout(PATIENCE, known)
+        let now = tokio::time::timeout(TIMEOUT, known)
             .await
             .expect("no leader")
             .unwrap();
         now.leader.as_ref().unwrap().id
     }
 
-    pub(super) async fn wait_leads(&self) {
+    pub(super) async fn wait_until_leader(&self) {
         let mut leadership = self.handle.leadership();
         let leads = leadership.wait_for(|now| now.is_self);
-        tokio::time::timeout(PATIENCE, leads)
+        tokio::time::timeout(TIMEOUT, leads)
             .await
-            .expect("does not lead")
+            .expect("the node did not become the leader")
             .unwrap();
     }
 
-    /// Stops in order.
+    /// Stops the node gracefully.
     pub(super) async fn shutdown(mut self) {
         self.server.cut();
-        tokio::time::timeout(PATIENCE, self.consensus.shutdown())
+        tokio::time::timeout(TIMEOUT, self.consensus.shutdown())
             .await
             .unwrap();
     }
 
-    /// Stops in the middle of whatever it does; returns when the directory may be opened again.
+    /// Stops the node abruptly. Returns when the directory can be opened again.
     pub(super) async fn kill(mut self) {
         self.server.cut();
         drop(self.handle);
-        tokio::time::timeout(PATIENCE, self.consensus.kill())
+        tokio::time::timeout(TIMEOUT, self.consensus.kill())
             .await
             .unwrap();
     }
 }
 
-/// Three voters, the first of which leads.
-pub(super) struct Trio {
-    pub(super) homes: Vec<Home>,
+/// Three voters. The first one starts as the leader.
+pub(super) struct Cluster {
+    pub(super) fixtures: Vec<NodeFixture>,
     pub(super) nodes: Vec<Option<Node>>,
 }
 
-impl Trio {
+impl Cluster {
     pub(super) async fn start() -> Self {
-        let homes: Vec<Home> = (1..=3).map(Home::new).collect();
+        let fixtures: Vec<NodeFixture> = (1..=3).map(NodeFixture::new).collect();
         let mut nodes = Vec::new();
-        for home in &homes {
-            nodes.push(Some(home.create().await));
+        for fixture in &fixtures {
+            nodes.push(Some(fixture.create().await));
         }
-        let trio = Self { homes, nodes };
-        let first = trio.node(1);
+        let cluster = Self { fixtures, nodes };
+        let first = cluster.node(1);
         first.handle.bootstrap().await.unwrap();
-        first.wait_leads().await;
+        first.wait_until_leader().await;
         for id in [2, 3] {
-            join(first, trio.node(id)).await;
+            join(first, cluster.node(id)).await;
         }
         set_voters(first, &[1, 2, 3]).await;
-        trio
+        cluster
     }
 
     pub(super) fn node(&self, id: u64) -> &Node {
         self.nodes[id as usize - 1].as_ref().unwrap()
     }
 
-    pub(super) fn living(&self) -> impl Iterator<Item = &Node> {
+    pub(super) fn running(&self) -> impl Iterator<Item = &Node> {
         self.nodes.iter().flatten()
     }
 
@@ -361,14 +369,14 @@ impl Trio {
     pub(super) async fn restart(&mut self, id: u64) {
         let at = id as usize - 1;
         assert!(self.nodes[at].is_none());
-        self.nodes[at] = Some(self.homes[at].open().await);
+        self.nodes[at] = Some(self.fixtures[at].open().await);
     }
 
-    /// A leader that all living nodes agree on.
+    /// Waits until all running nodes report the same running leader.
     pub(super) async fn leader(&self) -> u64 {
         until(|| async {
             let mut leaders = BTreeSet::new();
-            for node in self.living() {
+            for node in self.running() {
                 leaders.insert(
                     node.handle
                         .leadership()
@@ -379,17 +387,17 @@ impl Trio {
                 );
             }
             let agreed = leaders.pop_first().flatten()?;
-            let alive = self.living().any(|node| node.id == agreed);
+            let alive = self.running().any(|node| node.id == agreed);
             (leaders.is_empty() && alive).then_some(agreed)
         })
         .await
     }
 
-    /// Waits until every living node has applied `index`, and compares their states.
-    pub(super) async fn agree(&self, index: u64) -> Vec<Line> {
+    /// Waits until every running node has applied `index`, and asserts that their states are equal.
+    pub(super) async fn wait_for_equal_states(&self, index: u64) -> Vec<Line> {
         let mut states = Vec::new();
-        for node in self.living() {
-            node.handle.wait_applied(index, PATIENCE).await.unwrap();
+        for node in self.running() {
+            node.handle.wait_applied(index, TIMEOUT).await.unwrap();
             states.push(node.journal.lines());
         }
         let first = states[0].clone();
@@ -425,7 +433,7 @@ pub(super) async fn set_voters(leader: &Node, ids: &[u64]) {
     .await;
 }
 
-/// Asks until there is an answer. Polls, because what is asked for has no event.
+/// Polls `ask` until it returns a value.
 pub(super) async fn until<T, F: Future<Output = Option<T>>>(mut ask: impl FnMut() -> F) -> T {
     let asking = async {
         loop {
@@ -435,7 +443,7 @@ pub(super) async fn until<T, F: Future<Output = Option<T>>>(mut ask: impl FnMut(
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };
-    tokio::time::timeout(PATIENCE, asking)
+    tokio::time::timeout(TIMEOUT, asking)
         .await
-        .expect("it never happened")
+        .expect("timed out waiting for a condition")
 }

@@ -15,11 +15,11 @@ use crate::types::SnapshotMeta;
 use crate::{ApplyError, Committed, RestoreError, SnapshotView, StateMachine};
 
 /// A state that can be written unless the disk is full.
-struct Stored {
+struct FullDiskState {
     full: Arc<AtomicBool>,
 }
 
-impl StateMachine for Stored {
+impl StateMachine for FullDiskState {
     fn apply(&mut self, entries: &[Committed<'_>]) -> Result<Vec<Bytes>, ApplyError> {
         Ok(vec![Bytes::new(); entries.len()])
     }
@@ -34,7 +34,7 @@ impl StateMachine for Stored {
     }
 }
 
-impl SnapshotView for Stored {
+impl SnapshotView for FullDiskState {
     fn write(&self, out: &mut dyn Write) -> std::io::Result<()> {
         out.write_all(b"some of it")?;
         if self.full.load(Ordering::Relaxed) {
@@ -51,15 +51,15 @@ async fn build(applier: &mut Applier) -> std::io::Result<SnapshotMeta> {
 }
 
 #[tokio::test]
-async fn the_one_before_is_kept_and_consensus_goes_on() {
+async fn a_failed_snapshot_keeps_the_previous_one() {
     let dir = tempfile::tempdir().unwrap();
     let snapshots = SnapshotDir::open(dir.path(), "test-cluster", None).unwrap();
     let full = Arc::new(AtomicBool::new(false));
-    let machine = Stored { full: full.clone() };
+    let machine = FullDiskState { full: full.clone() };
     let mut applier = Applier::new(machine, snapshots, watch::channel(0).0);
     let before = build(&mut applier).await.unwrap();
     full.store(true, Ordering::Relaxed);
     assert_eq!(build(&mut applier).await.unwrap(), before);
     let files = std::fs::read_dir(dir.path()).unwrap();
-    assert_eq!(files.count(), 1, "what was begun is still there");
+    assert_eq!(files.count(), 1, "the temporary file was not removed");
 }

@@ -1,4 +1,4 @@
-//! The consensus library's storage suite, on both disks.
+//! Runs openraft's storage test suite on both disks.
 
 use std::sync::Arc;
 
@@ -23,7 +23,7 @@ struct Guard {
 impl Drop for Guard {
     fn drop(&mut self) {
         let closed = &mut self.closed;
-        // On a thread of its own: this one belongs to a runtime, which must not be blocked on.
+        // Use a separate thread, because blocking a runtime's thread is not allowed.
         std::thread::scope(|scope| {
             scope.spawn(|| futures::executor::block_on(closed.wait()));
         });
@@ -60,11 +60,11 @@ fn stores(dir: TempDir, io: Arc<dyn LogIo>) -> (Guard, LogStore, Applier) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_librarys_suite_passes_on_rocksdb() {
+async fn openraft_suite_passes_on_rocksdb() {
     Suite::test_all(OnRocks).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_librarys_suite_passes_on_the_disk_in_memory() {
+async fn openraft_suite_passes_on_the_memory_disk() {
     Suite::test_all(InMemory).await.unwrap();
 }

@@ -20,8 +20,8 @@ use super::client::{Network, RpcError, describe};
 use super::message::{append_to_proto, appended_from_proto};
 use crate::types::TypeConfig;
 
-/// Pause after the first refused stream; doubled up to 32 times that.
-const FIRST_REST: Duration = Duration::from_millis(30);
+/// The pause after a stream cannot be opened. It doubles, up to 32 times this value.
+const FIRST_BACKOFF: Duration = Duration::from_millis(30);
 
 /// How long a request that only announces a commit waits for entries that can carry it. Reads do
 /// not wait for it: their heartbeats carry the commit too.
@@ -40,7 +40,7 @@ impl NetStreamAppend<TypeConfig> for Network {
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
         Box::pin(async move {
-            let mut client = self.client(self.lane)?;
+            let mut client = self.client(self.purpose)?;
             let (requests, sent) = one_at_a_time(input);
             let messages = requests.map(append_to_proto);
             let request = self.credentials.request(self.target, messages);
@@ -53,12 +53,12 @@ impl NetStreamAppend<TypeConfig> for Network {
             let responses = match refusal {
                 Ok(responses) => responses,
                 Err(error) => {
-                    self.rest().await;
+                    self.back_off().await;
                     return Err(error);
                 }
             };
             self.refused = 0;
-            let answers = Answers {
+            let answers = Responses {
                 network: self,
                 responses,
                 sent,
@@ -75,16 +75,16 @@ impl NetStreamAppend<TypeConfig> for Network {
 }
 
 impl Network {
-    /// The library waits between attempts while it fills the stream; a connection that is refused
-    /// fails before the stream is touched, so without this it would be tried without a pause.
-    async fn rest(&mut self) {
-        let pause = FIRST_REST.saturating_mul(1 << self.refused.min(5));
+    /// openraft backs off only while it writes to the stream. A refused connection fails before
+    /// that, so without this pause it would be retried in a tight loop.
+    async fn back_off(&mut self) {
+        let pause = FIRST_BACKOFF.saturating_mul(1 << self.refused.min(5));
         self.refused = self.refused.saturating_add(1);
         sleep(pause).await;
     }
 }
 
-/// Lets the next request go when it is used, and ends the requests when it is dropped.
+/// Sending on it releases the next request. Dropping it ends the request stream.
 type Permit = oneshot::Sender<()>;
 
 /// The requests to send, and one permit for each request that was sent.
@@ -113,7 +113,7 @@ fn one_at_a_time(
 }
 
 /// The answers to the requests of one stream.
-struct Answers<'s> {
+struct Responses<'s> {
     network: &'s Network,
     responses: Streaming<RaftAppendResponse>,
     sent: mpsc::Receiver<Permit>,
@@ -122,7 +122,7 @@ struct Answers<'s> {
     ended: bool,
 }
 
-impl Answers<'_> {
+impl Responses<'_> {
     async fn next(&mut self) -> Option<Answer> {
         if self.ended {
             return None;
@@ -132,14 +132,14 @@ impl Answers<'_> {
             let _ = permit.send(());
         }
         let answer = self.receive().await.transpose();
-        // After an error nothing that follows has a meaning.
+        // Responses after an error are meaningless.
         self.ended = !matches!(answer, Some(Ok(_)));
         answer.map(|answer| answer.map_err(|error| self.network.unreachable(error)))
     }
 
     async fn receive(&mut self) -> Result<Option<StreamAppendResult<TypeConfig>>, String> {
         let idle = self.network.append_idle;
-        // A stream on which nothing was asked may stay silent without limit.
+        // A stream without a pending request may be idle for any time.
         let overdue = async {
             self.answered = self.sent.recv().await;
             sleep(idle).await;

@@ -1,4 +1,4 @@
-//! The calls a node makes: votes, transfer of leadership, and who to make them to.
+//! The client for calls to one peer: votes and leadership transfers.
 
 use std::future::Future;
 use std::time::Duration;
@@ -13,20 +13,20 @@ use tonic::transport::Channel;
 use tonic::{Response, Status};
 
 use super::message::{transfer_to_proto, transferred_from_proto, vote_response_from_proto};
-use super::{Credentials, Lane, Pool, Voters};
+use super::{Credentials, Pool, Purpose, Voters};
 use crate::types::TypeConfig;
 
 pub(super) type RpcError = RPCError<TypeConfig>;
 
-/// Makes the clients the consensus library asks for.
+/// Creates the clients for openraft.
 pub(crate) struct NetworkFactory {
     pub(crate) pool: Pool,
     pub(crate) voters: Voters,
     pub(crate) credentials: Credentials,
-    /// Silence after which an append stream with something in flight is given up. An fsync of the
-    /// follower may take that long; the connection itself is watched by pings.
+    /// How long an append may wait for its response. An fsync on the follower may take this long.
+    /// Pings check the connection itself.
     pub(crate) append_idle: Duration,
-    /// Cap on a snapshot being sent.
+    /// The rate limit for sending a snapshot.
     pub(crate) snapshot_bytes_per_second: u64,
 }
 
@@ -34,22 +34,22 @@ pub(crate) struct NetworkFactory {
 pub(crate) struct Network {
     pub(super) target: u64,
     pub(super) address: String,
-    pub(super) lane: Lane,
+    pub(super) purpose: Purpose,
     pub(super) pool: Pool,
     voters: Voters,
     pub(super) credentials: Credentials,
     pub(super) append_idle: Duration,
     pub(super) snapshot_bytes_per_second: u64,
-    /// How often in a row a stream could not be opened.
+    /// The number of consecutive failures to open a stream.
     pub(super) refused: u32,
 }
 
 impl NetworkFactory {
-    fn network(&self, target: u64, node: &BasicNode, lane: Lane) -> Network {
+    fn network(&self, target: u64, node: &BasicNode, purpose: Purpose) -> Network {
         Network {
             target,
             address: node.addr.clone(),
-            lane,
+            purpose,
             pool: self.pool.clone(),
             voters: self.voters.clone(),
             credentials: self.credentials.clone(),
@@ -64,27 +64,27 @@ impl RaftNetworkFactory<TypeConfig> for NetworkFactory {
     type Network = Network;
 
     async fn new_client(&mut self, target: u64, node: &BasicNode) -> Network {
-        self.network(target, node, Lane::Log)
+        self.network(target, node, Purpose::Log)
     }
 
     async fn new_heartbeat_client(&mut self, target: u64, node: &BasicNode) -> Network {
-        self.network(target, node, Lane::Control)
+        self.network(target, node, Purpose::Control)
     }
 
     async fn new_snapshot_client(&mut self, target: u64, node: &BasicNode) -> Network {
-        self.network(target, node, Lane::Snapshot)
+        self.network(target, node, Purpose::Snapshot)
     }
 }
 
 impl Network {
-    pub(super) fn client(&self, lane: Lane) -> Result<RaftClient<Channel>, RpcError> {
+    pub(super) fn client(&self, purpose: Purpose) -> Result<RaftClient<Channel>, RpcError> {
         self.pool
-            .client(self.target, &self.address, lane)
+            .client(self.target, &self.address, purpose)
             .map_err(|error| self.unreachable(error))
     }
 
-    /// A call with a deadline. A call that fails for whatever reason makes the peer unreachable:
-    /// the library then backs off, where it would retry a "network error" at once.
+    /// Makes a call with a deadline. Every failure is reported as unreachable, because openraft
+    /// then backs off. It would retry a "network error" at once.
     async fn call<M>(
         &self,
         within: Duration,
@@ -109,7 +109,7 @@ impl NetVote<TypeConfig> for Network {
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
-        let mut client = self.client(Lane::Control)?;
+        let mut client = self.client(Purpose::Control)?;
         let request = self
             .credentials
             .request(self.target, self.voters.encode(&request));
@@ -122,7 +122,7 @@ impl NetVote<TypeConfig> for Network {
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
-        let mut client = self.client(Lane::Control)?;
+        let mut client = self.client(Purpose::Control)?;
         let request = self
             .credentials
             .request(self.target, self.voters.encode(&request));
@@ -139,7 +139,7 @@ impl NetTransferLeader<TypeConfig> for Network {
         request: TransferLeaderRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<TransferLeaderResponse<TypeConfig>, RpcError> {
-        let mut client = self.client(Lane::Control)?;
+        let mut client = self.client(Purpose::Control)?;
         let request = self
             .credentials
             .request(self.target, transfer_to_proto(&request));
@@ -152,11 +152,11 @@ impl NetTransferLeader<TypeConfig> for Network {
 
 impl NetBackoff<TypeConfig> for Network {
     fn backoff(&self) -> Option<Backoff> {
-        // The library's default: 200 ms, doubling up to one second.
+        // Use the default of openraft: 200 ms, doubling up to one second.
         None
     }
 }
 
-pub(super) fn describe(status: &Status) -> String {
+pub(crate) fn describe(status: &Status) -> String {
     format!("{:?}: {}", status.code(), status.message())
 }

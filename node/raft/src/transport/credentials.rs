@@ -1,8 +1,7 @@
-//! Who calls whom: the metadata of every call.
+//! The metadata of every call: cluster, sender, recipient and protocol version.
 //!
-//! The cluster id and the id of the node that is *meant* travel with each call, and a node answers
-//! only what is meant for it. Without that, an address that passed from one node to another would
-//! let a single process vote under two ids.
+//! A node refuses calls for another cluster or recipient. Otherwise an address that was reassigned
+//! to another node would let one process vote with two ids.
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -15,7 +14,7 @@ const VERSION_KEY: &str = "fleet-raft-version";
 /// The highest version that the caller supports. Version 0.1.0 does not send it.
 const MAX_VERSION_KEY: &str = "fleet-raft-max-version";
 const CLUSTER: &str = "fleet-cluster-id";
-/// Checked against the certificate of the caller in `control/guard.rs`.
+/// The server compares this with the caller's certificate.
 pub const FROM: &str = "fleet-from-node";
 const TO: &str = "fleet-to-node";
 const INSTANCE: &str = "fleet-raft-instance";
@@ -24,8 +23,8 @@ const INSTANCE: &str = "fleet-raft-instance";
 /// higher one, so adjacent releases interoperate.
 pub const PROTOCOL_VERSIONS: RangeInclusive<u64> = 1..=2;
 
-/// What this node says about itself, and demands of others. That the sender is who it says is not
-/// checked here: the port that takes the call has seen its certificate.
+/// Adds this node's metadata to calls and checks that of other nodes. The server has already
+/// authenticated the sender by its certificate.
 #[derive(Clone)]
 pub(crate) struct Credentials {
     cluster: MetadataValue<Ascii>,
@@ -33,21 +32,21 @@ pub(crate) struct Credentials {
     /// The protocol version of outgoing calls.
     version: Arc<AtomicU64>,
     node_id: u64,
-    /// Of this process: two with one node id are told apart by it.
+    /// A random id that distinguishes two processes with the same node id.
     instance: u64,
 }
 
-/// Who makes a call.
+/// The sender of a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Caller {
     pub(super) node: u64,
-    /// Random, chosen at the start of its process.
+    /// The random id of the sender's process.
     pub(super) instance: u64,
 }
 
 impl Credentials {
     /// # Errors
-    /// If the cluster id cannot travel in a header.
+    /// If the cluster id is not a valid header value.
     pub(crate) fn new(cluster_id: &str, node_id: u64) -> Result<Self, String> {
         let cluster = cluster_id
             .parse()
@@ -65,7 +64,7 @@ impl Credentials {
         self.version.store(version, Ordering::Relaxed);
     }
 
-    /// Addresses a message to a node.
+    /// Returns a request for the node `to`.
     pub(crate) fn request<M>(&self, to: u64, message: M) -> Request<M> {
         let mut request = Request::new(message);
         self.attach(to, request.metadata_mut());
@@ -81,7 +80,8 @@ impl Credentials {
         metadata.insert(INSTANCE, self.instance.into());
     }
 
-    /// Checks that a call comes from this cluster and is meant for this node. Returns the sender.
+    /// Checks that a call comes from this cluster and is addressed to this node. Returns the
+    /// sender.
     pub(super) fn check(&self, metadata: &MetadataMap) -> Result<Caller, Status> {
         let cluster = metadata
             .get(CLUSTER)
@@ -121,9 +121,9 @@ impl Credentials {
 
 fn number(metadata: &MetadataMap, key: &'static str) -> Result<u64, Status> {
     let value = metadata.get(key).and_then(|value| value.to_str().ok());
-    value
-        .and_then(|value| value.parse().ok())
-        .ok_or_else(|| Status::invalid_argument(format!("metadata {key} is missing or no number")))
+    value.and_then(|value| value.parse().ok()).ok_or_else(|| {
+        Status::invalid_argument(format!("metadata {key} is missing or not a number"))
+    })
 }
 
 #[cfg(test)]
@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_answers_only_what_is_meant_for_it() {
+    fn a_node_accepts_only_calls_addressed_to_it() {
         let here = node("c", 2);
         let check = |from: &Credentials, to: u64| here.check(from.request(to, ()).metadata());
         let one = node("c", 1);

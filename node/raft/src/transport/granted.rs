@@ -1,21 +1,21 @@
-//! One vote per term for one process.
+//! Grants the vote of a term to only one process of a node.
 //!
-//! Raft counts votes by node. The clone of a machine is a second process with the same id, and in
-//! one term a voter that answers by id alone would elect both. What is remembered here is gone after a
-//! restart of this voter, which is when its disk says that it has voted, though not for whom of the
-//! two; a copy of a data directory does not even start (`config/seat.rs`).
+//! Raft identifies a candidate by its node id. A cloned machine runs a second process with the same
+//! id, and a voter would elect both in one term. This record is in memory only: after a restart the
+//! voter knows which node it voted for, but not which process. A plain copy of a data directory is
+//! already refused at start.
 
 use tonic::Status;
 
 use super::credentials::Caller;
 use crate::types::Vote;
 
-/// To whom this node last gave its vote.
+/// The term and the recipient of this node's last vote.
 #[derive(Debug, Default)]
 pub(super) struct Granted(Option<(u64, Caller)>);
 
 impl Granted {
-    /// Refuses a caller whose node has this node's vote of the term through another process.
+    /// Refuses a caller if another process of the same node has this node's vote in that term.
     pub(super) fn check(&self, vote: &Vote, caller: Caller) -> Result<(), Status> {
         let term = vote.leader_id.term;
         match self.0 {
@@ -56,7 +56,7 @@ mod tests {
         granted.check(&vote(5), caller(2, 1)).unwrap();
         let refused = granted.check(&vote(5), caller(2, 9)).unwrap_err();
         assert!(refused.message().contains("a copy"), "{refused}");
-        // Who of another node asks is for Raft to refuse, and a later term is another election.
+        // Raft itself refuses other nodes, and a later term is a new election.
         granted.check(&vote(5), caller(3, 9)).unwrap();
         granted.check(&vote(6), caller(2, 9)).unwrap();
     }

@@ -1,4 +1,4 @@
-//! The messages between nodes against the library's requests and answers.
+//! Converts between the gRPC messages and the requests and responses of openraft.
 
 use fleet_proto::internal::{
     RaftAppendRequest, RaftAppendResponse, RaftLogId, RaftMatched, RaftTransferAccepted,
@@ -9,6 +9,7 @@ use openraft::raft::{
     AppendEntriesRequest, StreamAppendError, StreamAppendResult, TransferLeaderError,
     TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
+use tonic::Status;
 
 use crate::codec::{
     DecodeError, entry_from_proto, entry_to_proto, log_id_from_proto, log_id_to_proto,
@@ -186,4 +187,8 @@ fn id_to_proto(id: Option<&LogId>) -> Option<RaftLogId> {
 
 fn id_from_proto(id: Option<&RaftLogId>) -> Option<LogId> {
     id.map(log_id_from_proto)
+}
+
+pub(super) fn malformed(error: DecodeError) -> Status {
+    Status::invalid_argument(error.to_string())
 }

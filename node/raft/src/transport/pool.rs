@@ -1,4 +1,4 @@
-//! Lazy connections to the peers, shared by everything that talks to them.
+//! The shared, lazily opened connections to the peers.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -9,10 +9,10 @@ use tonic::transport::{Channel, Endpoint};
 use super::MAX_MESSAGE_BYTES;
 use crate::options::{Connect, Options, Timers};
 
-/// What a connection is for. Each purpose has its own, so that a snapshot or a full append window
-/// never delays a heartbeat.
+/// The purpose of a connection. Each purpose has its own connection, so that a snapshot or a full
+/// append window never delays a heartbeat.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub(crate) enum Lane {
+pub(crate) enum Purpose {
     Log,
     Control,
     Snapshot,
@@ -22,7 +22,7 @@ pub(crate) enum Lane {
 /// The connections to one node.
 struct Target {
     address: String,
-    channels: HashMap<Lane, Channel>,
+    channels: HashMap<Purpose, Channel>,
 }
 
 impl Target {
@@ -67,25 +67,25 @@ impl Pool {
         self.targets.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A client on the connection to `node` for `lane`; connects when it is first used, and again
-    /// whenever the connection was lost. `address` applies only if the pool has none for the node.
+    /// Returns a client for the `purpose` connection to `node`. It connects on first use and
+    /// reconnects when necessary. `address` is used only if the pool has none for the node.
     ///
     /// # Errors
-    /// If the address is no address.
+    /// If the address is invalid.
     pub(crate) fn client(
         &self,
         node: u64,
         address: &str,
-        lane: Lane,
+        purpose: Purpose,
     ) -> Result<RaftClient<Channel>, String> {
         let mut targets = self.targets();
         let target = targets.entry(node).or_insert_with(|| Target::new(address));
-        let channel = match target.channels.get(&lane) {
+        let channel = match target.channels.get(&purpose) {
             Some(channel) => channel.clone(),
             None => {
                 let endpoint = endpoint(&target.address, &self.timers)?;
                 let channel = (self.connect)(node, &endpoint);
-                target.channels.insert(lane, channel.clone());
+                target.channels.insert(purpose, channel.clone());
                 channel
             }
         };

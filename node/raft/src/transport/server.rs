@@ -1,11 +1,9 @@
-//! The calls a node answers.
+//! The gRPC service that other control nodes call.
 
 use std::pin::Pin;
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
 
-use fleet_proto::internal::raft_server::Raft as RaftRpc;
-use fleet_proto::internal::raft_snapshot_part::Part;
+use fleet_proto::internal::raft_server::{Raft as RaftRpc, RaftServer};
 use fleet_proto::internal::{
     RaftAppendRequest, RaftAppendResponse, RaftFetchSnapshotRequest, RaftProposeBatchRequest,
     RaftProposeBatchResponse, RaftProposeRequest, RaftProposeResponse, RaftReadIndexRequest,
@@ -14,7 +12,6 @@ use fleet_proto::internal::{
     RaftVoteResponse,
 };
 use futures::{Stream, StreamExt};
-use openraft::Snapshot;
 use openraft::raft::AppendEntriesRequest;
 use tokio::sync::Semaphore;
 use tonic::{Request, Response, Status, Streaming};
@@ -22,33 +19,39 @@ use tonic::{Request, Response, Status, Streaming};
 use super::credentials::Caller;
 use super::granted::Granted;
 use super::message::{
-    append_from_proto, appended_to_proto, transfer_from_proto, transferred_to_proto,
+    append_from_proto, appended_to_proto, malformed, transfer_from_proto, transferred_to_proto,
     vote_request_from_proto, vote_response_to_proto,
 };
-use crate::codec::{DecodeError, vote_required, vote_to_proto};
+use super::{MAX_MESSAGE_BYTES, receive_snapshot};
+use crate::codec::vote_to_proto;
 use crate::forward;
 use crate::handle::Handle;
-use crate::snapshot::{Incoming, SnapshotDir, SnapshotError};
+use crate::leader_watch::LeaderWatch;
 use crate::types::{TypeConfig, Vote};
-use crate::vigil::Vigil;
 use crate::{divergence, repair};
 
-/// Longest silence within a snapshot that is being received. A sender that paces itself is never
-/// silent for that long.
-const SNAPSHOT_SILENCE: Duration = Duration::from_secs(10);
-
-/// Answers the other control nodes.
+/// Handles the calls of other control nodes.
 #[derive(Clone)]
 pub struct Service {
     handle: Handle,
-    // One snapshot at a time: two would only fight for the disk.
+    // Only one snapshot is received at a time, because two would compete for the disk.
     receiving: Arc<Semaphore>,
-    // Held while a vote is decided: the next caller must find what came of it.
+    // Locked while a vote is decided, so that the next caller sees the result.
     granted: Arc<tokio::sync::Mutex<Granted>>,
 }
 
+impl Handle {
+    /// Returns the gRPC service for the node's server. The server should enable HTTP/2 keepalive
+    /// and `tcp_nodelay`.
+    pub fn service(&self) -> RaftServer<Service> {
+        RaftServer::new(Service::new(self.clone()))
+            .max_decoding_message_size(MAX_MESSAGE_BYTES)
+            .max_encoding_message_size(MAX_MESSAGE_BYTES)
+    }
+}
+
 impl Service {
-    pub(crate) fn new(handle: Handle) -> Self {
+    fn new(handle: Handle) -> Self {
         Self {
             handle,
             receiving: Arc::new(Semaphore::new(1)),
@@ -74,37 +77,6 @@ impl Service {
     }
 }
 
-/// Receives a snapshot into a temporary file and verifies it.
-pub(crate) async fn receive_snapshot(
-    dir: &SnapshotDir,
-    mut parts: Streaming<RaftSnapshotPart>,
-) -> Result<(Vote, Snapshotted), Status> {
-    let Some(Part::Start(start)) = next_part(&mut parts).await? else {
-        return Err(Status::invalid_argument("a snapshot begins with its start"));
-    };
-    let vote = vote_required(start.vote.as_ref(), "RaftSnapshotStart").map_err(malformed)?;
-    let mut incoming = Incoming::start(dir, start.length).map_err(unusable)?;
-    loop {
-        match next_part(&mut parts).await? {
-            Some(Part::Data(bytes)) => {
-                incoming = blocking(move || {
-                    incoming.write(&bytes)?;
-                    Ok(incoming)
-                })
-                .await?;
-            }
-            Some(Part::End(end)) => {
-                let (meta, snapshot) = blocking(move || incoming.finish(&end.sha256)).await?;
-                return Ok((vote, Snapshot { meta, snapshot }));
-            }
-            Some(Part::Start(_)) => return Err(Status::invalid_argument("a second start")),
-            None => return Err(Status::aborted("the snapshot ended early")),
-        }
-    }
-}
-
-type Snapshotted = crate::applier::RaftSnapshot;
-
 #[tonic::async_trait]
 impl RaftRpc for Service {
     type AppendStream = Pin<Box<dyn Stream<Item = Result<RaftAppendResponse, Status>> + Send>>;
@@ -114,12 +86,12 @@ impl RaftRpc for Service {
         request: Request<Streaming<RaftAppendRequest>>,
     ) -> Result<Response<Self::AppendStream>, Status> {
         let (caller, requests) = self.accept_from(request)?;
-        // What ended the requests, if it was not their end: told after the last answer.
+        // The error that ended the request stream, if any. It is sent after the last response.
         let failure = Arc::new(Mutex::new(None));
         let sender = Sender {
             service: self.clone(),
             caller,
-            vigil: Vigil::new(self.handle.clone(), caller.node),
+            watch: LeaderWatch::new(self.handle.clone(), caller.node),
         };
         let requests = decoded(requests, sender, failure.clone());
         let answers = self
@@ -145,13 +117,13 @@ impl RaftRpc for Service {
             return Err(Status::unavailable("this node's log is being repaired"));
         }
         let request = vote_request_from_proto(&request).map_err(malformed)?;
-        let asked = request.vote;
+        let vote = request.vote;
         let mut granted = self.granted.lock().await;
-        granted.check(&asked, caller)?;
+        granted.check(&vote, caller)?;
         let raft = &self.handle.core().raft;
         let response = raft.vote(request).await.map_err(stopped)?;
         if response.vote_granted {
-            granted.remember(&asked, caller);
+            granted.remember(&vote, caller);
         }
         Ok(Response::new(vote_response_to_proto(&response)))
     }
@@ -265,15 +237,15 @@ impl RaftRpc for Service {
     }
 }
 
-/// Whoever sends appends, as long as its stream is open.
+/// The sender of an open append stream.
 struct Sender {
     service: Service,
     caller: Caller,
-    vigil: Vigil,
+    watch: LeaderWatch,
 }
 
-/// The requests up to the first that fails, cannot be decoded or comes from a node that was removed
-/// meanwhile, which is put into `failure`.
+/// Decodes the requests. The stream ends at the first transport error, malformed request, or
+/// request from a removed node, and that error is stored in `failure`.
 fn decoded(
     requests: Streaming<RaftAppendRequest>,
     sender: Sender,
@@ -283,11 +255,11 @@ fn decoded(
     futures::stream::unfold(parts, |(mut requests, mut sender, failure)| async move {
         let status = match requests.message().await {
             Ok(None) => {
-                sender.vigil.closed();
+                sender.watch.closed();
                 return None;
             }
             Ok(Some(request)) => {
-                sender.vigil.received();
+                sender.watch.received();
                 let request = append_from_proto(request).map_err(malformed);
                 match sender.service.admit(sender.caller).and(request) {
                     Ok(request) => return Some((request, (requests, sender, failure))),
@@ -308,33 +280,6 @@ fn take(failure: &Mutex<Option<Status>>) -> Option<Status> {
         .lock()
         .unwrap_or_else(|poisoned| poisoned.into_inner())
         .take()
-}
-
-async fn next_part(parts: &mut Streaming<RaftSnapshotPart>) -> Result<Option<Part>, Status> {
-    let message = tokio::time::timeout(SNAPSHOT_SILENCE, parts.message())
-        .await
-        .map_err(|_| Status::deadline_exceeded("the sender of the snapshot went silent"))??;
-    match message {
-        None => Ok(None),
-        Some(RaftSnapshotPart { part: Some(part) }) => Ok(Some(part)),
-        Some(RaftSnapshotPart { part: None }) => Err(Status::invalid_argument("an empty part")),
-    }
-}
-
-async fn blocking<T: Send + 'static>(
-    work: impl FnOnce() -> Result<T, SnapshotError> + Send + 'static,
-) -> Result<T, Status> {
-    let done = tokio::task::spawn_blocking(work).await;
-    done.map_err(|error| Status::internal(error.to_string()))?
-        .map_err(unusable)
-}
-
-fn malformed(error: DecodeError) -> Status {
-    Status::invalid_argument(error.to_string())
-}
-
-fn unusable(error: SnapshotError) -> Status {
-    Status::data_loss(error.to_string())
 }
 
 fn stopped(error: impl std::fmt::Display) -> Status {

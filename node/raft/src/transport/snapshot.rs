@@ -1,4 +1,4 @@
-//! Sending a snapshot: the file as it lies on disk, in pieces, with a hash at the end.
+//! Sends a snapshot file unchanged, in chunks, followed by its hash.
 
 use std::future::Future;
 use std::os::unix::fs::FileExt;
@@ -16,16 +16,16 @@ use openraft::raft::SnapshotResponse;
 use sha2::{Digest, Sha256};
 use tokio::time::Instant;
 
-use super::Lane;
+use super::Purpose;
 use super::client::{Network, describe};
 use crate::applier::RaftSnapshot;
 use crate::codec::{vote_required, vote_to_proto};
 use crate::snapshot::SnapshotFile;
 use crate::types::{TypeConfig, Vote};
 
-/// Bytes per message: large enough that framing does not count, small enough to pace.
+/// Bytes per message: large enough for low overhead, small enough for the rate limit.
 const CHUNK: usize = 256 * 1024;
-/// A peer that stores less than this per second gets no snapshot through. Slower than any disk.
+/// The rate that determines the deadline of a transfer. Every disk is faster.
 const SLOWEST_BYTES_PER_SECOND: u64 = 1 << 20;
 
 impl NetSnapshot<TypeConfig> for Network {
@@ -42,7 +42,7 @@ impl NetSnapshot<TypeConfig> for Network {
         let slowest = SLOWEST_BYTES_PER_SECOND.min(self.snapshot_bytes_per_second.max(1));
         let deadline = option.hard_ttl() + Duration::from_secs(file.length / slowest);
         let parts = parts(&vote, file, self.snapshot_bytes_per_second);
-        let mut client = self.client(Lane::Snapshot)?;
+        let mut client = self.client(Purpose::Snapshot)?;
         let request = self.credentials.request(self.target, parts);
         let response = tokio::select! {
             closed = cancel => return Err(closed.into()),
@@ -64,8 +64,8 @@ impl NetSnapshot<TypeConfig> for Network {
     }
 }
 
-/// The messages of one transfer, paced. A file that cannot be read ends the stream early, which the
-/// receiver notices: there is no end message then.
+/// Returns the rate-limited messages of one transfer. A read error ends the stream without an end
+/// message, which the receiver detects.
 pub(super) fn parts(
     vote: &Vote,
     file: SnapshotFile,
@@ -75,26 +75,26 @@ pub(super) fn parts(
         vote: Some(vote_to_proto(vote)),
         length: file.length,
     };
-    let sending = Sending {
+    let transfer = Transfer {
         file,
         offset: 0,
         hash: Sha256::new(),
         bytes_per_second: bytes_per_second.max(1),
-        began: Instant::now(),
+        started: Instant::now(),
         next: Next::Start(start),
     };
-    futures::stream::unfold(sending, |mut sending| async move {
-        let part = sending.part().await?;
-        Some((RaftSnapshotPart { part: Some(part) }, sending))
+    futures::stream::unfold(transfer, |mut transfer| async move {
+        let part = transfer.part().await?;
+        Some((RaftSnapshotPart { part: Some(part) }, transfer))
     })
 }
 
-struct Sending {
+struct Transfer {
     file: SnapshotFile,
     offset: u64,
     hash: Sha256,
     bytes_per_second: u64,
-    began: Instant,
+    started: Instant,
     next: Next,
 }
 
@@ -104,7 +104,7 @@ enum Next {
     Done,
 }
 
-impl Sending {
+impl Transfer {
     async fn part(&mut self) -> Option<Part> {
         match std::mem::replace(&mut self.next, Next::Data) {
             Next::Start(start) => Some(Part::Start(start)),
@@ -126,7 +126,7 @@ impl Sending {
 
     async fn chunk(&mut self) -> std::io::Result<Bytes> {
         let due = Duration::from_secs_f64(self.offset as f64 / self.bytes_per_second as f64);
-        tokio::time::sleep_until(self.began + due).await;
+        tokio::time::sleep_until(self.started + due).await;
         let length = CHUNK.min((self.file.length - self.offset) as usize);
         let (file, offset) = (Arc::clone(&self.file.file), self.offset);
         let read = move || {

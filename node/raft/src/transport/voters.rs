@@ -9,9 +9,10 @@ use openraft::raft::VoteRequest;
 use openraft::type_config::alias::WatchReceiverOf;
 
 use super::message::vote_request_to_proto;
-use crate::types::{Raft, TypeConfig};
+use crate::applier::Raft;
+use crate::types::TypeConfig;
 
-/// Empty until [`Voters::attach`], because the network is created before the library starts.
+/// Empty until [`Voters::attach`], because the network is created before openraft starts.
 #[derive(Clone, Default)]
 pub(crate) struct Voters(Arc<OnceLock<WatchReceiverOf<TypeConfig, RaftMetrics<TypeConfig>>>>);
 

@@ -1,10 +1,11 @@
-//! A log that begins with a state: after a restore, and after a quorum was lost for good.
+//! Creates a log that starts from an existing state: after a restore, or after the quorum was lost
+//! permanently.
 //!
-//! Such a store looks like that of a node that has purged its whole log: a snapshot, a purge point at
-//! its end, a vote, and not one entry. The only voter is this node, so it elects itself and writes
-//! the next entry. Nothing of the library is bent for it, and nothing of an older store is touched:
-//! the new one is another directory, under another name of the cluster ([`Options::cluster_id`]), by
-//! which every call from a node of before is refused.
+//! The new store looks like that of a node that has purged its whole log: a snapshot, a purge point
+//! at its end, a vote, and no entries. This node is the only voter, so it elects itself and writes
+//! the next entry. This needs no special support in openraft. The old store is not modified. The
+//! new one uses another directory and another cluster id ([`Options::cluster_id`]), so it refuses
+//! all calls from nodes of the old log.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -18,32 +19,31 @@ use super::log_store::{LogIo, Mark, MetaKey, Op, Rocks};
 use super::machine::{SnapshotView, StateMachine};
 use super::snapshot::{SnapshotDir, SnapshotError};
 use super::types::{LeaderId, LogId, Membership, Payload, SnapshotMeta, StoredMembership, Vote};
-use super::{OpenError, Options, applier, open, salvage};
+use super::{OpenError, Options, applier, salvage, storage};
 
-/// Terms that are skipped when a log begins anew. Nodes of before that were wrongly given up may
-/// elect one another on and on; whoever has obeyed the new log must not take theirs for the newer
-/// one, and a thousand elections are more than anybody fails to notice.
+/// The number of terms that a new log skips. Old nodes that were wrongly considered lost may keep
+/// electing each other. A node that followed the new log must not see their term as newer, and an
+/// operator will notice them long before a thousand elections.
 const TERMS_SKIPPED: u64 = 1_000;
 
-/// A place in a log.
+/// A position in the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Position {
-    /// Of the entry.
     pub index: u64,
-    /// Of the leader that wrote it.
+    /// The term of the leader that wrote the entry.
     pub term: u64,
-    /// That leader.
+    /// The id of that leader.
     pub leader: u64,
 }
 
-/// What is left of a cluster in one node's store.
+/// A summary of the log in one node's store.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Remains {
+pub struct StoredState {
     /// The last entry, committed or not.
     pub last: Position,
     /// The highest term this node has voted in.
     pub term: u64,
-    /// Who voted, with addresses, by the last membership in the log.
+    /// The voters and their addresses, according to the last membership in the log.
     pub voters: BTreeMap<u64, String>,
     /// Set if the log could not be read to its end.
     pub damage: Option<Damage>,
@@ -52,18 +52,18 @@ pub struct Remains {
 /// What is missing from a damaged log.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Damage {
-    /// What was found.
+    /// A description of the damage.
     pub reason: String,
     /// Entries between the last intact one and the durable mark. More may have followed the mark.
     pub lost_entries: u64,
 }
 
-/// Makes the store that `options` name: a log that goes on behind `at`, where the state was `view`,
-/// with this node as its only voter. Durable when it returns. `seen` is the highest term that any
-/// node of before may have been in.
+/// Creates the store that `options` name. Its log continues after `at` with the state `view`, and
+/// this node is its only voter. The store is durable when this returns. `seen` is the highest term
+/// that any old node may have reached.
 ///
 /// # Errors
-/// [`OpenError::NotEmpty`] if there is a complete store already; those of the disk.
+/// [`OpenError::NotEmpty`] if a complete store already exists, and I/O errors.
 pub fn begin_with(
     options: &Options,
     at: Position,
@@ -93,7 +93,7 @@ pub fn begin_with(
         last_log_id: Some(last),
         last_membership: StoredMembership::new(Some(last), membership),
     };
-    // The purge point must never be durable without the snapshot that stands for what it purged.
+    // The snapshot must be durable before the purge point.
     snapshots.write(&meta, view).map_err(failed)?;
     let term = seen.max(at.term) + TERMS_SKIPPED;
     let vote = Vote::new(term, options.node_id);
@@ -104,22 +104,22 @@ pub fn begin_with(
         Op::PutMeta(MetaKey::Purged, id),
     ];
     rocks.write(ops).map_err(failed)?;
-    // Last: a store without an identity was never completed.
+    // Written last, because a store without an identity counts as incomplete.
     identity::write(&rocks, &options.cluster_id, options.node_id).map_err(failed)?;
     let index = at.index;
     rocks.write_mark(Mark { index, term }).map_err(failed)
 }
 
-/// Reads what a node's store holds into `machine`: its snapshot and the intact entries after it, also those
-/// that are not known to be committed, for some of them may have been acknowledged. Changes nothing
-/// on disk; no process may have the store open.
+/// Loads a node's snapshot and the intact entries after it into `machine`. This includes entries
+/// that are not known to be committed, because some may have been acknowledged. Changes nothing on
+/// disk. No process may have the store open.
 ///
 /// # Errors
-/// See [`OpenError`]: a store that is another's, or of which nothing is intact.
+/// If the store belongs to another node or has no intact data.
 pub fn read_remains(
     options: &Options,
     machine: &mut dyn StateMachine,
-) -> Result<Remains, OpenError> {
+) -> Result<StoredState, OpenError> {
     let prefix = salvage::longest_prefix(options)?;
     let Some(last) = prefix.last else {
         return Err(OpenError::NothingIntact {
@@ -148,10 +148,10 @@ pub fn read_remains(
         }
         Ok(())
     });
-    replayed.map_err(|error| open::failed(options, error))?;
+    replayed.map_err(|error| storage::failed(options, error))?;
     let leader = last.committed_leader_id();
     let with_address = |id| Some((id, membership.get_node(&id)?.addr.clone()));
-    Ok(Remains {
+    Ok(StoredState {
         last: Position {
             index: last.index,
             term: leader.term(),

@@ -1,7 +1,8 @@
-//! Taking calls over TLS: handshakes run beside each other, and whoever does not finish one in time
-//! is let go. A caller that speaks plain text gets an alert and nothing else.
+//! Accepts TLS connections. Handshakes run concurrently and have a timeout. A client that sends
+//! plain text gets only an alert.
 //!
-//! Each address has a share of what strangers can hold, so that none of them keeps out the others.
+//! Handshakes and connections without a certificate are limited per address, so that one client
+//! cannot lock out the others.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
@@ -22,60 +23,60 @@ use tonic::transport::server::Connected;
 
 use crate::{Credentials, Fingerprint, NodeName};
 
-/// A handshake is two round trips and some arithmetic.
-const HANDSHAKE: Duration = Duration::from_secs(5);
+/// A handshake needs only two round trips.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// What one address may hold at once. Nodes that share a machine share its address.
+/// The limits per client address. Nodes on one machine share an address.
 #[derive(Clone, Copy)]
 struct Limits {
     handshakes: usize,
-    /// Connections without a certificate. An operator's command has one or two.
-    strangers: usize,
+    /// Connections without a certificate. One CLI command uses one or two.
+    anonymous: usize,
 }
 
 const LIMITS: Limits = Limits {
     handshakes: 1_024,
-    strangers: 256,
+    anonymous: 256,
 };
 
-/// Calls under way of one connection, among those that need neither certificate nor token. Who joins has one.
-const OPEN_CALLS: usize = 8;
+/// The limit per connection for concurrent calls that need neither a certificate nor a token. A
+/// joining node makes one.
+const MAX_ANONYMOUS_CALLS: usize = 8;
 
-/// Rest after the system refused a connection (no descriptors left, say).
-const REST: Duration = Duration::from_millis(50);
+/// The pause after `accept` fails, for example because no file descriptors are left.
+const ACCEPT_RETRY: Duration = Duration::from_millis(50);
 
-/// Who is at the other end of a connection. Part of every request's extensions.
+/// The client of a connection. It is in the extensions of every request.
 #[derive(Clone, Debug)]
 pub struct Caller {
     pub address: SocketAddr,
-    /// `None`: an operator, or a machine that is no node yet.
+    /// `None` for an operator, or a machine that is not a node yet.
     pub peer: Option<Arc<Peer>>,
-    /// The places of this connection for calls that are read before anything is known of the caller.
+    /// Limits this connection's calls that are read before the caller is authenticated.
     pub places: Arc<Semaphore>,
 }
 
-/// A node that has shown its certificate.
+/// A node that is authenticated by its certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Peer {
     pub name: NodeName,
-    /// The authority that signed it.
+    /// The authority that signed the certificate.
     pub authority: Fingerprint,
 }
 
-/// The connections of one listener, as `serve_with_incoming` wants them. Dropped, it listens no
-/// more.
+/// The stream of accepted connections, for `serve_with_incoming`. Dropping it closes the listener.
 pub struct Incoming(mpsc::Receiver<TlsIo>);
 
 impl Incoming {
-    /// `credentials` is asked for each connection, so that renewed ones count at once.
+    /// `credentials` is called for each connection, so that a renewal takes effect at once.
     pub fn new<C>(listener: TcpListener, credentials: C) -> Self
     where
         C: Fn() -> Arc<Credentials> + Send + Sync + 'static,
     {
-        Self::within(LIMITS, listener, Arc::new(credentials))
+        Self::with_limits(LIMITS, listener, Arc::new(credentials))
     }
 
-    fn within(limits: Limits, listener: TcpListener, credentials: Asked) -> Self {
+    fn with_limits(limits: Limits, listener: TcpListener, credentials: CredentialsSource) -> Self {
         let (ready, connections) = mpsc::channel(64);
         tokio::spawn(accept(limits, listener, credentials, ready));
         Self(connections)
@@ -90,16 +91,16 @@ impl tokio_stream::Stream for Incoming {
     }
 }
 
-type Asked = Arc<dyn Fn() -> Arc<Credentials> + Send + Sync>;
+type CredentialsSource = Arc<dyn Fn() -> Arc<Credentials> + Send + Sync>;
 
 async fn accept(
     limits: Limits,
     listener: TcpListener,
-    credentials: Asked,
+    credentials: CredentialsSource,
     ready: mpsc::Sender<TlsIo>,
 ) {
-    let handshakes = Shares::new(limits.handshakes);
-    let strangers = Shares::new(limits.strangers);
+    let handshakes = AddressLimiter::new(limits.handshakes);
+    let anonymous = AddressLimiter::new(limits.anonymous);
     loop {
         let accepted = tokio::select! {
             accepted = listener.accept() => accepted,
@@ -109,99 +110,104 @@ async fn accept(
             Ok(accepted) => accepted,
             Err(error) => {
                 tracing::warn!(%error, "a connection could not be accepted");
-                tokio::time::sleep(REST).await;
+                tokio::time::sleep(ACCEPT_RETRY).await;
                 continue;
             }
         };
-        let Some(place) = handshakes.take(address.ip()) else {
-            tracing::debug!(%address, "too many handshakes of one address");
+        let Some(permit) = handshakes.take(address.ip()) else {
+            tracing::debug!(%address, "too many handshakes from one address");
             continue;
         };
         let (credentials, ready) = (credentials(), ready.clone());
-        let strangers = strangers.clone();
+        let anonymous = anonymous.clone();
         tokio::spawn(async move {
-            let greeted = greet(tcp, address, &credentials, &strangers);
-            match timeout(HANDSHAKE, greeted).await {
+            let connecting = handshake(tcp, address, &credentials, &anonymous);
+            match timeout(HANDSHAKE_TIMEOUT, connecting).await {
                 Ok(Ok(connection)) => drop(ready.send(connection).await),
-                Ok(Err(error)) => tracing::debug!(%address, %error, "no TLS"),
-                Err(_) => tracing::debug!(%address, "a handshake took too long"),
+                Ok(Err(error)) => tracing::debug!(%address, %error, "the TLS handshake failed"),
+                Err(_) => tracing::debug!(%address, "the TLS handshake timed out"),
             }
-            drop(place);
+            drop(permit);
         });
     }
 }
 
-async fn greet(
+async fn handshake(
     tcp: TcpStream,
     address: SocketAddr,
     credentials: &Credentials,
-    strangers: &Arc<Shares>,
+    anonymous: &Arc<AddressLimiter>,
 ) -> io::Result<TlsIo> {
     tcp.set_nodelay(true)?;
     let stream = TlsAcceptor::from(credentials.server()).accept(tcp).await?;
     let (_, session) = stream.get_ref();
-    let shown = session.peer_certificates().and_then(<[_]>::first);
-    let peer = match shown {
+    let presented = session.peer_certificates().and_then(<[_]>::first);
+    let peer = match presented {
         None => None,
         Some(certificate) => {
-            let odd = || io::Error::new(io::ErrorKind::InvalidData, "a certificate of no node");
-            let name = NodeName::in_certificate(certificate).ok_or_else(odd)?;
+            let invalid = || {
+                io::Error::new(
+                    io::ErrorKind::InvalidData,
+                    "the certificate does not name a node of this cluster",
+                )
+            };
+            let name = NodeName::in_certificate(certificate).ok_or_else(invalid)?;
             if name.cluster != credentials.name().cluster {
-                return Err(odd());
+                return Err(invalid());
             }
-            let authority = credentials.signed_by(certificate).ok_or_else(odd)?;
+            let authority = credentials.signed_by(certificate).ok_or_else(invalid)?;
             Some(Arc::new(Peer { name, authority }))
         }
     };
-    let too_many = || io::Error::other("too many connections of one address");
-    let share = match &peer {
+    let too_many = || io::Error::other("too many connections from one address");
+    let permit = match &peer {
         Some(_) => None,
-        None => Some(strangers.take(address.ip()).ok_or_else(too_many)?),
+        None => Some(anonymous.take(address.ip()).ok_or_else(too_many)?),
     };
     let caller = Caller {
         address,
         peer,
-        places: Arc::new(Semaphore::new(OPEN_CALLS)),
+        places: Arc::new(Semaphore::new(MAX_ANONYMOUS_CALLS)),
     };
     Ok(TlsIo {
         stream,
         caller,
-        _share: share,
+        _permit: permit,
     })
 }
 
-/// Counts what each address holds.
-struct Shares {
-    most: usize,
+/// Counts the permits of each address.
+struct AddressLimiter {
+    limit: usize,
     taken: Mutex<HashMap<IpAddr, usize>>,
 }
 
-/// One of them, until dropped.
-struct Share {
-    of: Arc<Shares>,
-    whose: IpAddr,
+/// Releases its permit when dropped.
+struct Permit {
+    limiter: Arc<AddressLimiter>,
+    key: IpAddr,
 }
 
-impl Shares {
-    fn new(most: usize) -> Arc<Self> {
+impl AddressLimiter {
+    fn new(limit: usize) -> Arc<Self> {
         Arc::new(Self {
-            most,
+            limit,
             taken: Mutex::default(),
         })
     }
 
-    /// `None` when the address has all that it may have.
-    fn take(self: &Arc<Self>, address: IpAddr) -> Option<Share> {
-        let whose = whose(address);
+    /// Returns `None` if the address has reached the limit.
+    fn take(self: &Arc<Self>, address: IpAddr) -> Option<Permit> {
+        let key = address_key(address);
         let mut taken = self.taken();
-        let count = taken.entry(whose).or_default();
-        if *count >= self.most {
+        let count = taken.entry(key).or_default();
+        if *count >= self.limit {
             return None;
         }
         *count += 1;
-        Some(Share {
-            of: self.clone(),
-            whose,
+        Some(Permit {
+            limiter: self.clone(),
+            key,
         })
     }
 
@@ -210,11 +216,11 @@ impl Shares {
     }
 }
 
-impl Drop for Share {
+impl Drop for Permit {
     fn drop(&mut self) {
-        if let Entry::Occupied(mut count) = self.of.taken().entry(self.whose) {
+        if let Entry::Occupied(mut count) = self.limiter.taken().entry(self.key) {
             *count.get_mut() -= 1;
-            // Addresses that hold nothing cost nothing.
+            // Remove unused addresses, so that the map stays bounded.
             if *count.get() == 0 {
                 count.remove();
             }
@@ -222,20 +228,21 @@ impl Drop for Share {
     }
 }
 
-/// What counts as one address: of IPv6 a /64, for a subscriber can come from all of it.
-fn whose(address: IpAddr) -> IpAddr {
+/// Returns the key of an address. IPv6 uses the /64 prefix, because one subscriber can use all of
+/// it.
+fn address_key(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() >> 64 << 64).into(),
         address => address,
     }
 }
 
-/// One connection, and who called.
+/// An accepted connection and its client.
 pub struct TlsIo {
     stream: TlsStream<TcpStream>,
     caller: Caller,
-    /// Of a stranger; nodes are not counted.
-    _share: Option<Share>,
+    /// Only for a client without a certificate. Nodes are not limited.
+    _permit: Option<Permit>,
 }
 
 impl Connected for TlsIo {
@@ -302,7 +309,8 @@ mod tests {
     use crate::name::CONTROL_HOST;
     use crate::{Authority, NodeKey, pinned};
 
-    /// A control node within `limits`: where it listens, its callers, and what it shows and believes.
+    /// Starts a control node with `limits`. Returns its address, its connections and its
+    /// credentials.
     async fn listen(limits: Limits) -> (SocketAddr, Incoming, Arc<Credentials>) {
         let (authority, key) = (
             Authority::found("c1", SystemTime::now()).unwrap(),
@@ -310,13 +318,13 @@ mod tests {
         );
         let signed = authority.sign(1, ["control"], &key.public(), SystemTime::now());
         let signed = signed.unwrap();
-        let believed = vec![authority.certificate().clone()];
-        let own = Credentials::new(&signed.certificate, &key, believed, signed.begins);
+        let trusted = vec![authority.certificate().clone()];
+        let own = Credentials::new(&signed.certificate, &key, trusted, signed.begins);
         let own = Arc::new(own.unwrap());
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
-        let shown = own.clone();
-        let incoming = Incoming::within(limits, listener, Arc::new(move || shown.clone()));
+        let presented = own.clone();
+        let incoming = Incoming::with_limits(limits, listener, Arc::new(move || presented.clone()));
         (address, incoming, own)
     }
 
@@ -326,69 +334,71 @@ mod tests {
         socket.connect(to).await.unwrap()
     }
 
-    async fn greet(tcp: TcpStream, config: Arc<ClientConfig>) -> client::TlsStream<TcpStream> {
+    async fn handshake(tcp: TcpStream, config: Arc<ClientConfig>) -> client::TlsStream<TcpStream> {
         let host = ServerName::try_from(CONTROL_HOST).unwrap();
-        let greeted = TlsConnector::from(config).connect(host, tcp).await;
-        greeted.unwrap()
+        let connecting = TlsConnector::from(config).connect(host, tcp).await;
+        connecting.unwrap()
     }
 
-    /// Before a handshake is given up, which would make place.
-    async fn soon<T>(event: impl Future<Output = T>) -> T {
-        timeout(HANDSHAKE / 2, event).await.expect("soon")
+    /// Waits for less than the handshake timeout, which would release a permit.
+    async fn before_timeout<T>(event: impl Future<Output = T>) -> T {
+        timeout(HANDSHAKE_TIMEOUT / 2, event)
+            .await
+            .expect("timed out")
     }
 
     const HERE: [u8; 4] = [127, 0, 0, 1];
     const ELSEWHERE: [u8; 4] = [127, 0, 0, 2];
 
     #[tokio::test]
-    async fn who_says_nothing_keeps_out_no_other_address() {
+    async fn stalled_handshakes_do_not_block_other_addresses() {
         let limits = Limits {
             handshakes: 2,
-            strangers: 2,
+            anonymous: 2,
         };
         let (address, mut incoming, own) = listen(limits).await;
         let _silent = [dial(HERE, address).await, dial(HERE, address).await];
         let mut third = dial(HERE, address).await;
-        let end = soon(third.read(&mut [0])).await;
+        let end = before_timeout(third.read(&mut [0])).await;
         assert!(!matches!(end, Ok(1..)), "{end:?}");
 
-        let _other = soon(greet(dial(ELSEWHERE, address).await, own.client())).await;
-        let taken = soon(incoming.next()).await.unwrap().unwrap();
+        let _other = before_timeout(handshake(dial(ELSEWHERE, address).await, own.client())).await;
+        let taken = before_timeout(incoming.next()).await.unwrap().unwrap();
         assert_eq!(taken.caller.address.ip(), IpAddr::from(ELSEWHERE));
     }
 
     #[tokio::test]
-    async fn an_address_has_few_connections_without_a_certificate() {
+    async fn connections_without_a_certificate_are_limited_per_address() {
         let limits = Limits {
             handshakes: 9,
-            strangers: 1,
+            anonymous: 1,
         };
         let (address, mut incoming, own) = listen(limits).await;
-        let stranger = pinned(&[crate::Fingerprint::of(&own.authorities()[0])]).unwrap();
-        let _first = greet(dial(HERE, address).await, stranger.clone()).await;
-        let first = soon(incoming.next()).await.unwrap().unwrap();
-        let mut second = greet(dial(HERE, address).await, stranger.clone()).await;
-        let end = soon(second.read(&mut [0])).await;
+        let anonymous = pinned(&[crate::Fingerprint::of(&own.authorities()[0])]).unwrap();
+        let _first = handshake(dial(HERE, address).await, anonymous.clone()).await;
+        let first = before_timeout(incoming.next()).await.unwrap().unwrap();
+        let mut second = handshake(dial(HERE, address).await, anonymous.clone()).await;
+        let end = before_timeout(second.read(&mut [0])).await;
         assert!(!matches!(end, Ok(1..)), "{end:?}");
 
-        let _node = greet(dial(HERE, address).await, own.client()).await;
-        let node = soon(incoming.next()).await.unwrap().unwrap();
+        let _node = handshake(dial(HERE, address).await, own.client()).await;
+        let node = before_timeout(incoming.next()).await.unwrap().unwrap();
         assert!(node.caller.peer.is_some(), "nodes are not counted");
         drop(first);
-        let _third = greet(dial(HERE, address).await, stranger).await;
-        let third = soon(incoming.next()).await.unwrap().unwrap();
+        let _third = handshake(dial(HERE, address).await, anonymous).await;
+        let third = before_timeout(incoming.next()).await.unwrap().unwrap();
         assert!(third.caller.peer.is_none());
     }
 
     #[test]
-    fn of_ipv6_each_64_is_one_address_and_nobody_is_remembered() {
-        let shares = Shares::new(1);
-        let take = |address: &str| shares.take(address.parse().unwrap());
+    fn ipv6_is_limited_per_64_and_unused_addresses_are_removed() {
+        let limiter = AddressLimiter::new(1);
+        let take = |address: &str| limiter.take(address.parse().unwrap());
         let held = [take("2001:db8::1").unwrap(), take("192.0.2.1").unwrap()];
         assert!(take("2001:db8::ffff:2").is_none());
         assert!(take("::ffff:192.0.2.1").is_none());
         assert!(take("2001:db8:0:1::1").is_some());
         drop(held);
-        assert!(shares.taken().is_empty());
+        assert!(limiter.taken().is_empty());
     }
 }

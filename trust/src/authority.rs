@@ -1,4 +1,4 @@
-//! The authority of a cluster: the key whose signature makes a machine a node.
+//! The certificate authority of a cluster, which signs the certificates of its nodes.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -10,16 +10,16 @@ use rustls::pki_types::CertificateDer;
 
 use crate::{Fingerprint, NodeKey, NodeName, PublicKey};
 
-/// Of a node's certificate, as Swarm has it (engineering notes on reliability, section 5.2).
+/// The lifetime of a node's certificate, the same as in Docker Swarm.
 pub const LIFETIME: Duration = Duration::from_secs(90 * 86_400);
 
-/// Certificates begin that long ago, so that a node whose clock is slow believes a new one.
+/// Certificates are backdated by this much, so that a peer with a slow clock accepts a new one.
 pub(crate) const BACKDATED: Duration = Duration::from_secs(3600);
 
-/// Of the authority itself: it is replaced by rotation, not by age.
+/// The lifetime of the authority. It is long, because the authority is replaced by rotation.
 const AUTHORITY_LIFETIME: Duration = Duration::from_secs(20 * 365 * 86_400);
 
-/// A key and the certificate that says it may sign.
+/// The key and the self-signed certificate of an authority.
 #[derive(Debug)]
 pub struct Authority {
     cluster: String,
@@ -38,23 +38,23 @@ pub struct Signed {
 
 #[derive(Debug, thiserror::Error)]
 pub enum AuthorityError {
-    #[error("failed making a certificate")]
+    #[error("cannot create a certificate")]
     Make(#[from] rcgen::Error),
     #[error("{0:?} cannot be part of a certificate")]
     Name(String),
-    #[error("the clock of this machine stands before 1970")]
+    #[error("the clock of this machine is before 1970")]
     Clock,
 }
 
 impl Authority {
-    /// A new one.
+    /// Generates a new authority.
     ///
     /// # Errors
-    /// When the system has no randomness, or the clock is far off.
+    /// If the system has no randomness, or the clock is before 1970.
     pub fn found(cluster: &str, now: SystemTime) -> Result<Self, AuthorityError> {
         let key = NodeKey::generate()?;
         let mut params = issuer(cluster);
-        valid(&mut params, now - BACKDATED, now + AUTHORITY_LIFETIME)?;
+        set_validity(&mut params, now - BACKDATED, now + AUTHORITY_LIFETIME)?;
         let certificate = params.self_signed(key.pair())?.der().clone();
         Ok(Self {
             cluster: cluster.to_owned(),
@@ -63,10 +63,7 @@ impl Authority {
         })
     }
 
-    /// The same as before, from what was kept of it.
-    ///
-    /// # Errors
-    /// When the bytes are no key.
+    /// Restores an authority from its stored certificate and key.
     pub fn restore(
         cluster: &str,
         certificate: CertificateDer<'static>,
@@ -89,16 +86,16 @@ impl Authority {
         Fingerprint::of(&self.certificate)
     }
 
-    /// The key, to be sealed.
+    /// Returns the private key, which the caller must seal.
     #[must_use]
     pub fn to_pkcs8(&self) -> Vec<u8> {
         self.key.to_pkcs8()
     }
 
-    /// A certificate that says that the owner of `key` is the node `id` with these roles.
+    /// Signs a certificate for `key` as the node `id` with these roles.
     ///
     /// # Errors
-    /// When a name cannot stand in a certificate.
+    /// If a name is not valid in a certificate.
     pub fn sign(
         &self,
         id: u64,
@@ -112,15 +109,15 @@ impl Authority {
             roles: roles.into_iter().map(Into::into).collect(),
         };
         let (begins, expires) = (now - BACKDATED, now + LIFETIME);
-        let odd = |_| AuthorityError::Name(name.uri());
+        let invalid = |_| AuthorityError::Name(name.uri());
         let mut params = CertificateParams::default();
         // A start date protects nothing here. It would only make the certificate unusable if this
         // clock is ahead or another is behind.
-        valid(&mut params, UNIX_EPOCH, expires)?;
-        params.distinguished_name = called(&format!("fleet node {id}"));
-        params.subject_alt_names = vec![SanType::URI(name.uri().try_into().map_err(odd)?)];
+        set_validity(&mut params, UNIX_EPOCH, expires)?;
+        params.distinguished_name = common_name(&format!("fleet node {id}"));
+        params.subject_alt_names = vec![SanType::URI(name.uri().try_into().map_err(invalid)?)];
         for host in name.hosts() {
-            let host = host.try_into().map_err(odd)?;
+            let host = host.try_into().map_err(invalid)?;
             params.subject_alt_names.push(SanType::DnsName(host));
         }
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
@@ -139,24 +136,25 @@ impl Authority {
     }
 }
 
-/// What every authority of a cluster is called: they differ in their keys.
+/// Returns the parameters of a cluster's authority. All its authorities have the same name and
+/// differ only in their keys.
 fn issuer(cluster: &str) -> CertificateParams {
     let mut params = CertificateParams::default();
-    params.distinguished_name = called(&format!("fleet authority of {cluster}"));
-    // It signs nodes, and nothing that signs.
+    params.distinguished_name = common_name(&format!("fleet authority of {cluster}"));
+    // It may sign only leaf certificates.
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign];
     params
 }
 
-fn called(name: &str) -> DistinguishedName {
-    let mut called = DistinguishedName::new();
-    called.push(DnType::CommonName, name);
-    called
+fn common_name(name: &str) -> DistinguishedName {
+    let mut distinguished = DistinguishedName::new();
+    distinguished.push(DnType::CommonName, name);
+    distinguished
 }
 
-/// In whole seconds, as certificates count.
-pub(crate) fn valid(
+/// Sets the validity period, rounded down to whole seconds.
+pub(crate) fn set_validity(
     params: &mut CertificateParams,
     begins: SystemTime,
     expires: SystemTime,

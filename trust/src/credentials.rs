@@ -1,4 +1,4 @@
-//! What a node shows and whom it believes, as TLS wants it.
+//! The TLS configurations of a node, built from its certificate and its trusted authorities.
 
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -9,13 +9,10 @@ use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use rustls::{ClientConfig, RootCertStore, ServerConfig};
 
-use crate::{Fingerprint, NodeKey, NodeName, pinned, provider};
+use crate::{Fingerprint, H2, NodeKey, NodeName, pinned, provider};
 
-/// gRPC is spoken over nothing else.
-pub(crate) const H2: &[u8] = b"h2";
-
-/// A node's certificate with its key, and the authorities whose nodes it believes. Immutable:
-/// renewed ones are new ones.
+/// A node's certificate, its key and its trusted authorities. It is immutable, so a renewal creates
+/// a new value.
 #[derive(Clone, Debug)]
 pub struct Credentials {
     name: NodeName,
@@ -27,32 +24,32 @@ pub struct Credentials {
 
 #[derive(Debug, thiserror::Error)]
 pub enum CredentialsError {
-    #[error("the certificate names no node")]
+    #[error("the certificate does not name a node")]
     Nameless,
-    #[error("no authority that is believed has signed the certificate")]
+    #[error("no trusted authority has signed the certificate")]
     Unsigned,
-    #[error("certificate and key do not make a TLS identity")]
+    #[error("the certificate and the key are not usable for TLS")]
     Tls(#[from] rustls::Error),
-    #[error("the authorities cannot be believed")]
+    #[error("the trusted authorities are invalid")]
     Authorities(#[from] rustls::server::VerifierBuilderError),
 }
 
 impl Credentials {
-    /// `good` is any moment at which the certificate is, or was, good: a node whose certificate has
-    /// expired must start all the same, and is told by others that they do not believe it.
+    /// `valid_at` is any time at which the certificate is or was valid. A node with an expired
+    /// certificate must still start, and its peers then refuse it.
     ///
     /// # Errors
-    /// When the parts do not belong together.
+    /// If the certificate, the key and the authorities do not match.
     pub fn new(
         certificate: &CertificateDer<'static>,
         key: &NodeKey,
         authorities: Vec<CertificateDer<'static>>,
-        good: SystemTime,
+        valid_at: SystemTime,
     ) -> Result<Self, CredentialsError> {
         let name = NodeName::in_certificate(certificate).ok_or(CredentialsError::Nameless)?;
         let issuer =
-            issuer_of(certificate, &authorities, good).ok_or(CredentialsError::Unsigned)?;
-        // The issuer goes along for those who know it by its fingerprint alone.
+            issuer_of(certificate, &authorities, valid_at).ok_or(CredentialsError::Unsigned)?;
+        // Send the issuer too, for clients that know only its fingerprint.
         let chain = vec![certificate.clone(), issuer.clone()];
         let mut roots = RootCertStore::empty();
         for authority in &authorities {
@@ -97,13 +94,13 @@ impl Credentials {
         issuer_of(certificate, &self.authorities, at).is_some()
     }
 
-    /// For calls of others, who may show a certificate or none.
+    /// For incoming calls. A client certificate is optional.
     #[must_use]
     pub fn server(&self) -> Arc<ServerConfig> {
         self.server.clone()
     }
 
-    /// Which of the believed authorities signed a certificate that TLS let through.
+    /// Returns the trusted authority that signed a certificate.
     pub(crate) fn signed_by(&self, certificate: &CertificateDer<'_>) -> Option<Fingerprint> {
         issuer_of(certificate, &self.authorities, SystemTime::now()).map(Fingerprint::of)
     }
@@ -139,13 +136,13 @@ fn server(
         .with_client_cert_verifier(verifier)
         .with_single_cert(chain, key.for_tls())?;
     config.alpn_protocols = vec![H2.to_vec()];
-    // A resumed session would outlive the certificate that began it.
+    // A resumed session could outlive its certificate.
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 0;
     Ok(config)
 }
 
-/// The authority whose signature a certificate carries. All of them have the same name.
+/// Finds the authority that signed a certificate. All have the same name, so it checks signatures.
 fn issuer_of<'a>(
     certificate: &CertificateDer<'_>,
     authorities: &'a [CertificateDer<'static>],

@@ -1,4 +1,4 @@
-//! Calling a node over TLS: gRPC's own transport with a connector that says whom it means.
+//! A tonic connector that opens TLS connections and verifies which node responds.
 
 use std::future::Future;
 use std::io;
@@ -16,12 +16,12 @@ use tokio_rustls::client::TlsStream;
 
 use crate::name::{CONTROL_HOST, node_host};
 
-/// Who must answer.
+/// The identity that the server must have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum ExpectedPeer {
     /// Any control node.
     Control,
-    /// This very node, by its id.
+    /// The node with this id.
     Node(u64),
 }
 
@@ -35,14 +35,14 @@ impl ExpectedPeer {
     }
 }
 
-/// Connects to the host and port of whatever URI it is given; `config` is asked anew each time, so
-/// that a channel that reconnects shows the certificate of that moment.
-pub fn connector<C>(whom: ExpectedPeer, config: C) -> Connector
+/// Returns a connector to the host and port of a URI. `config` is called for each connection, so a
+/// channel that reconnects presents the current certificate.
+pub fn connector<C>(expected: ExpectedPeer, config: C) -> Connector
 where
     C: Fn() -> Arc<ClientConfig> + Send + Sync + 'static,
 {
     Connector {
-        whom,
+        expected,
         config: Arc::new(config),
     }
 }
@@ -50,7 +50,7 @@ where
 /// See [`connector`].
 #[derive(Clone)]
 pub struct Connector {
-    whom: ExpectedPeer,
+    expected: ExpectedPeer,
     config: Arc<dyn Fn() -> Arc<ClientConfig> + Send + Sync>,
 }
 
@@ -64,22 +64,25 @@ impl tower::Service<Uri> for Connector {
     }
 
     fn call(&mut self, uri: Uri) -> Self::Future {
-        let (whom, config) = (self.whom, (self.config)());
+        let (expected, config) = (self.expected, (self.config)());
         Box::pin(async move {
             let address = address(&uri)?;
             let tcp = TcpStream::connect(address).await?;
             tcp.set_nodelay(true)?;
             let connector = TlsConnector::from(config);
-            connector.connect(whom.host()?, tcp).await.map(TokioIo::new)
+            connector
+                .connect(expected.host()?, tcp)
+                .await
+                .map(TokioIo::new)
         })
     }
 }
 
 fn address(uri: &Uri) -> io::Result<(String, u16)> {
-    let odd = || io::Error::new(io::ErrorKind::InvalidInput, "no host and port");
-    let host = uri.host().ok_or_else(odd)?;
-    let port = uri.port_u16().ok_or_else(odd)?;
-    // An IPv6 address stands in brackets there and not here.
+    let invalid = || io::Error::new(io::ErrorKind::InvalidInput, "no host and port");
+    let host = uri.host().ok_or_else(invalid)?;
+    let port = uri.port_u16().ok_or_else(invalid)?;
+    // A URI has brackets around an IPv6 address.
     let host = host.trim_start_matches('[').trim_end_matches(']');
     Ok((host.to_owned(), port))
 }

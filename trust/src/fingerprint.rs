@@ -1,4 +1,4 @@
-//! The sha256 of an authority's certificate: enough to know it again, and no secret.
+//! The SHA-256 of an authority's certificate. It identifies the authority and is not secret.
 
 use std::fmt;
 use std::str::FromStr;

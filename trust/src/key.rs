@@ -1,41 +1,39 @@
-//! The key of a node: made where it is used, and never sent. What is sent is its public half, with
-//! a proof that the other half is at hand.
+//! The key of a node. The private key never leaves the node, which sends only the public key and a
+//! proof of possession.
 
 use rcgen::{KeyPair, PKCS_ECDSA_P256_SHA256, PublicKeyData, SignatureAlgorithm, SigningKey as _};
 use ring::signature::{ECDSA_P256_SHA256_ASN1, UnparsedPublicKey};
 use rustls::pki_types::{PrivateKeyDer, PrivatePkcs8KeyDer};
 
-use crate::sha256;
+use crate::{hex, sha256};
 
-/// ECDSA on P-256: small, fast to make, and known to every TLS library.
+/// An ECDSA P-256 key: small, fast to generate, and supported by every TLS library.
 pub struct NodeKey(KeyPair);
 
-/// The public half: a point, uncompressed.
+/// The public key as an uncompressed point.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PublicKey(Vec<u8>);
 
-/// Shows that whoever sends a public key has the other half, and means this request.
+/// A signature that proves possession of the private key for one request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Proof(pub Vec<u8>);
 
-/// So that a proof is never a signature of anything else.
+/// A prefix of the signed message, so that a proof is never a valid signature for another purpose.
 const PURPOSE: &[u8] = b"fleet certificate request\0";
 
 impl NodeKey {
-    /// # Errors
-    /// When the system has no randomness.
+    /// Generates a key.
     pub fn generate() -> Result<Self, rcgen::Error> {
         KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map(Self)
     }
 
-    /// # Errors
-    /// When the bytes are no PKCS #8 key on P-256.
+    /// Parses a PKCS #8 key on P-256.
     pub fn from_pkcs8(bytes: &[u8]) -> Result<Self, rcgen::Error> {
         let key = PrivatePkcs8KeyDer::from(bytes);
         KeyPair::from_pkcs8_der_and_sign_algo(&key, &PKCS_ECDSA_P256_SHA256).map(Self)
     }
 
-    /// For a file with mode 0600, or a seal.
+    /// Returns the private key. It must be sealed, or stored in a file with mode 0600.
     #[must_use]
     pub fn to_pkcs8(&self) -> Vec<u8> {
         self.0.serialize_der()
@@ -46,10 +44,9 @@ impl NodeKey {
         PublicKey(self.0.public_key_raw().to_vec())
     }
 
-    /// # Errors
-    /// When the system has no randomness.
+    /// Signs the id of a request.
     pub fn prove(&self, request: &str) -> Result<Proof, rcgen::Error> {
-        self.0.sign(&signed(request)).map(Proof)
+        self.0.sign(&message_to_sign(request)).map(Proof)
     }
 
     pub(crate) fn pair(&self) -> &KeyPair {
@@ -68,11 +65,11 @@ impl std::fmt::Debug for NodeKey {
 }
 
 impl PublicKey {
-    /// Takes the key out of a request if the proof fits both.
+    /// Returns the key if `proof` is its signature of `request`.
     #[must_use]
     pub fn proven(bytes: Vec<u8>, proof: &Proof, request: &str) -> Option<Self> {
         let key = UnparsedPublicKey::new(&ECDSA_P256_SHA256_ASN1, &bytes);
-        key.verify(&signed(request), &proof.0).ok()?;
+        key.verify(&message_to_sign(request), &proof.0).ok()?;
         Some(Self(bytes))
     }
 
@@ -81,10 +78,10 @@ impl PublicKey {
         &self.0
     }
 
-    /// Its sha256 as hexadecimal digits, by which the cluster knows it again.
+    /// Returns the SHA-256 of the key in hexadecimal, by which the cluster recognises it.
     #[must_use]
     pub fn digest(&self) -> String {
-        sha256(&self.0).iter().map(|b| format!("{b:02x}")).collect()
+        hex(&sha256(&self.0))
     }
 }
 
@@ -98,7 +95,7 @@ impl PublicKeyData for PublicKey {
     }
 }
 
-fn signed(request: &str) -> Vec<u8> {
+fn message_to_sign(request: &str) -> Vec<u8> {
     [PURPOSE, request.as_bytes()].concat()
 }
 
@@ -109,7 +106,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_proof_is_of_one_key_and_one_request() {
+    fn a_proof_is_valid_for_one_key_and_one_request() {
         let (key, other) = (NodeKey::generate().unwrap(), NodeKey::generate().unwrap());
         let proof = key.prove("join-1").unwrap();
         let bytes = |key: &NodeKey| key.public().as_bytes().to_vec();

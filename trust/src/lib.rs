@@ -1,10 +1,9 @@
-//! Who is who in a fleet, and how that is shown on a connection.
+//! Identities, certificates and TLS.
 //!
-//! A cluster has an [`Authority`]. It signs one certificate per node, which says the node's id and
-//! roles; every port between nodes speaks TLS 1.3 and asks for one. A machine that is not a node
-//! yet, and an operator's command line, know the authority by its [`Fingerprint`] alone: out of a
-//! [`JoinToken`], or out of a context. What each may do is decided where calls come in
-//! (`node/src/control/guard.rs`); here is only who they are. See docs/security.md.
+//! A cluster has an [`Authority`]. It signs one certificate per node, which contains the node's id
+//! and roles. All connections between nodes use mutual TLS 1.3. A joining machine and the CLI know
+//! only the [`Fingerprint`] of the authority, from a [`JoinToken`] or a context. This crate
+//! authenticates callers, and the control process authorises them. See docs/security.md.
 
 mod accept;
 mod authority;
@@ -39,16 +38,23 @@ pub use web::{
     parted_lines,
 };
 
-/// The only cryptography in use.
+/// The ALPN id of HTTP/2, which gRPC requires.
+const H2: &[u8] = b"h2";
+
+/// The only cryptography provider in use.
 fn provider() -> std::sync::Arc<rustls::crypto::CryptoProvider> {
     std::sync::Arc::new(rustls::crypto::ring::default_provider())
 }
 
-/// The sha256 of bytes.
+/// Returns the SHA-256 of `bytes`.
 #[must_use]
 pub fn sha256(bytes: &[u8]) -> [u8; 32] {
     let digest = ring::digest::digest(&ring::digest::SHA256, bytes);
     let mut out = [0; 32];
     out.copy_from_slice(digest.as_ref());
     out
+}
+
+fn hex(bytes: &[u8]) -> String {
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }

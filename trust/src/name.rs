@@ -1,14 +1,13 @@
-//! What a certificate says of a node.
+//! The identity of a node in its certificate.
 //!
-//! The URI is what is believed of a caller. The host names are for the other direction: a caller
-//! says whom it means, one node or any control node, and TLS ends the connection if somebody else
-//! answers. They lie below `.internal`, which is never resolved by anybody.
+//! A server identifies a client by the URI. A client verifies a server by a host name, which stands
+//! for one node or for any control node. These names are under `.internal` and are never resolved.
 
 use std::collections::BTreeSet;
 
 use rustls::pki_types::CertificateDer;
 
-/// Who a node is.
+/// The identity of a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeName {
     pub cluster: String,
@@ -17,7 +16,7 @@ pub struct NodeName {
     pub roles: BTreeSet<String>,
 }
 
-/// The host name that every control node answers to.
+/// The host name in the certificate of every control node.
 pub(crate) const CONTROL_HOST: &str = "control.fleet.internal";
 
 impl NodeName {
@@ -42,11 +41,12 @@ impl NodeName {
             node: node.parse().ok()?,
             roles: roles.split('+').map(str::to_owned).collect(),
         };
-        // Only what this very code writes: no second spelling of a name.
+        // Accept only the canonical spelling.
         (name.uri() == uri).then_some(name)
     }
 
-    /// What a certificate says; `None` if it was not made by an [`crate::Authority`].
+    /// Reads the identity from a certificate. Returns `None` unless it has the form that an
+    /// [`crate::Authority`] issues.
     #[must_use]
     pub fn in_certificate(certificate: &CertificateDer<'_>) -> Option<Self> {
         let certificate = webpki::EndEntityCert::try_from(certificate).ok()?;
@@ -77,7 +77,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_has_one_spelling() {
+    fn only_the_canonical_spelling_is_accepted() {
         let uri = "fleet://c1/node/7?role=control+worker";
         let name = NodeName::parse(uri).unwrap();
         assert_eq!((name.node, name.uri().as_str()), (7, uri));

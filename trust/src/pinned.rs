@@ -1,4 +1,4 @@
-//! Believing an authority by its fingerprint: for whoever is not, or not yet, a node.
+//! TLS for clients that are not nodes and know only the fingerprint of the authority.
 
 use std::sync::Arc;
 
@@ -13,14 +13,10 @@ use rustls::{
     SignatureScheme,
 };
 
-use crate::credentials::H2;
-use crate::{Fingerprint, provider};
+use crate::{Fingerprint, H2, provider};
 
-/// TLS towards nodes whose authority has one of the fingerprints; whoever calls shows no
-/// certificate.
-///
-/// # Errors
-/// None that this build could run into: the provider knows TLS 1.3.
+/// Returns a configuration without a client certificate. It accepts nodes whose authority has one
+/// of the fingerprints.
 pub fn pinned(authorities: &[Fingerprint]) -> Result<Arc<ClientConfig>, Error> {
     let provider = provider();
     let verifier = Pinned {
@@ -44,8 +40,7 @@ struct Pinned {
 }
 
 impl ServerCertVerifier for Pinned {
-    /// A node sends its authority's certificate behind its own: the one that is pinned, if any, is
-    /// the only root that counts.
+    /// A node sends its authority's certificate after its own. Only a pinned one is used as a root.
     fn verify_server_cert(
         &self,
         node: &CertificateDer<'_>,

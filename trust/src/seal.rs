@@ -1,15 +1,15 @@
-//! Sealing: what lies in the replicated state, in snapshots and in backups, and is to be read by
-//! control nodes alone. The key lies in a file of every control node and nowhere else.
+//! Encrypts the secrets in the replicated state, and thus in snapshots and backups. The cluster key
+//! is stored only in a file on each control node.
 
 use std::fmt;
 
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use ring::hmac;
 
-/// Begins every sealed text: a later form begins otherwise.
+/// The format version, which is the first byte of every sealed value.
 const VERSION: u8 = 1;
 
-/// 32 bytes that open what was sealed with them.
+/// The 32-byte cluster key.
 #[derive(Clone)]
 pub struct Seal([u8; 32]);
 
@@ -27,8 +27,7 @@ impl Seal {
         Self(rand::random())
     }
 
-    /// # Errors
-    /// When the text is not what [`Seal::reveal`] gave.
+    /// Parses the output of [`Seal::reveal`].
     pub fn parse(text: &str) -> Result<Self, SealError> {
         let text = text.trim();
         let mut key = [0; 32];
@@ -42,16 +41,17 @@ impl Seal {
         Ok(Self(key))
     }
 
-    /// The digits, to be written to a file with mode 0600 or sent over TLS to a control node.
+    /// Returns the key in hexadecimal. It may only be written to a file with mode 0600, or sent
+    /// over TLS to a control node.
     #[must_use]
     pub fn reveal(&self) -> String {
-        self.0.iter().map(|byte| format!("{byte:02x}")).collect()
+        crate::hex(&self.0)
     }
 
-    /// Nothing that was sealed for one `purpose` can be passed off as something else.
+    /// Encrypts `plain`. The result can only be opened with the same `purpose`.
     #[must_use]
     pub fn seal(&self, purpose: &str, plain: &[u8]) -> Vec<u8> {
-        // 96 random bits: chance meets at 2^48 seals, and a cluster makes a handful.
+        // A random 96-bit nonce collides after about 2^48 uses, and a cluster seals few values.
         let nonce: [u8; NONCE_LEN] = rand::random();
         let mut text = plain.to_vec();
         let sealed = self.key().and_then(|key| {
@@ -63,8 +63,10 @@ impl Seal {
         [&[VERSION][..], &nonce, &text].concat()
     }
 
+    /// Decrypts a value.
+    ///
     /// # Errors
-    /// When it was not sealed with this key for this purpose.
+    /// If it was not sealed with this key for this purpose.
     pub fn open(&self, purpose: &str, sealed: &[u8]) -> Result<Vec<u8>, SealError> {
         let rest = sealed.strip_prefix(&[VERSION]).ok_or(SealError::Closed)?;
         let (nonce, text) = rest.split_at_checked(NONCE_LEN).ok_or(SealError::Closed)?;
@@ -77,7 +79,7 @@ impl Seal {
             .map_err(|_| SealError::Closed)
     }
 
-    /// A secret that all control nodes compute alike, and that reveals nothing about this key.
+    /// Derives a secret that is the same on all control nodes and reveals nothing about this key.
     #[must_use]
     pub fn derive(&self, purpose: &str) -> [u8; 32] {
         let key = hmac::Key::new(hmac::HMAC_SHA256, &self.0);
@@ -86,7 +88,7 @@ impl Seal {
         secret
     }
 
-    /// 32 bytes always make a key.
+    /// Never `None`, because any 32 bytes are a valid key.
     fn key(&self) -> Option<LessSafeKey> {
         let key = UnboundKey::new(&CHACHA20_POLY1305, &self.0).ok()?;
         Some(LessSafeKey::new(key))
@@ -134,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn other_texts_are_no_key() {
+    fn invalid_text_is_refused() {
         for text in ["", "00", &"g".repeat(64), &"é".repeat(32)] {
             assert_eq!(Seal::parse(text).err(), Some(SealError::Form));
         }

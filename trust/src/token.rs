@@ -1,31 +1,32 @@
-//! What an operator carries to a machine that shall become a node.
+//! The token with which a machine joins a cluster.
 //!
-//! `fj1.<roles>.<fingerprint>.<id>.<secret>.<check>`: the machine learns from it whom to believe
-//! before it says a word, and the cluster learns that somebody let it in. There is no short form:
-//! without the fingerprint, whoever answers could be anybody.
+//! The format is `fj1.<roles>.<fingerprint>.<id>.<secret>.<check>`. The fingerprint lets the
+//! machine verify the cluster before it sends anything. The secret proves to the cluster that an
+//! operator admitted the machine. There is no form without the fingerprint, because any server
+//! could then impersonate the cluster.
 
 use std::collections::BTreeSet;
 use std::fmt;
 use std::str::FromStr;
 
-use crate::{Fingerprint, base32, sha256};
+use crate::{Fingerprint, base32, hex, sha256};
 
 const PREFIX: &str = "fj1";
 
 #[derive(Clone, PartialEq, Eq)]
 pub struct JoinToken {
-    /// What the machine may become: "control", "worker", "ingress".
+    /// The roles that the machine may have: "control", "worker", "ingress".
     pub roles: BTreeSet<String>,
-    /// Of the authority of the cluster.
+    /// The fingerprint of the cluster's authority.
     pub authority: Fingerprint,
-    /// By which the cluster finds it. 40 random bits; no secret.
+    /// The key by which the cluster looks up the token. It has 40 random bits and is not secret.
     pub id: String,
     secret: [u8; 32],
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TokenError {
-    #[error("this is no join token, which begins with fj1.")]
+    #[error("this is not a join token: it must start with fj1.")]
     Form,
     #[error("a character of this join token is wrong or missing")]
     Damaged,
@@ -42,26 +43,26 @@ impl JoinToken {
         }
     }
 
-    /// The sha256 of the secret as hexadecimal digits: what the cluster keeps of a token, and
-    /// compares. The secret has 256 random bits, so that a plain hash gives nothing away.
+    /// Returns the SHA-256 of the secret in hexadecimal, which is what the cluster stores. The
+    /// secret has 256 random bits, so a plain hash is sufficient.
     #[must_use]
     pub fn digest(&self) -> String {
         Self::digest_of(&self.secret)
     }
 
-    /// The digest of a secret as it was sent.
+    /// Returns the digest of a received secret.
     #[must_use]
     pub fn digest_of(secret: &[u8]) -> String {
-        sha256(secret).iter().map(|b| format!("{b:02x}")).collect()
+        hex(&sha256(secret))
     }
 
-    /// To be sent to a node that has shown that it belongs to the cluster.
+    /// Returns the secret. It may only be sent to an authenticated node of the cluster.
     #[must_use]
     pub fn secret(&self) -> &[u8; 32] {
         &self.secret
     }
 
-    /// All of it, to be shown once.
+    /// Returns the whole token, including the secret.
     #[must_use]
     pub fn reveal(&self) -> String {
         let body = self.body();
@@ -95,7 +96,7 @@ impl FromStr for JoinToken {
             id: id.to_owned(),
             secret: base32::decode(secret).ok_or(TokenError::Damaged)?,
         };
-        // The check and everything else: a token has one spelling.
+        // This verifies the checksum and that the spelling is canonical.
         match token.reveal() == text {
             true => Ok(token),
             false => Err(TokenError::Damaged),
@@ -103,7 +104,7 @@ impl FromStr for JoinToken {
     }
 }
 
-/// Without the secret.
+/// Omits the secret.
 impl fmt::Debug for JoinToken {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "JoinToken({})", self.id)
@@ -124,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_comes_back_and_keeps_its_secret_to_itself() {
+    fn a_token_round_trips_and_debug_hides_the_secret() {
         let token = token();
         let text = token.reveal();
         assert!(text.starts_with("fj1.control+worker."), "{text}");
@@ -146,7 +147,7 @@ mod tests {
         }
 
         #[test]
-        fn no_text_is_too_odd(text in "fj1\\.[a-z.+]{0,200}|.{0,80}") {
+        fn parsing_never_panics(text in "fj1\\.[a-z.+]{0,200}|.{0,80}") {
             let _ = text.parse::<JoinToken>();
         }
     }

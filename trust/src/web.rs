@@ -1,9 +1,8 @@
-//! TLS as the world sees it: certificates that operators bring, the one that a cluster makes for
-//! itself, and the handshake at the ingress.
+//! Public TLS: uploaded certificates, the cluster's self-signed certificate, and the handshake at
+//! the ingress.
 //!
-//! It shares the cryptography with the TLS between nodes and nothing else. There only TLS 1.3 is
-//! spoken and both sides are known; here clients are strangers, TLS 1.2 is still spoken by some of
-//! them, and who is asked for decides what is shown. See docs/ingress.md.
+//! It shares only the cryptography provider with the TLS between nodes. Here clients are anonymous,
+//! TLS 1.2 is allowed, and the requested host name selects the certificate. See docs/ingress.md.
 
 mod accept;
 mod acme;
@@ -13,7 +12,7 @@ mod der;
 mod faults;
 mod identity;
 mod order;
-mod own;
+mod self_signed;
 mod tickets;
 
 pub use accept::{Shows, WebAcceptor, WebStream};
@@ -24,5 +23,5 @@ pub use der::authority_key_and_serial;
 pub use faults::{Block, Fault, Faulty};
 pub use identity::{Identity, IdentityError};
 pub use order::ordered_chain;
-pub use own::OwnIssuer;
+pub use self_signed::OwnIssuer;
 pub use tickets::TicketKeys;

@@ -1,5 +1,4 @@
-//! Between nodes TLS 1.3 is spoken and nothing else, although the library can do 1.2 for clients of the
-//! ingress.
+//! Nodes use only TLS 1.3, although the library supports 1.2 for clients of the ingress.
 #![allow(clippy::unwrap_used)]
 
 use std::sync::Arc;
@@ -20,7 +19,10 @@ fn node(authority: &Authority) -> Credentials {
     Credentials::new(&signed.certificate, &key, authorities, signed.begins).unwrap()
 }
 
-fn stranger(authority: &Authority, versions: &[&'static SupportedProtocolVersion]) -> ClientConfig {
+fn client_config(
+    authority: &Authority,
+    versions: &[&'static SupportedProtocolVersion],
+) -> ClientConfig {
     let mut roots = RootCertStore::empty();
     roots.add(authority.certificate().clone()).unwrap();
     let provider = Arc::new(rustls::crypto::ring::default_provider());
@@ -39,20 +41,20 @@ fn host() -> ServerName<'static> {
 }
 
 #[tokio::test]
-async fn a_node_answers_in_tls_1_3_alone() {
+async fn a_node_accepts_only_tls_1_3() {
     let authority = Authority::found("c1", SystemTime::now()).unwrap();
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     let credentials = Arc::new(node(&authority));
     let _incoming = Incoming::new(listener, move || credentials.clone());
-    for (versions, spoken) in [
+    for (versions, accepted) in [
         (&[&version::TLS12][..], false),
         (&[&version::TLS12, &version::TLS13], true),
     ] {
-        let connector = TlsConnector::from(Arc::new(stranger(&authority, versions)));
+        let connector = TlsConnector::from(Arc::new(client_config(&authority, versions)));
         let tcp = TcpStream::connect(address).await.unwrap();
         let answer = connector.connect(host(), tcp).await;
-        assert_eq!(answer.is_ok(), spoken, "{:?}", answer.as_ref().err());
+        assert_eq!(answer.is_ok(), accepted, "{:?}", answer.as_ref().err());
         if let Ok(stream) = answer {
             let version = stream.get_ref().1.protocol_version();
             assert_eq!(version, Some(rustls::ProtocolVersion::TLSv1_3));
@@ -61,10 +63,10 @@ async fn a_node_answers_in_tls_1_3_alone() {
 }
 
 #[tokio::test]
-async fn whoever_calls_a_node_speaks_tls_1_3_alone() {
+async fn clients_of_a_node_use_only_tls_1_3() {
     let authority = Authority::found("c1", SystemTime::now()).unwrap();
     let credentials = node(&authority);
-    // A server that would speak 1.2 and shows the right certificate.
+    // A server with a valid certificate that supports only TLS 1.2.
     let certified = WithKey::of(&authority);
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let mut server = rustls::ServerConfig::builder_with_provider(provider)
@@ -91,16 +93,16 @@ async fn whoever_calls_a_node_speaks_tls_1_3_alone() {
             .unwrap_err();
         assert!(error.to_string().contains("ProtocolVersion"), "{error}");
     }
-    // It is the version that was refused: with 1.2 allowed the same server is believed.
+    // The version was the cause: a client that allows TLS 1.2 accepts the same server.
     let tcp = TcpStream::connect(address).await.unwrap();
-    let client = Arc::new(stranger(&authority, &[&version::TLS12]));
+    let client = Arc::new(client_config(&authority, &[&version::TLS12]));
     TlsConnector::from(client)
         .connect(host(), tcp)
         .await
         .unwrap();
 }
 
-/// A node's certificate with its key, for a server of another kind.
+/// A node's certificate and key, for a custom server.
 struct WithKey {
     chain: Vec<rustls::pki_types::CertificateDer<'static>>,
     key: rustls::pki_types::PrivateKeyDer<'static>,

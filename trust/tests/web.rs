@@ -1,4 +1,4 @@
-//! Certificates that operators bring: which are taken, and which block is named when one is not.
+//! Validation of uploaded certificates, and the block that each error names.
 #![allow(clippy::unwrap_used)]
 
 use fleet_trust::{
@@ -9,15 +9,15 @@ use rcgen::{
     Issuer, KeyPair, KeyUsagePurpose, date_time_ymd,
 };
 
-/// A certificate with its key, and what signs with them.
-struct Party {
+/// A certificate with its key.
+struct TestCertificate {
     params: CertificateParams,
     pem: String,
     key: KeyPair,
 }
 
-impl Party {
-    fn signed(params: CertificateParams, by: Option<&Party>) -> Self {
+impl TestCertificate {
+    fn signed(params: CertificateParams, by: Option<&TestCertificate>) -> Self {
         let key = KeyPair::generate().unwrap();
         let certificate = match by {
             Some(by) => params.signed_by(&key, &Issuer::from_params(&by.params, &by.key)),
@@ -50,20 +50,20 @@ fn authority(name: &str) -> CertificateParams {
     params
 }
 
-/// Root, two between, and a server.
+/// A root, two intermediates and a server certificate.
 struct Chain {
-    root: Party,
-    high: Party,
-    low: Party,
-    server: Party,
+    root: TestCertificate,
+    high: TestCertificate,
+    low: TestCertificate,
+    server: TestCertificate,
 }
 
 fn chain() -> Chain {
-    let root = Party::signed(authority("root"), None);
-    let high = Party::signed(authority("high"), Some(&root));
-    let low = Party::signed(authority("low"), Some(&high));
+    let root = TestCertificate::signed(authority("root"), None);
+    let high = TestCertificate::signed(authority("high"), Some(&root));
+    let low = TestCertificate::signed(authority("low"), Some(&high));
     let hosts = ["Shop.test", "*.shop.test"];
-    let server = Party::signed(named("shop", &hosts), Some(&low));
+    let server = TestCertificate::signed(named("shop", &hosts), Some(&low));
     Chain {
         root,
         high,
@@ -80,14 +80,14 @@ fn blocks(certificate: &str, chain: &[&str], key: &str) -> Blocks {
     }
 }
 
-/// The block that is named, and the sentence.
+/// Returns the block and the message of the error.
 fn refused(blocks: &Blocks) -> (Block, String) {
-    let faulty = WebCertificate::read(blocks).expect_err("it was taken");
-    (faulty.block, faulty.to_string())
+    let error = WebCertificate::read(blocks).expect_err("the certificate was accepted");
+    (error.block, error.to_string())
 }
 
 #[test]
-fn what_fits_is_taken_and_read() {
+fn a_valid_certificate_is_accepted_and_parsed() {
     let Chain {
         root,
         high,
@@ -109,17 +109,17 @@ fn what_fits_is_taken_and_read() {
         assert_eq!(seconds(read.expires), 2_082_758_400);
         assert_eq!(read.chain_expires.is_some(), length > 0);
     }
-    // In one file, as they are often given out.
+    // The leaf and its chain in one file, which is common.
     let full = [&*server.pem, &low.pem, &high.pem].concat();
     let read = WebCertificate::read(&blocks(&full, &[], &server.key())).unwrap();
     assert_eq!(read.chain.len(), 3);
-    // White space and the ends of lines of other systems are nobody's fault.
+    // White space and CRLF line endings are accepted.
     let dos = format!("\r\n{}\r\n", server.pem.replace('\n', "\r\n"));
     WebCertificate::read(&blocks(&dos, &["\n"], &server.key())).unwrap();
 }
 
 #[test]
-fn an_rsa_key_in_its_old_form_is_taken() {
+fn a_pkcs1_rsa_key_is_accepted() {
     let certificate = include_str!("web/rsa-certificate.pem");
     let key = include_str!("web/rsa-key.pem");
     let read = WebCertificate::read(&blocks(certificate, &[], key)).unwrap();
@@ -132,12 +132,12 @@ fn an_rsa_key_in_its_old_form_is_taken() {
         &[],
         include_str!("web/weak-key.pem"),
     );
-    let sentence = "the private key block holds an RSA key of less than 2048 bits";
-    assert_eq!(refused(&weak), (Block::Key, sentence.to_owned()));
+    let message = "the private key block contains an RSA key of less than 2048 bits";
+    assert_eq!(refused(&weak), (Block::Key, message.to_owned()));
 }
 
 #[test]
-fn text_that_is_no_pem_is_named_by_its_block_and_line() {
+fn invalid_pem_is_reported_with_its_block_and_line() {
     let server = chain().server;
     let (pem, key) = (&*server.pem, &*server.key());
     let cut = pem.rsplit_once("-----END").unwrap().0;
@@ -148,8 +148,8 @@ fn text_that_is_no_pem_is_named_by_its_block_and_line() {
     let old = "-----BEGIN RSA PRIVATE KEY-----\nProc-Type: 4,ENCRYPTED\nDEK-Info: AES-128-CBC,00\n\nAAAA\n-----END RSA PRIVATE KEY-----\n";
     let twice = format!("{key}{key}");
     let commented = format!("subject=CN = shop\n{pem}");
-    let rubbish = "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n";
-    let odd_key = "-----BEGIN PRIVATE KEY-----\nAAAA\n-----END PRIVATE KEY-----\n";
+    let garbage = "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n";
+    let bad_key = "-----BEGIN PRIVATE KEY-----\nAAAA\n-----END PRIVATE KEY-----\n";
     let cases = [
         (blocks("", &[], key), "the certificate block is empty"),
         (blocks(pem, &[], " \n"), "the private key block is empty"),
@@ -171,7 +171,7 @@ fn text_that_is_no_pem_is_named_by_its_block_and_line() {
         ),
         (
             blocks(cut, &[], key),
-            "the certificate block breaks off: the section that begins at line 1 has no end",
+            "the certificate block is truncated: the section that begins at line 1 has no end",
         ),
         (
             blocks(&damaged, &[], key),
@@ -179,15 +179,15 @@ fn text_that_is_no_pem_is_named_by_its_block_and_line() {
         ),
         (
             blocks(key, &[], pem),
-            "the certificate block holds a section \"PRIVATE KEY\" where \"CERTIFICATE\" is expected, at line 1",
+            "the certificate block contains a section \"PRIVATE KEY\" where \"CERTIFICATE\" is expected, at line 1",
         ),
         (
             blocks(pem, &[], pem),
-            "the private key block holds a section \"CERTIFICATE\" where \"PRIVATE KEY\" is expected, at line 1",
+            "the private key block contains a section \"CERTIFICATE\" where \"PRIVATE KEY\" is expected, at line 1",
         ),
         (
             blocks(pem, &[key], key),
-            "the chain block holds a section \"PRIVATE KEY\" where \"CERTIFICATE\" is expected, at line 1",
+            "the chain block contains a section \"PRIVATE KEY\" where \"CERTIFICATE\" is expected, at line 1",
         ),
         (
             blocks(pem, &[], encrypted),
@@ -196,44 +196,45 @@ fn text_that_is_no_pem_is_named_by_its_block_and_line() {
         (blocks(pem, &[], old), "the private key block is encrypted"),
         (
             blocks(pem, &[], &twice),
-            "the private key block holds 2 keys",
+            "the private key block contains 2 keys",
         ),
         (
-            blocks(pem, &[], odd_key),
-            "the private key block holds no key, or one of a kind that is not supported",
+            blocks(pem, &[], bad_key),
+            "the private key block contains no key, or a key of an unsupported type",
         ),
         (
-            blocks(rubbish, &[], key),
-            "the certificate block holds something that is no X.509 certificate, in section 1",
+            blocks(garbage, &[], key),
+            "the certificate block contains data that is not an X.509 certificate, in section 1",
         ),
         (
-            blocks(pem, &[pem, rubbish], key),
-            "the chain block holds something that is no X.509 certificate, in section 2",
+            blocks(pem, &[pem, garbage], key),
+            "the chain block contains data that is not an X.509 certificate, in section 2",
         ),
     ];
-    for (blocks, sentence) in cases {
-        assert_eq!(refused(&blocks).1, sentence);
+    for (blocks, message) in cases {
+        assert_eq!(refused(&blocks).1, message);
     }
-    // None of them gives a key away.
+    // The debug output does not reveal the key.
     assert_eq!(format!("{:?}", blocks(pem, &[], key)), "Blocks(…)");
 }
 
 #[test]
 fn a_key_of_another_certificate_is_refused() {
     let (one, other) = (chain().server, chain().server);
-    let (block, sentence) = refused(&blocks(&one.pem, &[], &other.key()));
+    let (block, message) = refused(&blocks(&one.pem, &[], &other.key()));
     assert_eq!(block, Block::Key);
     assert_eq!(
-        sentence,
+        message,
         "the private key block does not belong to the certificate: the keys differ"
     );
 }
 
 #[test]
-fn a_certificate_that_no_server_may_show_is_refused() {
+fn a_certificate_that_is_not_for_servers_is_refused() {
     let certificate = |params: CertificateParams| {
-        let party = Party::signed(params, None);
-        WebCertificate::read(&blocks(&party.pem, &[], &party.key())).map_err(|f| (f.block, f.fault))
+        let generated = TestCertificate::signed(params, None);
+        WebCertificate::read(&blocks(&generated.pem, &[], &generated.key()))
+            .map_err(|f| (f.block, f.fault))
     };
     let refused = |fault| Err((Block::Certificate, fault));
     assert_eq!(
@@ -257,18 +258,18 @@ fn a_certificate_that_no_server_may_show_is_refused() {
 
 #[test]
 fn a_ca_certificate_with_a_host_is_accepted_only_if_self_signed() {
-    let read = |by: Option<&Party>| {
+    let read = |by: Option<&TestCertificate>| {
         let mut params = named("shop", &["shop.test"]);
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        let party = Party::signed(params, by);
-        WebCertificate::read(&blocks(&party.pem, &[], &party.key())).map_err(|f| f.fault)
+        let generated = TestCertificate::signed(params, by);
+        WebCertificate::read(&blocks(&generated.pem, &[], &generated.key())).map_err(|f| f.fault)
     };
     assert_eq!(read(None).unwrap().names, ["shop.test"]);
     assert_eq!(read(Some(&chain().root)).err(), Some(Fault::Authority));
 }
 
 #[test]
-fn a_chain_stands_in_its_order_and_signs_what_it_says() {
+fn a_misordered_or_invalid_chain_is_refused() {
     let Chain {
         root,
         high,
@@ -276,16 +277,16 @@ fn a_chain_stands_in_its_order_and_signs_what_it_says() {
         server,
     } = chain();
     let other = chain();
-    // Of the same names, by other keys.
+    // The same names with other keys.
     let forged = &other.low.pem;
     let mut short = authority("short");
     short.not_after = date_time_ymd(2026, 6, 1);
-    let short = Party::signed(short, None);
+    let short = TestCertificate::signed(short, None);
     let mut late = named("late", &["late.test"]);
     late.not_before = date_time_ymd(2027, 1, 1);
-    let late = Party::signed(late, Some(&short));
-    let worker = Party::signed(named("worker", &["w.test"]), None);
-    let by_worker = Party::signed(named("odd", &["odd.test"]), Some(&worker));
+    let late = TestCertificate::signed(late, Some(&short));
+    let worker = TestCertificate::signed(named("worker", &["w.test"]), None);
+    let by_worker = TestCertificate::signed(named("odd", &["odd.test"]), Some(&worker));
     let cases = [
         (
             blocks(&server.pem, &[&high.pem, &low.pem], &server.key()),
@@ -309,15 +310,15 @@ fn a_chain_stands_in_its_order_and_signs_what_it_says() {
         ),
         (
             blocks(&server.pem, &[forged], &server.key()),
-            "the chain block does not vouch for the certificate: InvalidSignatureForPublicKey",
+            "the chain block does not verify the certificate: InvalidSignatureForPublicKey",
         ),
         (
             blocks(&late.pem, &[&short.pem], &late.key()),
-            "the chain block holds certificates that are never valid together",
+            "the chain block contains certificates whose validity periods do not overlap",
         ),
         (
             blocks(&by_worker.pem, &[&worker.pem], &by_worker.key()),
-            "the chain block holds a certificate that may not sign others: \"worker\"",
+            "the chain block contains a certificate that may not sign others: \"worker\"",
         ),
         (
             blocks(
@@ -333,16 +334,16 @@ fn a_chain_stands_in_its_order_and_signs_what_it_says() {
                 &[&high.pem],
                 &server.key(),
             ),
-            "the certificate block holds 2 certificates, and there is a chain block",
+            "the certificate block contains 2 certificates, and there is a chain block",
         ),
     ];
-    for (blocks, sentence) in cases {
-        assert_eq!(refused(&blocks).1, sentence);
+    for (blocks, message) in cases {
+        assert_eq!(refused(&blocks).1, message);
     }
 }
 
 #[test]
-fn the_clusters_own_is_read_like_any_other_and_signs_for_hosts() {
+fn the_self_signed_issuer_signs_for_hosts() {
     let now = std::time::SystemTime::now();
     let own = OwnIssuer::found("shop.test", now).unwrap();
     assert_eq!(own.names, ["shop.test", "*.shop.test"]);
@@ -352,6 +353,6 @@ fn the_clusters_own_is_read_like_any_other_and_signs_for_hosts() {
     }
     assert!(
         issuer.identity(Some("bücher.test"), now).is_err(),
-        "no name of DNS"
+        "not a DNS name"
     );
 }

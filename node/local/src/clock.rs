@@ -1,4 +1,4 @@
-//! The one place where time is read; everything that decides is handed it.
+//! Reads the clocks. Code that makes decisions receives the time as an argument.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use fleet_model::{Time, time::Millis};
 use tokio::time::Instant;
 
-/// A moment on both clocks: the monotonic one for deciding, the wall clock for telling people.
+/// The current time on the monotonic clock, for decisions, and on the wall clock, for display.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Now {
     pub instant: Instant,
@@ -21,8 +21,8 @@ pub fn now() -> Now {
     }
 }
 
-/// Milliseconds of `CLOCK_BOOTTIME`: it never jumps, counts the time a machine sleeps, and is the
-/// same for all processes of a machine. What another machine may rely on is reckoned by it.
+/// Milliseconds of `CLOCK_BOOTTIME`. It never jumps, includes the time of a suspend, and is the
+/// same for all processes of a machine. Deadlines that other machines rely on use this clock.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Boot(pub u64);
 
@@ -56,7 +56,7 @@ pub fn wall() -> Option<Time> {
 }
 
 /// This node's cluster time: the time it was last set to, advanced by the monotonic clock. Until it
-/// is first set, it reads the wall clock. Clones agree.
+/// is first set, it reads the wall clock. Clones share the time.
 #[derive(Clone, Debug, Default)]
 pub struct Steady {
     last_set: Arc<Mutex<Option<(Time, Instant)>>>,

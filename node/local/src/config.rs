@@ -1,48 +1,48 @@
-//! What a node is told (flags, environment, file) and what it knows about itself (identity,
-//! certificate, peers).
+//! A node's settings (flags, environment, file) and its local state (identity, peers).
 //!
-//! [`Settings`] is resolved once, by the agent, and handed to the node's other processes as one
-//! file, so that all of them see the same values whatever their environment. [`Node`] is settings
-//! plus identity: what `control` and `ingress` run on. Nothing here talks to the network.
+//! The agent resolves [`Settings`] once and passes them to the node's other processes as one file,
+//! so that all see the same values regardless of their environment. [`Node`] combines the settings
+//! and the identity. This module does not use the network.
 
-mod access_lines;
+mod access_log;
 mod containers;
 mod disk;
 mod endpoint;
+mod error;
 mod file;
 mod first_start;
 mod flags;
 mod identity;
 mod ingress_timeouts;
-mod network;
+mod location;
 mod paths;
 mod peers;
 mod range;
 mod roles;
-mod seat;
 mod settings;
 
 pub use self::containers::{Containers, ContainersError};
-pub use access_lines::{AccessLines, AccessLinesError};
+pub use access_log::{AccessLines, AccessLinesError};
 pub use disk::{has_room, sync_directory, write_atomic};
 pub use endpoint::{Endpoint, EndpointError};
+pub use error::SettingsError;
 pub use first_start::FirstStart;
 pub use flags::{Flags, Process, Run};
+pub use fleet_model::network::{Network, NetworkError};
 pub use identity::{Identity, IdentityError};
 pub use ingress_timeouts::IngressTimeouts;
-pub use network::{Network, NetworkError};
+pub use location::{Seat, SeatError};
 pub use paths::Paths;
 pub use peers::Peers;
 pub use range::{Range, RangeError};
 pub use roles::{Roles, RolesError};
-pub use seat::{Seat, SeatError};
-pub use settings::{RaftTimers, Settings, SettingsError};
+pub use settings::{RaftTimers, Settings};
 
 use fleet_model::node::Role;
 
 use crate::trust::{Trust, TrustError};
 
-/// A node that belongs to a cluster: what `control::run` and `ingress::run` are given.
+/// A node that belongs to a cluster. The control and ingress processes run with one.
 #[derive(Clone, Debug)]
 pub struct Node {
     pub settings: Settings,
@@ -50,10 +50,10 @@ pub struct Node {
     pub trust: Trust,
 }
 
-/// Why a process that needs an identity could not have one.
+/// The identity of the node cannot be loaded.
 #[derive(Debug, thiserror::Error)]
 pub enum NodeError {
-    #[error("this node belongs to no cluster yet: run `fleet node init` or `fleet node join`")]
+    #[error("this node is not in a cluster yet: run `fleet node init` or `fleet node join`")]
     Uninitialised,
     #[error("could not read the identity of this node")]
     Identity(#[from] IdentityError),
@@ -64,8 +64,8 @@ pub enum NodeError {
 }
 
 impl Node {
-    /// Reads identity and certificate from the data directory of `settings`. Name and roles are those
-    /// the node was registered with, whatever the settings say by now.
+    /// Reads the identity and the certificate from the data directory. The registered name and
+    /// roles override those in the settings.
     pub fn load(mut settings: Settings) -> Result<Self, NodeError> {
         let paths = settings.paths();
         let identity = Identity::read(&paths)?.ok_or(NodeError::Uninitialised)?;
@@ -94,5 +94,7 @@ impl Node {
     }
 }
 
+#[cfg(test)]
+mod reference;
 #[cfg(test)]
 mod tests;

@@ -2,8 +2,8 @@
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-/// Takes as many as it may have: every connection needs one, and what a shell or systemd gives to begin with is
-/// often a thousand.
+/// Raises the soft limit of open files to the hard limit. Every connection needs a descriptor, and
+/// the default of a shell or systemd is often 1024.
 pub fn take_all() {
     let Rlimit { maximum, .. } = getrlimit(Resource::Nofile);
     let all = Rlimit {
@@ -11,6 +11,6 @@ pub fn take_all() {
         maximum,
     };
     if let Err(error) = setrlimit(Resource::Nofile, all) {
-        tracing::warn!(%error, ?maximum, "could not take all descriptors there are");
+        tracing::warn!(%error, ?maximum, "cannot raise the limit of open files");
     }
 }

@@ -28,7 +28,7 @@ use crate::config::{Endpoint, Node};
 /// Metadata of a relayed connection.
 pub const CLIENT_ADDRESS: &str = "fleet-client-address";
 
-/// Above the limits of the server, which can tell users from idle connections.
+/// Higher than the limit of the SSH server, which can distinguish users from idle connections.
 const MAX_SOCKETS: usize = 2 * fleet_ssh::MAX_CONNECTIONS;
 const BUFFER_BYTES: usize = 64 << 10;
 const BIND_INTERVAL: Duration = Duration::from_secs(5);

@@ -1,10 +1,11 @@
-//! Where the node's own log lines go: standard error, which the holder keeps in bounded files.
+//! Logging and termination signals. Logs go to standard error, which the supervisor writes to files
+//! of bounded size.
 
 use tracing_subscriber::EnvFilter;
 
-/// What is logged unless `FLEETD_LOG` says otherwise. The consensus library tells of each step of
-/// an election at `info`; what an operator needs of that, the consensus room says itself.
-const FILTER: &str = "info,openraft=warn";
+/// The default for `FLEETD_LOG`. openraft logs every step of an election at `info`, and
+/// `fleet-raft` already logs what an operator needs.
+pub(crate) const DEFAULT_FILTER: &str = "info,openraft=warn";
 
 /// Starts logging for one process of the node; filtered by `FLEETD_LOG`.
 ///
@@ -12,13 +13,14 @@ const FILTER: &str = "info,openraft=warn";
 /// by field.
 pub fn init() {
     use std::io::IsTerminal as _;
-    let filter = EnvFilter::try_from_env("FLEETD_LOG").unwrap_or_else(|_| EnvFilter::new(FILTER));
+    let filter =
+        EnvFilter::try_from_env("FLEETD_LOG").unwrap_or_else(|_| EnvFilter::new(DEFAULT_FILTER));
     let lines = tracing_subscriber::fmt()
         // A failed write would be reported with `eprintln!`, which panics when it fails too.
         .log_internal_errors(false)
         .with_env_filter(filter)
         .with_writer(std::io::stderr);
-    // Only the first call of a process counts; a test may have set its own subscriber.
+    // Only the first call in a process has an effect. A test may have set its own subscriber.
     let _ = if std::io::stderr().is_terminal() {
         lines.with_target(false).try_init()
     } else {
@@ -26,10 +28,10 @@ pub fn init() {
     };
 }
 
-/// Resolves when the process is asked to end, by SIGTERM or from the terminal.
+/// Resolves when the process receives SIGTERM or SIGINT.
 pub async fn terminated() {
     use tokio::signal::unix::{SignalKind, signal};
-    let asked = async |kind| match signal(kind) {
+    let received = async |kind| match signal(kind) {
         Ok(mut signal) => drop(signal.recv().await),
         Err(error) => {
             tracing::error!(%error, "could not listen for signals");
@@ -37,7 +39,7 @@ pub async fn terminated() {
         }
     };
     tokio::select! {
-        () = asked(SignalKind::terminate()) => {}
-        () = asked(SignalKind::interrupt()) => {}
+        () = received(SignalKind::terminate()) => {}
+        () = received(SignalKind::interrupt()) => {}
     }
 }

@@ -1,13 +1,12 @@
-//! This node's certificate, whom it believes, and every connection that rests on them.
+//! This node's certificate, its trusted authorities, and the connections that use them.
 //!
-//! The processes of a node share one certificate: the agent sees to it that it is renewed
-//! ([`keep`]), all of them look at the files every few seconds and use what they find from the next
-//! connection on. What connections look like is `fleet_trust`'s matter; who may do what is decided
-//! in `control/guard.rs`. See docs/security.md.
+//! All processes of a node share one certificate. The agent renews it ([`keep`]). Each process
+//! polls the files and uses new ones for new connections. `fleet_trust` implements TLS, and the
+//! control process authorises calls. See docs/security.md.
 
 mod files;
-mod keeper;
 mod renewal;
+mod sync;
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -21,32 +20,32 @@ pub use files::{
     Certified, FilesError, Founding, TrustError, read_cluster_key, read_joining_key,
     read_operator_token, write_authorities, write_cluster_key, write_operator_token,
 };
-pub use keeper::keep;
+pub use sync::keep;
 
 use crate::config::Paths;
 
-/// What the keys of authorities are sealed for.
+/// The purpose under which the keys of cluster authorities are sealed.
 pub const AUTHORITY_KEY: &str = "authority key";
-/// What the keys of certificates that clients see are sealed for.
+/// The purpose under which the keys of web certificates are sealed.
 pub const WEB_KEY: &str = "web certificate key";
-/// What accounts with authorities that give such certificates are sealed for.
+/// The purpose under which ACME accounts are sealed.
 pub const ACCOUNT_KEY: &str = "acme account";
-/// What the keys of their tickets are sealed for.
+/// The purpose under which session ticket keys are sealed.
 pub const TICKET_KEY: &str = "ticket key";
 
-/// How often the files are looked at.
-const LOOK: Duration = Duration::from_secs(1);
+/// How often the files are checked for changes.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// This node towards others. Clones share what is renewed.
+/// This node's TLS identity. Clones share renewals.
 #[derive(Clone)]
-pub struct Trust(Arc<ArcSwap<Held>>);
+pub struct Trust(Arc<ArcSwap<Loaded>>);
 
-struct Held {
+struct Loaded {
     credentials: Arc<Credentials>,
     begins: SystemTime,
     expires: SystemTime,
     certificate: CertificateDer<'static>,
-    /// Of the files, before they were read.
+    /// The state of the files before they were read.
     stamp: files::Stamp,
 }
 
@@ -54,30 +53,30 @@ impl Trust {
     /// Reads the certificate of this node.
     ///
     /// # Errors
-    /// When there is none, or it is not one of the authorities that are believed.
+    /// If there is none, or no trusted authority has signed it.
     pub fn load(paths: &Paths) -> Result<Self, TrustError> {
-        Ok(Self(Arc::new(ArcSwap::from_pointee(Held::read(paths)?))))
+        Ok(Self(Arc::new(ArcSwap::from_pointee(Loaded::read(paths)?))))
     }
 
-    /// What this node shows and believes at the moment.
+    /// Returns the current credentials.
     #[must_use]
     pub fn credentials(&self) -> Arc<Credentials> {
         self.0.load().credentials.clone()
     }
 
-    /// From when until when this node's certificate is good.
+    /// Returns the start and the end of the certificate's lifetime.
     #[must_use]
     pub fn validity(&self) -> (SystemTime, SystemTime) {
-        let held = self.0.load();
-        (held.begins, held.expires)
+        let loaded = self.0.load();
+        (loaded.begins, loaded.expires)
     }
 
     /// Whether a node whose clock shows `now` accepts this node's certificate.
     #[must_use]
     pub fn is_valid(&self, now: SystemTime) -> bool {
-        let held = self.0.load();
-        (held.begins..held.expires).contains(&now)
-            || held.credentials.accepts(&held.certificate, now)
+        let loaded = self.0.load();
+        (loaded.begins..loaded.expires).contains(&now)
+            || loaded.credentials.accepts(&loaded.certificate, now)
     }
 
     /// Uses `certified` in this process until the files change.
@@ -87,7 +86,7 @@ impl Trust {
     pub fn use_temporarily(&self, certified: Certified) -> Result<(), TrustError> {
         let current = self.0.load_full();
         let authorities = current.credentials.authorities().to_vec();
-        let next = Held::new(certified, authorities, current.stamp)?;
+        let next = Loaded::new(certified, authorities, current.stamp)?;
         // A concurrent reload wins.
         self.0.compare_and_swap(&current, Arc::new(next));
         Ok(())
@@ -100,68 +99,64 @@ impl Trust {
     pub async fn connect_anonymously(
         &self,
         endpoint: &Endpoint,
-        whom: ExpectedPeer,
+        expected: ExpectedPeer,
     ) -> Result<Channel, tonic::transport::Error> {
         let config = self.credentials().anonymous();
-        let connector = connector(whom, move || config.clone());
+        let connector = connector(expected, move || config.clone());
         endpoint.connect_with_connector(connector).await
     }
 
-    /// A connection to `whom`, and to nobody else, at the address of `endpoint`.
-    ///
-    /// # Errors
-    /// When nobody is there, or somebody else.
+    /// Connects to `endpoint` and verifies that the server is the expected peer.
     pub async fn connect(
         &self,
         endpoint: &Endpoint,
-        whom: ExpectedPeer,
+        expected: ExpectedPeer,
     ) -> Result<Channel, tonic::transport::Error> {
-        endpoint.connect_with_connector(self.connector(whom)).await
+        endpoint
+            .connect_with_connector(self.connector(expected))
+            .await
     }
 
-    /// The same, opened when it is first used and again whenever it was lost.
+    /// Like [`Trust::connect`], but connects on first use and reconnects when necessary.
     #[must_use]
-    pub fn connect_lazy(&self, endpoint: &Endpoint, whom: ExpectedPeer) -> Channel {
-        endpoint.connect_with_connector_lazy(self.connector(whom))
+    pub fn connect_lazy(&self, endpoint: &Endpoint, expected: ExpectedPeer) -> Channel {
+        endpoint.connect_with_connector_lazy(self.connector(expected))
     }
 
-    /// The callers of a listener.
+    /// Accepts TLS connections on a listener.
     #[must_use]
     pub fn incoming(&self, listener: TcpListener) -> Incoming {
         let trust = self.clone();
         Incoming::new(listener, move || trust.credentials())
     }
 
-    /// Uses what the files hold by now.
-    ///
-    /// # Errors
-    /// As [`Trust::load`]; what was in use stays in use then.
+    /// Reads the files again. After an error, the previous credentials stay in use.
     pub fn reload(&self, paths: &Paths) -> Result<(), TrustError> {
-        self.0.store(Arc::new(Held::read(paths)?));
+        self.0.store(Arc::new(Loaded::read(paths)?));
         Ok(())
     }
 
-    /// Uses what the files hold, whenever they change, until dropped.
+    /// Reloads the files whenever they change, until dropped.
     pub async fn watch(self, paths: Paths) {
         let mut seen = self.0.load().stamp;
         loop {
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
             let now = files::stamp(&paths);
             if now == seen {
                 continue;
             }
             match self.reload(&paths) {
-                Ok(()) => tracing::info!("a new certificate, or new authorities"),
-                // Two files are written, one after the other.
+                Ok(()) => tracing::info!("loaded a new certificate or new authorities"),
+                // The two files are written one after the other, so they can briefly mismatch.
                 Err(error) => tracing::warn!(%error, "the certificate cannot be used yet"),
             }
             seen = now;
         }
     }
 
-    fn connector(&self, whom: ExpectedPeer) -> fleet_trust::Connector {
+    fn connector(&self, expected: ExpectedPeer) -> fleet_trust::Connector {
         let trust = self.clone();
-        connector(whom, move || trust.credentials().client())
+        connector(expected, move || trust.credentials().client())
     }
 }
 
@@ -171,7 +166,7 @@ impl std::fmt::Debug for Trust {
     }
 }
 
-impl Held {
+impl Loaded {
     fn read(paths: &Paths) -> Result<Self, TrustError> {
         let stamp = files::stamp(paths);
         let certified = Certified::read(paths)?;

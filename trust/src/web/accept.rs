@@ -6,7 +6,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-use rustls::server::{ClientHello, NoServerSessionStorage, ResolvesServerCert};
+use rustls::server::{ClientHello, NoServerSessionStorage, ProducesTickets, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use rustls::{HandshakeKind, ProtocolVersion, ServerConfig};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
@@ -16,55 +16,49 @@ use tokio_rustls::server::TlsStream;
 
 use super::acme::ACME_TLS_1;
 use super::identity::Identity;
-use super::tickets::{TicketKeys, Ticketer};
-use crate::credentials::H2;
-use crate::provider;
+use super::tickets::TicketKeys;
+use crate::{H2, provider};
 
 const HTTP_1_1: &[u8] = b"http/1.1";
 
-/// Decides, per handshake, what is shown. Asked on the threads that serve: it must not wait.
+/// Selects the certificate for each handshake. It is called on the serving threads and must not
+/// block.
 pub trait Shows: Send + Sync + 'static {
-    /// What to show to a client that asks for `host`, or for none. `None` ends the handshake with an
-    /// alert.
+    /// Returns the certificate for the SNI name `host`. `None` ends the handshake with an alert.
     fn identity(&self, host: Option<&str>) -> Option<Identity>;
 
-    /// What to show to an authority that asks in this handshake whether `host` is ours. `None`, as for
-    /// whoever has ordered nothing, ends the handshake with an alert.
+    /// Returns the certificate for a TLS-ALPN-01 challenge of `host`. `None` ends the handshake
+    /// with an alert.
     fn answer(&self, host: &str) -> Option<Identity> {
         let _ = host;
         None
     }
 
-    /// The keys of tickets at this moment.
+    /// Returns the current session ticket keys.
     fn tickets(&self) -> Arc<TicketKeys>;
 }
 
-/// Makes TLS of connections: 1.2 and 1.3, HTTP/2 and HTTP/1.1. Nothing is taken before the handshake
-/// is over (no 0-RTT: it can be repeated by whoever listens).
+/// Accepts TLS 1.2 and 1.3 with HTTP/2 and HTTP/1.1. 0-RTT is disabled, because early data can be
+/// replayed.
 #[derive(Clone)]
 pub struct WebAcceptor(TlsAcceptor);
 
 impl WebAcceptor {
-    /// # Errors
-    /// None that this build could run into: the provider knows both versions.
-    pub fn new(shows: Arc<dyn Shows>) -> Result<Self, rustls::Error> {
+    pub fn new(resolver: Arc<dyn Shows>) -> Result<Self, rustls::Error> {
         let versions = [&rustls::version::TLS13, &rustls::version::TLS12];
         let mut config = ServerConfig::builder_with_provider(provider())
             .with_protocol_versions(&versions)?
             .with_no_client_auth()
-            .with_cert_resolver(Arc::new(Shown(shows.clone())));
+            .with_cert_resolver(Arc::new(RustlsResolver(resolver.clone())));
         config.alpn_protocols = vec![H2.to_vec(), HTTP_1_1.to_vec(), ACME_TLS_1.to_vec()];
-        // Sessions are remembered by clients alone, so that any ingress can resume them.
+        // Sessions are stored only in tickets, so that any ingress can resume them.
         config.session_storage = Arc::new(NoServerSessionStorage {});
-        config.ticketer = Arc::new(Ticketer(shows));
+        config.ticketer = Arc::new(Ticketer(resolver));
         config.max_early_data_size = 0;
         Ok(Self(TlsAcceptor::from(Arc::new(config))))
     }
 
-    /// Takes as long as the client does: whoever calls sets a limit.
-    ///
-    /// # Errors
-    /// When the client speaks no TLS, none of ours, or leaves.
+    /// Performs the handshake. The caller must apply a timeout.
     pub async fn accept(&self, tcp: TcpStream) -> io::Result<WebStream> {
         self.0.accept(tcp).await.map(WebStream)
     }
@@ -76,15 +70,15 @@ impl fmt::Debug for WebAcceptor {
     }
 }
 
-struct Shown(Arc<dyn Shows>);
+struct RustlsResolver(Arc<dyn Shows>);
 
-impl ResolvesServerCert for Shown {
+impl ResolvesServerCert for RustlsResolver {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        // Such a client speaks nothing else (RFC 8737, 3).
-        let asks = hello
-            .alpn()
-            .is_some_and(|mut spoken| spoken.next() == Some(ACME_TLS_1) && spoken.next().is_none());
-        let identity = match asks {
+        // An ACME server offers only this protocol (RFC 8737, section 3).
+        let is_challenge = hello.alpn().is_some_and(|mut protocols| {
+            protocols.next() == Some(ACME_TLS_1) && protocols.next().is_none()
+        });
+        let identity = match is_challenge {
             true => self.0.answer(hello.server_name()?),
             false => self.0.identity(hello.server_name()),
         };
@@ -92,9 +86,36 @@ impl ResolvesServerCert for Shown {
     }
 }
 
-impl fmt::Debug for Shown {
+impl fmt::Debug for RustlsResolver {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Shown")
+        f.write_str("RustlsResolver")
+    }
+}
+
+/// Provides the current keys to rustls.
+struct Ticketer(Arc<dyn Shows>);
+
+impl ProducesTickets for Ticketer {
+    fn enabled(&self) -> bool {
+        true
+    }
+
+    fn lifetime(&self) -> u32 {
+        self.0.tickets().lifetime_seconds()
+    }
+
+    fn encrypt(&self, plain: &[u8]) -> Option<Vec<u8>> {
+        self.0.tickets().seal(plain)
+    }
+
+    fn decrypt(&self, ticket: &[u8]) -> Option<Vec<u8>> {
+        self.0.tickets().open(ticket)
+    }
+}
+
+impl fmt::Debug for Ticketer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Ticketer")
     }
 }
 
@@ -103,25 +124,26 @@ impl fmt::Debug for Shown {
 pub struct WebStream(TlsStream<TcpStream>);
 
 impl WebStream {
-    /// The connection beneath.
+    /// Returns the underlying connection.
     #[must_use]
     pub fn tcp(&self) -> &TcpStream {
         self.0.get_ref().0
     }
 
-    /// The handshake was all that was asked for: nothing may follow (RFC 8737, 3).
+    /// Whether this is a TLS-ALPN-01 challenge. No data may follow its handshake (RFC 8737, section
+    /// 3).
     #[must_use]
     pub fn is_over(&self) -> bool {
         self.0.get_ref().1.alpn_protocol() == Some(ACME_TLS_1)
     }
 
-    /// The host that the client asked for in its handshake, as it wrote it.
+    /// Returns the SNI name as the client sent it.
     #[must_use]
     pub fn server_name(&self) -> Option<&str> {
         self.0.get_ref().1.server_name()
     }
 
-    /// The version that was agreed on, as it is usually written.
+    /// Returns the negotiated TLS version.
     #[must_use]
     pub fn version(&self) -> Option<&'static str> {
         match self.0.get_ref().1.protocol_version()? {
@@ -131,7 +153,7 @@ impl WebStream {
         }
     }
 
-    /// Whether a session was resumed, so that nothing had to be signed.
+    /// Whether the session was resumed, which needs no signature.
     #[must_use]
     pub fn is_resumed(&self) -> bool {
         self.0.get_ref().1.handshake_kind() == Some(HandshakeKind::Resumed)

@@ -1,6 +1,5 @@
-//! What it takes to be given a certificate by an authority (ACME): a signed request for it, the
-//! certificate by which a host shows in a handshake that it is ours, and a connection to the
-//! authority's own server.
+//! The cryptography for ACME: certificate requests, TLS-ALPN-01 challenge certificates, and TLS
+//! connections to the ACME server.
 
 use std::io;
 use std::sync::Arc;
@@ -23,18 +22,17 @@ use super::faults::Faulty;
 use super::identity::Identity;
 use crate::{AuthorityError, NodeKey, pem, provider, sha256};
 
-/// What a client says it speaks when it asks for such a certificate, and nothing else beside
-/// (RFC 8737, 3).
+/// The ALPN id of a TLS-ALPN-01 challenge (RFC 8737, section 3).
 pub(super) const ACME_TLS_1: &[u8] = b"acme-tls/1";
 
-/// For a connection to one address of a server, before the next one is tried.
-const FOR_ADDRESS: Duration = Duration::from_secs(5);
+/// The timeout for one address of a server, before the next one is tried.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl WebCertificate {
-    /// A request for a certificate for `names`, signed with its key: DER (PKCS #10).
+    /// Returns a certificate signing request for `names`, as DER (PKCS #10).
     ///
     /// # Errors
-    /// When a name cannot stand in a certificate.
+    /// If a name is not valid in a certificate.
     pub fn request<'a>(
         key: &NodeKey,
         names: impl IntoIterator<Item = &'a str>,
@@ -44,10 +42,8 @@ impl WebCertificate {
         Ok(request.der().to_vec())
     }
 
-    /// Reads and checks what an authority gave for a key: PEM, that of the server first.
-    ///
-    /// # Errors
-    /// The first fault that is found, with the block it is in.
+    /// Parses and validates the PEM chain that an authority issued for `key`. The leaf must be
+    /// first.
     pub fn given(chain: &str, key: &NodeKey) -> Result<Self, Faulty> {
         Self::read(&Blocks {
             certificate: chain.as_bytes().to_vec(),
@@ -58,11 +54,11 @@ impl WebCertificate {
 }
 
 impl Identity {
-    /// What is shown to an authority that asks `host` in a handshake for `proof` (RFC 8737, 3):
-    /// signed by itself, for that host alone, with the digest of the proof.
+    /// Returns the certificate for a TLS-ALPN-01 challenge (RFC 8737, section 3). It is
+    /// self-signed, names only `host`, and contains the digest of `proof`.
     ///
     /// # Errors
-    /// When the host cannot stand in a certificate, or the system has no randomness.
+    /// If the host is not valid in a certificate, or the system has no randomness.
     pub fn answering(host: &str, proof: &str) -> Result<Self, AuthorityError> {
         let key = NodeKey::generate()?;
         let mut params = for_hosts([host])?;
@@ -73,7 +69,7 @@ impl Identity {
             proof.as_bytes(),
         ))];
         let certificate = params.self_signed(key.pair())?;
-        // Its extension is critical, and known to those who ask for it alone.
+        // The verifier would refuse the critical extension, which only ACME servers know.
         Self::unchecked(&[certificate.der()], &key.to_pkcs8())
             .map_err(|_| AuthorityError::Name(host.to_owned()))
     }
@@ -85,22 +81,19 @@ fn for_hosts<'a>(
     let mut params = CertificateParams::default();
     params.distinguished_name = DistinguishedName::new();
     for name in names {
-        let odd = |_| AuthorityError::Name(name.to_owned());
-        let name = name.try_into().map_err(odd)?;
+        let invalid = |_| AuthorityError::Name(name.to_owned());
+        let name = name.try_into().map_err(invalid)?;
         params.subject_alt_names.push(SanType::DnsName(name));
     }
     Ok(params)
 }
 
-/// Connects to servers of the world whose certificates are signed by one that is believed.
+/// A TLS client for public servers, with a given set of trusted roots.
 #[derive(Clone)]
 pub struct Believing(TlsConnector);
 
 impl Believing {
-    /// What cannot be read of `roots` is believed by nobody.
-    ///
-    /// # Errors
-    /// None that this build could run into: the provider knows both versions.
+    /// Roots that cannot be parsed are ignored.
     pub fn new(
         roots: impl IntoIterator<Item = CertificateDer<'static>>,
     ) -> Result<Self, rustls::Error> {
@@ -114,24 +107,21 @@ impl Believing {
         Ok(Self(TlsConnector::from(Arc::new(config))))
     }
 
-    /// Takes as long as the server does: whoever calls sets a limit.
-    ///
-    /// # Errors
-    /// When nothing answers there, or nothing that is believed.
+    /// Connects and verifies the server. The caller must apply a timeout.
     pub async fn connect(&self, host: &str, port: u16) -> io::Result<TlsStream<TcpStream>> {
         let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
-        let tcp = reach(host, port).await?;
+        let tcp = connect_any(host, port).await?;
         tcp.set_nodelay(true)?;
         self.0.connect(name, tcp).await
     }
 }
 
-/// Tries the addresses of a host one after the other. Many machines have an IPv6 address that leads nowhere, and
-/// the kernel alone would wait for minutes there.
-async fn reach(host: &str, port: u16) -> io::Result<TcpStream> {
+/// Tries the addresses of a host in order. Many machines have an IPv6 address without connectivity,
+/// for which the kernel would wait for minutes.
+async fn connect_any(host: &str, port: u16) -> io::Result<TcpStream> {
     let mut last = io::ErrorKind::NotFound.into();
     for address in lookup_host((host, port)).await? {
-        match timeout(FOR_ADDRESS, TcpStream::connect(address)).await {
+        match timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await {
             Ok(Ok(stream)) => return Ok(stream),
             Ok(Err(error)) => last = error,
             Err(_) => last = io::ErrorKind::TimedOut.into(),
@@ -142,7 +132,7 @@ async fn reach(host: &str, port: u16) -> io::Result<TcpStream> {
 
 impl std::fmt::Debug for Believing {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("Believing")
+        f.write_str("WebConnector")
     }
 }
 
@@ -153,10 +143,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_digest_of_the_proof_stands_in_the_answer() {
+    fn a_challenge_certificate_contains_the_digest_of_the_proof() {
         let answer = Identity::answering("shop.test", "token.thumb").unwrap();
         let der = answer.certificate();
-        let holds = |bytes: &[u8]| der.windows(bytes.len()).any(|window| window == bytes);
+        let contains = |bytes: &[u8]| der.windows(bytes.len()).any(|window| window == bytes);
         // 1.3.6.1.5.5.7.1.31, critical, an octet string in an octet string (RFC 8737, 3).
         let extension = [
             &[0x06, 0x08, 0x2b, 6, 1, 5, 5, 7, 1, 31, 0x01, 0x01, 0xff][..],
@@ -164,7 +154,7 @@ mod tests {
             &sha256(b"token.thumb"),
         ]
         .concat();
-        assert!(holds(&extension) && holds(b"shop.test"));
+        assert!(contains(&extension) && contains(b"shop.test"));
         assert!(Identity::answering("ümlaut", "a.b").is_err());
     }
 

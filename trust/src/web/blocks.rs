@@ -1,21 +1,18 @@
-//! The three blocks as text, and their sections.
+//! Splits the certificate, chain and key blocks into PEM sections.
 //!
-//! Stricter than RFC 7468 asks: text around sections is refused, for it shows that something else was
-//! pasted than was meant, and it may be half a key.
+//! Unlike RFC 7468, this refuses text around the sections. Such text indicates a copying mistake,
+//! and it may be part of a key.
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 
-use super::faults::{Block, Fault, Faulty};
-
-/// Bytes of one block: forty times a long chain.
-pub(super) const LARGEST: usize = 256 << 10;
+use super::faults::{Block, Fault, Faulty, MAX_BLOCK_BYTES};
 
 const CERTIFICATE: &str = "CERTIFICATE";
 
-/// What is written in front of an elliptic key by some tools, and says nothing that the key does not.
+/// Some tools write this section before an EC key. It is redundant.
 const PARAMETERS: &str = "EC PARAMETERS";
 
-/// A certificate as it comes.
+/// An uploaded certificate, as three PEM texts.
 #[derive(Clone, Default)]
 pub struct Blocks {
     pub certificate: Vec<u8>,
@@ -24,17 +21,17 @@ pub struct Blocks {
     pub key: Vec<u8>,
 }
 
-/// DER of the certificates, that of the server first, and of the key.
+/// The DER of the certificates, with the leaf first, and of the key.
 pub(super) struct Sections {
     pub(super) certificates: Vec<Vec<u8>>,
-    /// Where those that came in the chain block begin.
+    /// The index of the first certificate from the chain block.
     pub(super) chain_from: usize,
     pub(super) key: Vec<u8>,
 }
 
 struct Section {
     label: String,
-    /// Of its first line, from 1 on.
+    /// The number of its first line, starting at 1.
     line: usize,
     encrypted: bool,
     der: Vec<u8>,
@@ -45,11 +42,11 @@ impl Blocks {
         let mut certificates = certificates(&self.certificate, Block::Certificate)?;
         let found = certificates.len();
         if found == 0 {
-            return Err(Block::Certificate.is(Fault::Empty));
+            return Err(Block::Certificate.with(Fault::Empty));
         }
         let chain = certificates_or_none(&self.chain)?;
         if found > 1 && !chain.is_empty() {
-            return Err(Block::Certificate.is(Fault::SeveralCertificates(found)));
+            return Err(Block::Certificate.with(Fault::SeveralCertificates(found)));
         }
         certificates.extend(chain);
         Ok(Sections {
@@ -77,7 +74,7 @@ fn certificates(text: &[u8], block: Block) -> Result<Vec<Vec<u8>>, Faulty> {
     let sections = sections(text, block)?;
     let wrong = sections.iter().find(|section| section.label != CERTIFICATE);
     if let Some(Section { label, line, .. }) = wrong {
-        return Err(block.is(Fault::Label {
+        return Err(block.with(Fault::Label {
             found: label.clone(),
             wanted: CERTIFICATE,
             line: *line,
@@ -91,7 +88,7 @@ fn key(text: &[u8]) -> Result<Vec<u8>, Faulty> {
     keys.retain(|section| section.label != PARAMETERS);
     let is_key = |section: &Section| section.label.ends_with("PRIVATE KEY");
     if let Some(Section { label, line, .. }) = keys.iter().find(|section| !is_key(section)) {
-        return Err(Block::Key.is(Fault::Label {
+        return Err(Block::Key.with(Fault::Label {
             found: label.clone(),
             wanted: "PRIVATE KEY",
             line: *line,
@@ -99,30 +96,29 @@ fn key(text: &[u8]) -> Result<Vec<u8>, Faulty> {
     }
     let found = keys.len();
     match (keys.pop(), found) {
-        (Some(key), 1) if key.encrypted => Err(Block::Key.is(Fault::Encrypted)),
+        (Some(key), 1) if key.encrypted => Err(Block::Key.with(Fault::Encrypted)),
         (Some(key), 1) => Ok(key.der),
-        (None, _) => Err(Block::Key.is(Fault::Empty)),
-        _ => Err(Block::Key.is(Fault::SeveralKeys(found))),
+        (None, _) => Err(Block::Key.with(Fault::Empty)),
+        _ => Err(Block::Key.with(Fault::SeveralKeys(found))),
     }
 }
 
-/// PEM with each section on lines of its own: files without a newline at their end may have been put one behind
-/// the other.
+/// Puts each PEM section on its own lines. Concatenating files without a final newline joins them.
 #[must_use]
 pub fn parted_lines(text: &str) -> String {
     text.replace("----------BEGIN ", "-----\n-----BEGIN ")
 }
 
 fn sections(text: &[u8], block: Block) -> Result<Vec<Section>, Faulty> {
-    if text.len() > LARGEST {
-        return Err(block.is(Fault::TooLarge));
+    if text.len() > MAX_BLOCK_BYTES {
+        return Err(block.with(Fault::TooLarge));
     }
     if text.trim_ascii().is_empty() {
-        return Err(block.is(Fault::Empty));
+        return Err(block.with(Fault::Empty));
     }
-    let text = std::str::from_utf8(text).map_err(|_| block.is(Fault::NotPem))?;
+    let text = std::str::from_utf8(text).map_err(|_| block.with(Fault::NotPem))?;
     if !text.contains("-----BEGIN ") {
-        return Err(block.is(Fault::NotPem));
+        return Err(block.with(Fault::NotPem));
     }
     let text = parted_lines(text);
     let mut lines = text.lines().map(str::trim).zip(1..);
@@ -134,13 +130,13 @@ fn sections(text: &[u8], block: Block) -> Result<Vec<Section>, Faulty> {
         let label = line
             .strip_prefix("-----BEGIN ")
             .and_then(|rest| rest.strip_suffix("-----"));
-        let label = label.ok_or_else(|| block.is(Fault::Text { line: number }))?;
-        sections.push(section(label, number, &mut lines).map_err(|fault| block.is(fault))?);
+        let label = label.ok_or_else(|| block.with(Fault::Text { line: number }))?;
+        sections.push(section(label, number, &mut lines).map_err(|fault| block.with(fault))?);
     }
     Ok(sections)
 }
 
-/// The rest of a section whose first line has been read.
+/// Reads a section after its first line.
 fn section<'a>(
     label: &str,
     line: usize,
@@ -149,14 +145,14 @@ fn section<'a>(
     let end = format!("-----END {label}-----");
     let (mut body, mut encrypted) = (String::new(), label.starts_with("ENCRYPTED "));
     loop {
-        let (next, _) = lines.next().ok_or(Fault::Unended { line })?;
+        let (next, _) = lines.next().ok_or(Fault::Unterminated { line })?;
         if next == end {
             break;
         }
         if next.starts_with("-----") {
-            return Err(Fault::Unended { line });
+            return Err(Fault::Unterminated { line });
         }
-        // Headers, as old encrypted keys have them (RFC 1421).
+        // Legacy encrypted keys have headers (RFC 1421).
         if next.contains(':') {
             encrypted |= next.contains("ENCRYPTED");
             continue;

@@ -1,42 +1,39 @@
-//! What is in a certificate, and whether its parts belong together.
+//! Parses a certificate and checks that its chain and key match.
 //!
-//! Whether it is valid now is not asked here: that is decided by the time in the log.
+//! Expiry is not checked here, because the state machine decides that by the time in the log.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use ring::rsa;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
-use webpki::{EndEntityCert, Error as Doubt, KeyUsage};
+use webpki::{EndEntityCert, Error as VerifyError, KeyUsage};
 
 use super::blocks::{Blocks, Sections};
-use super::der::{self, Said};
+use super::der::{self, Fields};
 use super::faults::{Block, Fault, Faulty};
 use super::identity::{Identity, IdentityError};
 use crate::provider;
 
-/// A certificate for servers with its key, all of whose parts fit.
+/// A validated server certificate with its chain and key.
 #[derive(Clone)]
 pub struct WebCertificate {
-    /// DER, that of the server first, each signed by the next.
+    /// The DER certificates, with the leaf first. Each is signed by the next.
     pub chain: Vec<Vec<u8>>,
-    /// DER; to be sealed.
+    /// The DER private key, which the caller must seal.
     pub key: Vec<u8>,
-    /// Of its subject; empty where that has none.
+    /// The common name of the subject, or empty.
     pub common_name: String,
     pub organization: String,
-    /// Hosts it is for, in lower case; the first label may be `*`.
+    /// The host names, in lower case. The first label may be `*`.
     pub names: Vec<String>,
     pub begins: SystemTime,
     pub expires: SystemTime,
-    /// When the first of those that signed it ends.
+    /// The earliest expiry among the issuers in the chain.
     pub chain_expires: Option<SystemTime>,
 }
 
 impl WebCertificate {
-    /// Reads and checks the three blocks.
-    ///
-    /// # Errors
-    /// The first fault that is found, with the block it is in.
+    /// Parses and validates the three blocks. Returns the first fault and its block.
     pub fn read(blocks: &Blocks) -> Result<Self, Faulty> {
         let Sections {
             certificates,
@@ -47,39 +44,39 @@ impl WebCertificate {
             true => Block::Certificate,
             false => Block::Chain,
         };
-        let mut said = Vec::new();
+        let mut fields = Vec::new();
         for (at, der) in certificates.iter().enumerate() {
             let section = if at < chain_from { at } else { at - chain_from };
             let whole = CertificateDer::from(&**der);
             let parsed = EndEntityCert::try_from(&whole);
             let fault = match parsed {
-                Err(Doubt::UnsupportedCertVersion) => Fault::OldVersion(section + 1),
+                Err(VerifyError::UnsupportedCertVersion) => Fault::OldVersion(section + 1),
                 _ => Fault::NotX509(section + 1),
             };
-            let one = der::said(der).filter(|_| parsed.is_ok());
-            said.push(one.ok_or_else(|| block_of(at).is(fault))?);
+            let one = der::fields(der).filter(|_| parsed.is_ok());
+            fields.push(one.ok_or_else(|| block_of(at).with(fault))?);
         }
-        // First, for a weak key would be found as a signature that is not accepted.
+        // Check the key first, because a weak key would otherwise be reported as a bad signature.
         check_key(&certificates, &key).map_err(|fault| {
-            let of_another = |at: usize| check_key(&certificates[at..], &key).is_ok();
+            let matches_key = |at: usize| check_key(&certificates[at..], &key).is_ok();
             match fault {
-                Fault::OtherKey if (1..certificates.len()).any(of_another) => {
-                    Block::Certificate.is(Fault::NotFirst)
+                Fault::OtherKey if (1..certificates.len()).any(matches_key) => {
+                    Block::Certificate.with(Fault::NotFirst)
                 }
-                fault => Block::Key.is(fault),
+                fault => Block::Key.with(fault),
             }
         })?;
-        let names = server(&certificates[0], &said[0]);
-        let names = names.map_err(|fault| Block::Certificate.is(fault))?;
-        chained(&certificates, &said, chain_from)?;
+        let names = server_names(&certificates[0], &fields[0]);
+        let names = names.map_err(|fault| Block::Certificate.with(fault))?;
+        check_chain(&certificates, &fields, chain_from)?;
         Ok(Self {
             key,
             names,
-            common_name: said[0].common_name.clone(),
-            organization: said[0].organization.clone(),
-            begins: said[0].begins,
-            expires: said[0].expires,
-            chain_expires: said[1..].iter().map(|one| one.expires).min(),
+            common_name: fields[0].common_name.clone(),
+            organization: fields[0].organization.clone(),
+            begins: fields[0].begins,
+            expires: fields[0].expires,
+            chain_expires: fields[1..].iter().map(|one| one.expires).min(),
             chain: certificates,
         })
     }
@@ -91,25 +88,26 @@ impl std::fmt::Debug for WebCertificate {
     }
 }
 
-/// What whoever signed a certificate is called in it; empty when it has no name or is none.
+/// Returns the common name of a certificate's issuer. It is empty if there is none or the
+/// certificate is invalid.
 #[must_use]
 pub fn issuer_of(certificate: &[u8]) -> String {
-    der::common_name(&parties(certificate).1)
+    der::common_name(&subject_and_issuer(certificate).1)
 }
 
-/// The names of a certificate that a server may show.
-fn server(der: &[u8], said: &Said) -> Result<Vec<String>, Fault> {
-    let (subject, issuer) = parties(der);
-    let verdict = alone(der, said);
-    let is_authority = matches!(verdict, Err(Doubt::CaUsedAsEndEntity));
-    match verdict {
-        Ok(()) | Err(Doubt::UnknownIssuer) => {}
-        Err(doubt) if is_beyond_us(&doubt) => {}
+/// Checks that a certificate is valid for a server, and returns its host names.
+fn server_names(der: &[u8], fields: &Fields) -> Result<Vec<String>, Fault> {
+    let (subject, issuer) = subject_and_issuer(der);
+    let result = verify_alone(der, fields);
+    let is_authority = matches!(result, Err(VerifyError::CaUsedAsEndEntity));
+    match result {
+        Ok(()) | Err(VerifyError::UnknownIssuer) => {}
+        Err(error) if is_unsupported_algorithm(&error) => {}
         // `openssl req -x509` marks every self-signed certificate as a CA. A real CA names no host.
-        Err(Doubt::CaUsedAsEndEntity) if subject == issuer => {}
-        Err(Doubt::CaUsedAsEndEntity) => return Err(Fault::Authority),
-        Err(Doubt::RequiredEkuNotFoundContext(_)) => return Err(Fault::Usage),
-        Err(doubt) => return Err(Fault::Unsound(doubt.to_string())),
+        Err(VerifyError::CaUsedAsEndEntity) if subject == issuer => {}
+        Err(VerifyError::CaUsedAsEndEntity) => return Err(Fault::Authority),
+        Err(VerifyError::RequiredEkuNotFoundContext(_)) => return Err(Fault::Usage),
+        Err(error) => return Err(Fault::Invalid(error.to_string())),
     }
     let der = CertificateDer::from(der);
     let parsed = EndEntityCert::try_from(&der).map_err(|_| Fault::NotX509(1))?;
@@ -126,22 +124,22 @@ fn server(der: &[u8], said: &Said) -> Result<Vec<String>, Fault> {
     }
 }
 
-/// Verifies a certificate as if it were its own authority: what does not depend on who signed it is
-/// looked at first.
-fn alone(der: &[u8], said: &Said) -> Result<(), Doubt> {
-    verify(&[der.to_vec()], said.begins)
+/// Verifies a certificate with itself as the root. webpki first runs the checks that do not depend
+/// on the issuer.
+fn verify_alone(der: &[u8], fields: &Fields) -> Result<(), VerifyError> {
+    verify(&[der.to_vec()], fields.begins)
 }
 
-/// That each was signed by the next, and the last is believed.
-fn verify(chain: &[Vec<u8>], at: SystemTime) -> Result<(), Doubt> {
+/// Verifies that each certificate is signed by the next, with the last one as the root.
+fn verify(chain: &[Vec<u8>], at: SystemTime) -> Result<(), VerifyError> {
     let chain: Vec<_> = chain
         .iter()
         .map(|der| CertificateDer::from(&**der))
         .collect();
     let [leaf, others @ ..] = chain.as_slice() else {
-        return Err(Doubt::UnknownIssuer);
+        return Err(VerifyError::UnknownIssuer);
     };
-    let (last, between) = others.split_last().unwrap_or((leaf, &[]));
+    let (last, intermediates) = others.split_last().unwrap_or((leaf, &[]));
     let anchors = [webpki::anchor_from_trusted_cert(last)?];
     let at = at.duration_since(UNIX_EPOCH).unwrap_or_default();
     let known = provider().signature_verification_algorithms;
@@ -149,7 +147,7 @@ fn verify(chain: &[Vec<u8>], at: SystemTime) -> Result<(), Doubt> {
         .verify_for_usage(
             known.all,
             &anchors,
-            between,
+            intermediates,
             UnixTime::since_unix_epoch(at),
             KeyUsage::server_auth(),
             None,
@@ -158,83 +156,90 @@ fn verify(chain: &[Vec<u8>], at: SystemTime) -> Result<(), Doubt> {
         .map(|_| ())
 }
 
-fn chained(chain: &[Vec<u8>], said: &[Said], chain_from: usize) -> Result<(), Faulty> {
+fn check_chain(chain: &[Vec<u8>], fields: &[Fields], chain_from: usize) -> Result<(), Faulty> {
     let [leaf, others @ ..] = chain else {
         return Ok(());
     };
     if others.is_empty() {
         return Ok(());
     }
-    // Without a chain block they all came in one.
+    // If the certificate block had several certificates, it contained the chain.
     let block = if chain_from > 1 {
         Block::Certificate
     } else {
         Block::Chain
     };
-    in_order(chain, leaf, others).map_err(|fault| block.is(fault))?;
-    for (der, said) in others.iter().zip(&said[1..]) {
-        if !matches!(alone(der, said), Err(Doubt::CaUsedAsEndEntity)) {
-            return Err(block.is(Fault::MayNotSign(said.common_name.clone())));
+    check_order(chain, leaf, others).map_err(|fault| block.with(fault))?;
+    for (der, fields) in others.iter().zip(&fields[1..]) {
+        if !matches!(
+            verify_alone(der, fields),
+            Err(VerifyError::CaUsedAsEndEntity)
+        ) {
+            return Err(block.with(Fault::MayNotSign(fields.common_name.clone())));
         }
     }
-    let begins = said.iter().map(|one| one.begins).max();
-    let ends = said.iter().map(|one| one.expires).min();
+    let begins = fields.iter().map(|one| one.begins).max();
+    let ends = fields.iter().map(|one| one.expires).min();
     let (Some(begins), true) = (begins, begins <= ends) else {
-        return Err(block.is(Fault::NeverTogether));
+        return Err(block.with(Fault::DisjointValidity));
     };
     match verify(chain, begins) {
-        Err(doubt) if !is_beyond_us(&doubt) => Err(block.is(Fault::Path(doubt.to_string()))),
+        Err(error) if !is_unsupported_algorithm(&error) => {
+            Err(block.with(Fault::Path(error.to_string())))
+        }
         _ => Ok(()),
     }
 }
 
-/// A signature of a kind that is not known here. Clients judge it, who may know more.
-fn is_beyond_us(doubt: &Doubt) -> bool {
+/// Whether the signature algorithm is unsupported here. Such a chain is accepted, because clients
+/// may support it.
+fn is_unsupported_algorithm(error: &VerifyError) -> bool {
     matches!(
-        doubt,
-        Doubt::UnsupportedSignatureAlgorithmContext(_)
-            | Doubt::UnsupportedSignatureAlgorithmForPublicKeyContext(_)
+        error,
+        VerifyError::UnsupportedSignatureAlgorithmContext(_)
+            | VerifyError::UnsupportedSignatureAlgorithmForPublicKeyContext(_)
     )
 }
 
-/// By the names of who signed whom.
-fn in_order(chain: &[Vec<u8>], leaf: &[u8], others: &[Vec<u8>]) -> Result<(), Fault> {
+/// Checks the order of the chain by the subject and issuer names.
+fn check_order(chain: &[Vec<u8>], leaf: &[u8], others: &[Vec<u8>]) -> Result<(), Fault> {
     if others.iter().any(|other| other == leaf) {
         return Err(Fault::Repeats);
     }
-    let mut behind = others.iter().enumerate();
-    if behind.any(|(at, one)| others[at + 1..].contains(one)) {
-        return Err(Fault::RepeatsItself);
+    let mut rest = others.iter().enumerate();
+    if rest.any(|(at, one)| others[at + 1..].contains(one)) {
+        return Err(Fault::Duplicate);
     }
-    let parties: Vec<(Vec<u8>, Vec<u8>)> = chain.iter().map(|der| parties(der)).collect();
-    let signed_by = |at: usize| &parties[at].1;
-    for at in 0..parties.len() - 1 {
-        if *signed_by(at) == parties[at + 1].0 {
+    let subject_and_issuer: Vec<(Vec<u8>, Vec<u8>)> =
+        chain.iter().map(|der| subject_and_issuer(der)).collect();
+    let signed_by = |at: usize| &subject_and_issuer[at].1;
+    for at in 0..subject_and_issuer.len() - 1 {
+        if *signed_by(at) == subject_and_issuer[at + 1].0 {
             continue;
         }
-        let elsewhere = parties[1..]
+        let elsewhere = subject_and_issuer[1..]
             .iter()
             .any(|(subject, _)| subject == signed_by(at));
         return Err(match (at, elsewhere) {
             (0, false) => Fault::NotIssuer {
                 issuer: der::common_name(signed_by(0)),
             },
-            // The first of the chain block is to blame for not having signed the certificate.
+            // The issuer is later in the chain, so report the first entry as misplaced.
             (0, true) => Fault::Order {
                 early: 1,
-                name: der::common_name(&parties[1].0),
+                name: der::common_name(&subject_and_issuer[1].0),
             },
             (at, _) => Fault::Order {
                 early: at,
-                name: der::common_name(&parties[at].0),
+                name: der::common_name(&subject_and_issuer[at].0),
             },
         });
     }
     Ok(())
 }
 
-/// Subject and issuer, as they stand in the certificate.
-pub(super) fn parties(der: &[u8]) -> (Vec<u8>, Vec<u8>) {
+/// Returns the subject and the issuer as DER.
+pub(super) fn subject_and_issuer(der: &[u8]) -> (Vec<u8>, Vec<u8>) {
     let der = CertificateDer::from(der);
     match EndEntityCert::try_from(&der) {
         Ok(parsed) => (parsed.subject().to_vec(), parsed.issuer().to_vec()),
@@ -249,7 +254,7 @@ pub(super) fn check_key(chain: &[Vec<u8>], key: &[u8]) -> Result<(), Fault> {
         PrivateKeyDer::Pkcs8(der) => rsa::KeyPair::from_pkcs8(der.secret_pkcs8_der()).err(),
         _ => None,
     };
-    // What ring says of a key that it has read and finds too short.
+    // ring reports a key that is too short only in this text.
     if rsa.is_some_and(|rejected| rejected.to_string() == "TooSmall") {
         return Err(Fault::WeakKey);
     }

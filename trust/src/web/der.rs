@@ -1,15 +1,14 @@
-//! What a certificate says of its subject and its time. The library that verifies certificates reads
-//! both and gives neither out; this reads them again, after that library has found the certificate
-//! well-formed.
+//! Reads the subject and the validity period of a certificate. webpki parses both but does not
+//! expose them, so this module parses them again after webpki has accepted the certificate.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// Some fields of a certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Said {
+pub(super) struct Fields {
     pub(super) begins: SystemTime,
     pub(super) expires: SystemTime,
-    /// Empty where the subject has none.
+    /// Empty if the subject has none.
     pub(super) common_name: String,
     pub(super) organization: String,
 }
@@ -34,8 +33,8 @@ const ORGANIZATION: &[u8] = &[0x55, 0x04, 0x0a];
 /// 2.5.29.35 (RFC 5280, 4.2.1.1).
 const AUTHORITY_KEY_IDENTIFIER: &[u8] = &[0x55, 0x1d, 0x23];
 
-/// `None` when it is no certificate.
-pub(super) fn said(certificate: &[u8]) -> Option<Said> {
+/// Returns `None` if the input is not a certificate.
+pub(super) fn fields(certificate: &[u8]) -> Option<Fields> {
     // RFC 5280, 4.1: version, serial number, algorithm, issuer, validity, subject.
     let mut certificate = Reader(certificate).expect(SEQUENCE)?;
     let mut fields = certificate.expect(SEQUENCE)?;
@@ -46,7 +45,7 @@ pub(super) fn said(certificate: &[u8]) -> Option<Said> {
     let mut validity = fields.expect(SEQUENCE)?;
     let (begins, expires) = (validity.time()?, validity.time()?);
     let subject = fields.expect(SEQUENCE)?;
-    Some(Said {
+    Some(Fields {
         begins,
         expires,
         common_name: attribute(subject.0, COMMON_NAME),
@@ -74,8 +73,8 @@ pub fn authority_key_and_serial(certificate: &[u8]) -> Option<(&[u8], &[u8])> {
     }
 }
 
-/// The last of its kind in a name (the most specific one comes last); empty if there is none. For
-/// people to read: what cannot be decoded is replaced.
+/// Returns the last common name, which is the most specific, or an empty string. It is for display,
+/// so undecodable characters are replaced.
 pub(super) fn common_name(name: &[u8]) -> String {
     attribute(name, COMMON_NAME)
 }
@@ -107,7 +106,7 @@ fn text(tag: u8, value: &[u8]) -> String {
     String::from_utf16_lossy(&units)
 }
 
-/// Elements one after the other: tag, length, content.
+/// Reads consecutive DER elements: tag, length, content.
 struct Reader<'a>(&'a [u8]);
 
 impl<'a> Reader<'a> {
@@ -115,7 +114,7 @@ impl<'a> Reader<'a> {
         let (&[tag, first], rest) = self.0.split_first_chunk()?;
         let (length, rest) = match first {
             0..=0x7f => (usize::from(first), rest),
-            // The length in so many bytes; four are more than any certificate has.
+            // The long form of the length. Four bytes are enough for any certificate.
             0x81..=0x84 => {
                 let (bytes, rest) = rest.split_at_checked(usize::from(first & 0x7f))?;
                 let length = bytes
@@ -171,8 +170,8 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// In the Gregorian calendar; `None` before 1970, which is where no certificate begins that could be
-/// believed. Years begin in March, so that the odd day of a leap year is their last.
+/// Returns the days since 1970 in the Gregorian calendar, or `None` for an earlier date. The
+/// calculation starts each year in March, so that a leap day is its last day.
 fn days_since_1970(year: u64, month: u64, day: u64) -> Option<u64> {
     if !(1..=12).contains(&month) || !(1..=31).contains(&day) {
         return None;
@@ -183,9 +182,9 @@ fn days_since_1970(year: u64, month: u64, day: u64) -> Option<u64> {
         (year.checked_sub(1)?, month + 9)
     };
     let leaps = year / 4 - year / 100 + year / 400;
-    // 153 days in each five months from March on.
+    // Every five months from March have 153 days.
     let days = year * 365 + leaps + (153 * month + 2) / 5 + day - 1;
-    // From the 1st of March of the year 0 to 1970.
+    // The days from 1 March of the year 0 to 1970.
     days.checked_sub(719_468)
 }
 
@@ -194,7 +193,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn days_are_counted_as_calendars_do() {
+    fn days_match_the_calendar() {
         for (year, month, day, days) in [
             (1970, 1, 1, Some(0)),
             (1970, 3, 1, Some(59)),
@@ -215,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn times_are_read_in_both_forms_and_nothing_else() {
+    fn only_the_two_rfc_5280_time_formats_are_accepted() {
         let read = |tag: u8, text: &str| {
             let bytes = [&[tag, text.len() as u8], text.as_bytes()].concat();
             let time = Reader(&bytes).time()?;
@@ -241,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn no_bytes_are_too_odd() {
+    fn malformed_der_is_refused() {
         for bytes in [
             &[][..],
             &[0x30],
@@ -249,7 +248,7 @@ mod tests {
             &[0x30, 0x84, 255, 255, 255, 255],
             &[0x30, 0x85],
         ] {
-            assert_eq!(said(bytes), None);
+            assert_eq!(fields(bytes), None);
         }
     }
 }

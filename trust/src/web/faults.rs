@@ -1,7 +1,10 @@
-//! What can be wrong with a certificate that somebody brings. Every fault names its block, for people
-//! paste three and must know which to look at.
+//! The errors in an uploaded certificate. Each names its block, so that the user knows which of the
+//! three inputs to fix.
 
-/// The three things a certificate comes as.
+/// The maximum size of one block in bytes: forty times a long chain.
+pub(super) const MAX_BLOCK_BYTES: usize = 256 << 10;
+
+/// The three inputs of a certificate upload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Block {
     Certificate,
@@ -9,7 +12,7 @@ pub enum Block {
     Key,
 }
 
-/// A block and what is wrong with it. The sentence never holds any of a key.
+/// A fault and its block. The message never contains key material.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the {} block {fault}", block.as_str())]
 pub struct Faulty {
@@ -22,17 +25,17 @@ pub struct Faulty {
 pub enum Fault {
     #[error("is empty")]
     Empty,
-    #[error("has more than {} KiB", super::blocks::LARGEST >> 10)]
+    #[error("has more than {} KiB", MAX_BLOCK_BYTES >> 10)]
     TooLarge,
     #[error("is not PEM: no line of it begins with -----BEGIN")]
     NotPem,
     #[error("has text outside its PEM sections, at line {line}")]
     Text { line: usize },
-    #[error("breaks off: the section that begins at line {line} has no end")]
-    Unended { line: usize },
+    #[error("is truncated: the section that begins at line {line} has no end")]
+    Unterminated { line: usize },
     #[error("is damaged: the section that begins at line {line} is not base 64")]
     Base64 { line: usize },
-    #[error("holds a section {found:?} where {wanted:?} is expected, at line {line}")]
+    #[error("contains a section {found:?} where {wanted:?} is expected, at line {line}")]
     Label {
         found: String,
         wanted: &'static str,
@@ -40,46 +43,46 @@ pub enum Fault {
     },
     #[error("is encrypted")]
     Encrypted,
-    #[error("holds {0} keys")]
+    #[error("contains {0} keys")]
     SeveralKeys(usize),
-    #[error("holds {0} certificates, and there is a chain block")]
+    #[error("contains {0} certificates, and there is a chain block")]
     SeveralCertificates(usize),
-    #[error("holds something that is no X.509 certificate, in section {0}")]
+    #[error("contains data that is not an X.509 certificate, in section {0}")]
     NotX509(usize),
-    #[error("holds a certificate of X.509 version 1 or 2, which names no host, in section {0}")]
+    #[error("contains a certificate of X.509 version 1 or 2, which names no host, in section {0}")]
     OldVersion(usize),
     #[error("does not begin with the certificate that the private key belongs to")]
     NotFirst,
     #[error("is the certificate of an authority, not of a server")]
     Authority,
-    #[error("is not meant for servers: its extended key usage says otherwise")]
+    #[error("is not meant for servers: its extended key usage lacks serverAuth")]
     Usage,
     #[error("names no host: it has no DNS name among its subject alternative names")]
     NoNames,
-    #[error("holds no key, or one of a kind that is not supported")]
+    #[error("contains no key, or a key of an unsupported type")]
     Kind,
-    #[error("holds an RSA key of less than 2048 bits")]
+    #[error("contains an RSA key of less than 2048 bits")]
     WeakKey,
     #[error("does not belong to the certificate: the keys differ")]
     OtherKey,
     #[error("repeats the certificate")]
     Repeats,
-    #[error("holds a certificate twice")]
-    RepeatsItself,
+    #[error("contains a certificate twice")]
+    Duplicate,
     #[error("does not begin with the one that signed the certificate, which is {issuer:?}")]
     NotIssuer { issuer: String },
     #[error(
         "is in the wrong order: its certificate {early} ({name:?}) was not signed by the next one"
     )]
     Order { early: usize, name: String },
-    #[error("holds a certificate that may not sign others: {0:?}")]
+    #[error("contains a certificate that may not sign others: {0:?}")]
     MayNotSign(String),
-    #[error("holds certificates that are never valid together")]
-    NeverTogether,
-    #[error("does not vouch for the certificate: {0}")]
+    #[error("contains certificates whose validity periods do not overlap")]
+    DisjointValidity,
+    #[error("does not verify the certificate: {0}")]
     Path(String),
-    #[error("cannot be believed: {0}")]
-    Unsound(String),
+    #[error("is invalid: {0}")]
+    Invalid(String),
 }
 
 impl Block {
@@ -92,13 +95,13 @@ impl Block {
         }
     }
 
-    pub(super) fn is(self, fault: Fault) -> Faulty {
+    pub(super) fn with(self, fault: Fault) -> Faulty {
         Faulty { block: self, fault }
     }
 }
 
 impl Faulty {
-    /// How to fix it.
+    /// Returns advice on how to fix the fault.
     #[must_use]
     pub fn hint(&self) -> &'static str {
         match &self.fault {
@@ -113,12 +116,12 @@ impl Faulty {
             | Fault::Text { .. }
             | Fault::NotFirst
             | Fault::Repeats
-            | Fault::RepeatsItself
+            | Fault::Duplicate
             | Fault::SeveralCertificates(_) => {
                 "send only PEM sections, each certificate once, the server's first; \
                  the current fleet cert add does this for you"
             }
-            Fault::Unended { .. } | Fault::Base64 { .. } | Fault::NotX509(_) => {
+            Fault::Unterminated { .. } | Fault::Base64 { .. } | Fault::NotX509(_) => {
                 "copy or download the file again"
             }
             Fault::SeveralKeys(_) => "put the certificate's key in a file of its own: --key FILE",
@@ -132,7 +135,7 @@ impl Faulty {
             Fault::Order { .. }
             | Fault::NotIssuer { .. }
             | Fault::MayNotSign(_)
-            | Fault::NeverTogether
+            | Fault::DisjointValidity
             | Fault::Path(_) => {
                 "use the chain that the authority issued with this certificate, without other \
                  certificates; its address is under CA Issuers in: openssl x509 -noout -text -in CERT"
@@ -144,7 +147,7 @@ impl Faulty {
             Fault::Usage => {
                 "request one for servers: openssl req … -addext extendedKeyUsage=serverAuth"
             }
-            Fault::Unsound(_) => {
+            Fault::Invalid(_) => {
                 "request a new certificate, or order one: fleet cert add NAME --acme"
             }
             Fault::NoNames => "make one with names: openssl req … -addext subjectAltName=DNS:HOST",

@@ -10,7 +10,7 @@ use rustls::{Error, InconsistentKeys};
 
 use crate::provider;
 
-/// Cheap to clone; shared by all connections that are shown it.
+/// Cheap to clone. All connections that use the certificate share it.
 #[derive(Clone)]
 pub struct Identity(pub(super) Arc<CertifiedKey>);
 
@@ -18,7 +18,7 @@ pub struct Identity(pub(super) Arc<CertifiedKey>);
 pub enum IdentityError {
     #[error("there is no certificate, or one that cannot be read")]
     Certificate,
-    #[error("the key cannot be read, or is of a kind that is not supported")]
+    #[error("the key cannot be read, or has an unsupported type")]
     Key,
     #[error("the key belongs to another certificate")]
     OtherKey,
@@ -28,7 +28,7 @@ impl Identity {
     /// `chain` and `key` are DER.
     ///
     /// # Errors
-    /// When they cannot be read or do not belong together.
+    /// If they cannot be parsed or do not match.
     pub fn new(chain: &[impl AsRef<[u8]>], key: &[u8]) -> Result<Self, IdentityError> {
         let identity = Self::unchecked(chain, key)?;
         match identity.0.keys_match() {
@@ -40,7 +40,8 @@ impl Identity {
         }
     }
 
-    /// The same of what was just made, and holds what the library that verifies does not understand.
+    /// Like [`Identity::new`] without the match check, for a generated certificate that the
+    /// verifier cannot parse.
     pub(super) fn unchecked(chain: &[impl AsRef<[u8]>], key: &[u8]) -> Result<Self, IdentityError> {
         let key = PrivateKeyDer::try_from(key).map_err(|_| IdentityError::Key)?;
         let key = provider().key_provider.load_private_key(key.clone_key());
@@ -51,7 +52,7 @@ impl Identity {
         Ok(Self(Arc::new(CertifiedKey::new(chain.collect(), key))))
     }
 
-    /// Whether it is for this host, as clients see it.
+    /// Whether a client would accept the certificate for this host.
     #[must_use]
     pub fn names(&self, host: &str) -> bool {
         let certificate = self.0.cert.first().map(ParsedCertificate::try_from);
@@ -61,7 +62,7 @@ impl Identity {
         }
     }
 
-    /// The certificate itself, DER.
+    /// Returns the leaf certificate as DER.
     #[must_use]
     pub fn certificate(&self) -> &[u8] {
         self.0.cert.first().map_or(&[], |der| der.as_ref())

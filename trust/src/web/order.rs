@@ -3,7 +3,7 @@
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
-use super::content::{check_key, parties};
+use super::content::{check_key, subject_and_issuer};
 use crate::certificates_from_pem;
 
 /// The certificate of `key`, then the issuer of each, without duplicates. Certificates outside that
@@ -24,8 +24,10 @@ pub fn ordered_chain(certificates: &str, key: &str) -> Option<Vec<CertificateDer
     let mut chain = Vec::new();
     while let Some(index) = next {
         let certificate = rest.remove(index);
-        let (_, issuer) = parties(&certificate);
-        next = rest.iter().position(|other| parties(other).0 == issuer);
+        let (_, issuer) = subject_and_issuer(&certificate);
+        next = rest
+            .iter()
+            .position(|other| subject_and_issuer(other).0 == issuer);
         chain.push(certificate);
     }
     chain.extend(rest);

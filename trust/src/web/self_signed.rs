@@ -1,9 +1,9 @@
-//! The certificate that a cluster makes for itself.
+//! The self-signed certificate of a cluster.
 //!
-//! It is an authority for the names below the cluster's domain and for nothing else, which a name
-//! constraint says. Hosts are `<service>.<environment>.<app>.<domain>`, more labels than a wildcard
-//! stands for, and come and go; so an ingress signs one for each host as it is asked for. Whoever
-//! trusts the one certificate can verify them all: `curl --cacert`.
+//! It is an authority that a name constraint limits to the cluster's domain. Hosts have the form
+//! `<service>.<environment>.<app>.<domain>`. A wildcard cannot cover that many labels, and hosts
+//! change often, so the ingress signs a certificate for each host on demand. A client that trusts
+//! the authority can verify all of them, for example with `curl --cacert`.
 
 use std::time::{Duration, SystemTime};
 
@@ -14,14 +14,15 @@ use rcgen::{
 
 use super::content::WebCertificate;
 use super::identity::Identity;
-use crate::authority::{BACKDATED, valid};
+use crate::authority::{BACKDATED, set_validity};
 use crate::{AuthorityError, NodeKey};
 
-/// Long, because people put it where they trust it; made anew by the cluster after two thirds.
+/// The lifetime of the authority. It is long, because users install it in trust stores. The cluster
+/// replaces it after two thirds of this time.
 const LIFETIME: Duration = Duration::from_secs(15 * 365 * 86_400);
 
-/// Of one for a host. Some clients believe none that lives longer than 398 days.
-const OF_HOST: Duration = Duration::from_secs(90 * 86_400);
+/// The lifetime of a host's certificate. Some clients refuse more than 398 days.
+const HOST_LIFETIME: Duration = Duration::from_secs(90 * 86_400);
 
 /// Signs certificates for the hosts of one domain.
 #[derive(Debug)]
@@ -32,21 +33,21 @@ pub struct OwnIssuer {
 }
 
 impl OwnIssuer {
-    /// A new one for `domain`, to be kept by the cluster.
+    /// Generates a new authority for `domain`, which the cluster must store.
     ///
     /// # Errors
-    /// When the domain cannot stand in a certificate, or the system has no randomness.
+    /// If the domain is not valid in a certificate, or the system has no randomness.
     pub fn found(domain: &str, now: SystemTime) -> Result<WebCertificate, AuthorityError> {
         let key = NodeKey::generate()?;
         let (begins, expires) = (now - BACKDATED, now + LIFETIME);
         let mut params = issuer(domain);
         // It must be valid even if this clock is ahead. `begins` only schedules its replacement.
-        valid(&mut params, SystemTime::UNIX_EPOCH, expires)?;
+        set_validity(&mut params, SystemTime::UNIX_EPOCH, expires)?;
         let certificate = params.self_signed(key.pair())?;
         Ok(WebCertificate {
             chain: vec![certificate.der().to_vec()],
             key: key.to_pkcs8(),
-            common_name: called(domain),
+            common_name: common_name(domain),
             organization: String::new(),
             names: vec![domain.to_owned(), format!("*.{domain}")],
             begins,
@@ -55,10 +56,7 @@ impl OwnIssuer {
         })
     }
 
-    /// The same from what was kept.
-    ///
-    /// # Errors
-    /// When the bytes are no such key.
+    /// Restores the issuer from its stored certificate and key.
     pub fn restore(domain: &str, certificate: &[u8], key: &[u8]) -> Result<Self, AuthorityError> {
         Ok(Self {
             domain: domain.to_owned(),
@@ -67,16 +65,16 @@ impl OwnIssuer {
         })
     }
 
-    /// Its own certificate, DER: the one to trust.
+    /// Returns the DER certificate that clients must trust.
     #[must_use]
     pub fn certificate(&self) -> &[u8] {
         &self.certificate
     }
 
-    /// For one host, or for the domain and what is directly below it.
+    /// Signs a certificate for `host`, or without one for the domain and its direct subdomains.
     ///
     /// # Errors
-    /// When the host cannot stand in a certificate, or the clock is far off.
+    /// If the host is not valid in a certificate, or the clock is before 1970.
     pub fn identity(
         &self,
         host: Option<&str>,
@@ -87,10 +85,10 @@ impl OwnIssuer {
             None => vec![self.domain.clone(), format!("*.{}", self.domain)],
         };
         let mut params = CertificateParams::default();
-        // Or it would be made of the key, which all of them share, and Firefox takes no two certificates of one
-        // issuer with the same number.
+        // The default serial number is derived from the key, which all hosts share. Firefox refuses
+        // two certificates with the same issuer and serial number.
         params.serial_number = Some(rand::random::<[u8; 16]>().to_vec().into());
-        valid(&mut params, now - BACKDATED, now + OF_HOST)?;
+        set_validity(&mut params, now - BACKDATED, now + HOST_LIFETIME)?;
         params.distinguished_name = DistinguishedName::new();
         for name in names {
             let name = name
@@ -105,11 +103,12 @@ impl OwnIssuer {
         params.use_authority_key_identifier_extension = true;
         let issuer = issuer(&self.domain);
         let issuer = Issuer::from_params(&issuer, self.key.pair());
-        // One key for all of them: who has it can sign for all of them anyway.
+        // All hosts share the issuer's key. Separate keys would add nothing, because that key can
+        // sign for all of them.
         let signed = params.signed_by(&self.key.public(), &issuer)?;
         let chain = [signed.der().as_ref(), self.certificate.as_slice()];
-        let odd = |_| AuthorityError::Name(host.unwrap_or(&self.domain).to_owned());
-        Identity::new(&chain, &self.key.to_pkcs8()).map_err(odd)
+        let invalid = |_| AuthorityError::Name(host.unwrap_or(&self.domain).to_owned());
+        Identity::new(&chain, &self.key.to_pkcs8()).map_err(invalid)
     }
 }
 
@@ -118,7 +117,7 @@ fn issuer(domain: &str) -> CertificateParams {
     params.distinguished_name = DistinguishedName::new();
     params
         .distinguished_name
-        .push(DnType::CommonName, called(domain));
+        .push(DnType::CommonName, common_name(domain));
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign];
     params.name_constraints = Some(NameConstraints {
@@ -128,6 +127,6 @@ fn issuer(domain: &str) -> CertificateParams {
     params
 }
 
-fn called(domain: &str) -> String {
+fn common_name(domain: &str) -> String {
     format!("fleet self-signed for {domain}")
 }

@@ -1,37 +1,35 @@
-//! Tickets by which a client resumes its session, sealed with keys that all ingresses share: whichever
-//! one it comes back to can open them.
+//! TLS session tickets. All ingresses share the keys, so any of them can resume a session.
 
 use std::fmt;
 
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
-use rustls::server::ProducesTickets;
 
-/// Which key it is, in front of every ticket.
-const ID: usize = 8;
+/// The length of the key id at the start of every ticket.
+const ID_BYTES: usize = 8;
 
-/// The keys that open tickets, one of which seals new ones. Immutable: a rotation makes another.
+/// The keys that decrypt tickets. One of them encrypts new tickets. A rotation creates a new value.
 pub struct TicketKeys {
-    present: u64,
+    current: u64,
     keys: Vec<(u64, LessSafeKey)>,
     lifetime_seconds: u32,
 }
 
 impl TicketKeys {
-    /// `present` is the id of the key that seals; without it, nothing is sealed. `lifetime_seconds` is
-    /// how long clients may keep a ticket.
+    /// `current` is the id of the key that encrypts. If that key is missing, no tickets are issued.
+    /// `lifetime_seconds` is how long clients may keep a ticket.
     #[must_use]
     pub fn new(
         keys: impl IntoIterator<Item = (u64, [u8; 32])>,
-        present: u64,
+        current: u64,
         lifetime_seconds: u32,
     ) -> Self {
         let key = |(id, secret): (u64, [u8; 32])| {
-            // 32 bytes always make a key.
+            // Any 32 bytes are a valid key.
             let key = UnboundKey::new(&CHACHA20_POLY1305, &secret).ok()?;
             Some((id, LessSafeKey::new(key)))
         };
         Self {
-            present,
+            current,
             keys: keys.into_iter().filter_map(key).collect(),
             lifetime_seconds,
         }
@@ -48,12 +46,12 @@ impl TicketKeys {
             .map(|(_, key)| key)
     }
 
-    /// 96 random bits for each: a key seals for half a day, and at 10,000 handshakes a second all that
-    /// time two nonces meet once in 2^37 clusters.
+    /// Encrypts with a random 96-bit nonce. A key is used for half a day. At 10,000 handshakes per
+    /// second, the probability of a nonce collision is 2^-37.
     pub(super) fn seal(&self, plain: &[u8]) -> Option<Vec<u8>> {
-        let key = self.key(self.present)?;
+        let key = self.key(self.current)?;
         let (id, nonce) = (
-            self.present.to_be_bytes(),
+            self.current.to_be_bytes(),
             rand::random::<[u8; NONCE_LEN]>(),
         );
         let mut text = plain.to_vec();
@@ -63,9 +61,9 @@ impl TicketKeys {
         Some([&id[..], &nonce, &text].concat())
     }
 
-    /// `ticket` is whatever a client sends.
+    /// `ticket` is untrusted input.
     pub(super) fn open(&self, ticket: &[u8]) -> Option<Vec<u8>> {
-        let (id, rest) = ticket.split_first_chunk::<ID>()?;
+        let (id, rest) = ticket.split_first_chunk::<ID_BYTES>()?;
         let (nonce, text) = rest.split_first_chunk::<NONCE_LEN>()?;
         let key = self.key(u64::from_be_bytes(*id))?;
         let mut text = text.to_vec();
@@ -77,34 +75,7 @@ impl TicketKeys {
 
 impl fmt::Debug for TicketKeys {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "TicketKeys(present {})", self.present)
-    }
-}
-
-/// The keys of the moment, as TLS asks for them.
-pub(super) struct Ticketer(pub(super) std::sync::Arc<dyn super::Shows>);
-
-impl ProducesTickets for Ticketer {
-    fn enabled(&self) -> bool {
-        true
-    }
-
-    fn lifetime(&self) -> u32 {
-        self.0.tickets().lifetime_seconds()
-    }
-
-    fn encrypt(&self, plain: &[u8]) -> Option<Vec<u8>> {
-        self.0.tickets().seal(plain)
-    }
-
-    fn decrypt(&self, ticket: &[u8]) -> Option<Vec<u8>> {
-        self.0.tickets().open(ticket)
-    }
-}
-
-impl fmt::Debug for Ticketer {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Ticketer")
+        write!(f, "TicketKeys(current {})", self.current)
     }
 }
 
@@ -114,24 +85,25 @@ mod tests {
 
     use super::*;
 
-    fn keys(ids: &[u64], present: u64) -> TicketKeys {
-        TicketKeys::new(ids.iter().map(|id| (*id, [*id as u8; 32])), present, 60)
+    fn keys(ids: &[u64], current: u64) -> TicketKeys {
+        TicketKeys::new(ids.iter().map(|id| (*id, [*id as u8; 32])), current, 60)
     }
 
     #[test]
-    fn what_one_ingress_seals_another_opens_over_two_rotations() {
+    fn a_ticket_stays_valid_on_other_ingresses_across_a_rotation() {
         let ticket = keys(&[1, 2], 1).seal(b"session").unwrap();
         for (ids, opens) in [(&[1, 2][..], true), (&[1, 2, 3], true), (&[2, 3, 4], false)] {
             let opened = keys(ids, ids[1]).open(&ticket);
             assert_eq!(opened.as_deref() == Some(b"session"), opens, "{ids:?}");
         }
-        // One that has heard of the rotation first seals with what the others know already.
+        // An ingress that learns of a rotation first encrypts with a key that the others already
+        // have.
         let early = keys(&[1, 2, 3], 2).seal(b"session").unwrap();
         assert!(keys(&[1, 2], 1).open(&early).is_some());
     }
 
     #[test]
-    fn a_ticket_is_ours_or_nothing() {
+    fn a_modified_ticket_is_refused() {
         let keys = keys(&[1, 2], 1);
         let ticket = keys.seal(b"session").unwrap();
         assert!(!ticket.windows(7).any(|window| window == b"session"));

@@ -1,4 +1,4 @@
-//! Which requests have a line in the access log.
+//! The setting `access_log`: which requests are logged.
 
 use std::fmt;
 use std::num::NonZeroU32;
@@ -10,12 +10,12 @@ pub enum AccessLines {
     #[default]
     Off,
     All,
-    /// One in so many, drawn at random; and every one that failed.
+    /// A random sample of one in N requests, and all failed requests.
     OneIn(NonZeroU32),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} is not `off`, `all` or a share like `1/100`")]
+#[error("{0:?} is not `off`, `all` or a ratio such as `1/100`")]
 pub struct AccessLinesError(String);
 
 impl FromStr for AccessLines {
@@ -26,9 +26,9 @@ impl FromStr for AccessLines {
             "off" => Ok(Self::Off),
             "all" => Ok(Self::All),
             share => {
-                let many = share.strip_prefix("1/").and_then(|many| many.parse().ok());
+                let n = share.strip_prefix("1/").and_then(|n| n.parse().ok());
                 let wrong = || AccessLinesError(text.to_owned());
-                many.map(Self::OneIn).ok_or_else(wrong)
+                n.map(Self::OneIn).ok_or_else(wrong)
             }
         }
     }
@@ -39,7 +39,7 @@ impl fmt::Display for AccessLines {
         match self {
             Self::Off => f.write_str("off"),
             Self::All => f.write_str("all"),
-            Self::OneIn(many) => write!(f, "1/{many}"),
+            Self::OneIn(n) => write!(f, "1/{n}"),
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use super::{network::Network, range::Range};
+use super::{Network, Range};
 
 /// Ids in the user namespace of one container.
 const IDS_PER_CONTAINER: u32 = 1 << 16;

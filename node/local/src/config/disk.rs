@@ -1,5 +1,4 @@
-//! Writing a small file so that a reader after any crash sees the old content or the new, and
-//! checking for free space.
+//! Atomic writes of small files, and a check for free space.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write as _};
@@ -19,26 +18,27 @@ pub fn has_room(file: &File, bytes: u64) -> io::Result<bool> {
     Ok(!afterwards.is_full())
 }
 
-/// Replaces `path` with `bytes`: written beside it, synced, renamed, and the directory synced.
+/// Replaces `path` atomically and durably. After a crash, it has either the old or the new content.
 ///
-/// The file has `mode` from its first byte on, so a secret is never readable in between.
+/// The temporary file is created with `mode`, so a secret is never exposed.
 pub fn write_atomic(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
-    let temporary = beside(path);
-    // What a crashed writer left is of no use, and may carry another mode.
+    let temporary = temporary_path(path);
+    // A file left by a crashed writer may have another mode.
     match std::fs::remove_file(&temporary) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
         _ => {}
     }
-    let written = fill(&temporary, bytes, mode).and_then(|()| std::fs::rename(&temporary, path));
+    let written =
+        write_new(&temporary, bytes, mode).and_then(|()| std::fs::rename(&temporary, path));
     if written.is_err() {
-        // The disk may be full: give the space back. The first error is the one worth telling.
+        // The disk may be full, so free the space. Report the original error.
         let _ = std::fs::remove_file(&temporary);
     }
     written?;
     sync_directory_of(path)
 }
 
-fn fill(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
+fn write_new(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
     let mut file = OpenOptions::new()
         .write(true)
         .create_new(true)
@@ -48,7 +48,7 @@ fn fill(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
     file.sync_all()
 }
 
-/// Makes the names in a directory durable.
+/// Makes the entries of a directory durable.
 pub fn sync_directory(directory: &Path) -> io::Result<()> {
     File::open(directory)?.sync_all()
 }
@@ -56,12 +56,12 @@ pub fn sync_directory(directory: &Path) -> io::Result<()> {
 /// Makes a rename, creation or removal of `path` durable.
 pub(super) fn sync_directory_of(path: &Path) -> io::Result<()> {
     match path.parent() {
-        Some(parent) if !parent.as_os_str().is_empty() => File::open(parent)?.sync_all(),
+        Some(parent) if !parent.as_os_str().is_empty() => sync_directory(parent),
         _ => File::open(".")?.sync_all(),
     }
 }
 
-fn beside(path: &Path) -> PathBuf {
+fn temporary_path(path: &Path) -> PathBuf {
     let mut name = path.file_name().unwrap_or_default().to_os_string();
     name.push(".tmp");
     path.with_file_name(name)

@@ -1,10 +1,10 @@
-//! `host:port`, as one node tells it to another.
+//! The `host:port` address of a node.
 
 use std::fmt;
 use std::net::SocketAddr;
 use std::str::FromStr;
 
-/// An address others can dial: a host name or an IP address, and a port.
+/// A host name or IP address and a port, to which other nodes can connect.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Endpoint {
     host: String,
@@ -17,7 +17,7 @@ pub enum EndpointError {
     Form(String),
     #[error("the port of {0:?} is not a number from 1 to 65535")]
     Port(String),
-    #[error("{0:?} cannot be dialled: it means every address of a machine, not one of them")]
+    #[error("{0:?} is a wildcard address, which other nodes cannot connect to")]
     Wildcard(String),
 }
 
@@ -31,7 +31,7 @@ impl Endpoint {
         self.port
     }
 
-    /// The same host with another port.
+    /// Returns the same host with another port.
     pub fn with_port(&self, port: u16) -> Self {
         Self {
             host: self.host.clone(),
@@ -39,7 +39,7 @@ impl Endpoint {
         }
     }
 
-    /// As a URI of the gRPC transport.
+    /// Returns the URI for gRPC.
     pub fn uri(&self) -> String {
         format!("https://{self}")
     }

@@ -1,5 +1,5 @@
-//! The settings file: the same names as the flags, with underscores, and the few settings that
-//! nobody wants to type. Unknown names are refused, for a misspelt one would be silently default.
+//! The settings file. Its keys are the names of the flags with underscores, plus a few settings
+//! without a flag. Unknown keys are refused, because a misspelt one would silently have no effect.
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU16;
@@ -7,7 +7,7 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
-/// Every value as written; meaning is given by `Settings::resolve`.
+/// The values as written. `Settings::resolve` validates them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub(super) struct File {

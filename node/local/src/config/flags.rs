@@ -1,12 +1,12 @@
-//! The command line of `fleetd`. Every setting may be a flag, a variable or a line of the file,
-//! and wins in this order; a flag left out is `None` here.
+//! The command line of `fleetd`. An absent flag is `None`, so that the settings file can supply it.
+//! docs/settings.md is generated from the help texts.
 
 use std::num::NonZeroU16;
 use std::path::PathBuf;
 
 use clap::{Args, Parser, Subcommand};
 
-/// One process of a node; without a subcommand, the agent that starts the others.
+/// Without a subcommand, `fleetd` runs the agent, which starts the other processes.
 #[derive(Debug, Parser)]
 #[command(
     name = "fleetd",
@@ -22,33 +22,38 @@ pub struct Run {
 
 #[derive(Clone, Debug, PartialEq, Eq, Subcommand)]
 pub enum Process {
-    /// Consensus, state and API (started by the agent)
+    /// Run Raft, the state and the API (started by the agent)
     #[command(hide = true)]
     Control,
-    /// The HTTP entry (started by the agent)
+    /// Run the HTTP proxy (started by the agent)
     #[command(hide = true)]
     Ingress,
-    /// Parent of every other process of the node (started by the agent)
+    /// Run the supervisor, the parent of the node's other processes (started by the agent)
     #[command(hide = true)]
     Hold,
-    /// Stop the frontends and every process of this node
+    /// Stop the frontends and all processes of this node
     Stop,
-    /// Say that the data directory was moved here, and that the node in it runs nowhere else
+    /// Confirm that the data directory was moved here and that its node runs nowhere else
     Moved,
 }
 
 #[derive(Clone, Debug, Default, Args)]
 pub struct Flags {
-    /// TOML file with any of the settings below
+    /// TOML file with settings [default: none]
     #[arg(long, global = true, env = "FLEETD_CONFIG", value_name = "FILE")]
     pub config: Option<PathBuf>,
-    /// Where this node keeps everything [default: /var/lib/fleet]
+    /// Directory for all data of this node [default: /var/lib/fleet, with --dev
+    /// ~/.local/state/fleet-dev]
     #[arg(long, global = true, env = "FLEETD_DATA_DIR", value_name = "DIR")]
     pub data_dir: Option<PathBuf>,
     /// Name of this node [default: the host name]
+    ///
+    /// It cannot be changed after init or join.
     #[arg(long, global = true, env = "FLEETD_NAME")]
     pub name: Option<String>,
-    /// Where the API listens [default: 127.0.0.1:7400]
+    /// Address of the API [default: 127.0.0.1:7400]
+    ///
+    /// A cluster of several machines needs an address that the other nodes can reach.
     #[arg(
         long,
         global = true,
@@ -56,7 +61,10 @@ pub struct Flags {
         value_name = "ADDRESS:PORT"
     )]
     pub api_listen: Option<String>,
-    /// How other nodes reach the API [default: what it listens on]
+    /// Address at which other nodes reach the API [default: the value of --api-listen]
+    ///
+    /// They reach the frontends of this node at the same host. Required if --api-listen is a
+    /// wildcard address.
     #[arg(
         long,
         global = true,
@@ -64,7 +72,10 @@ pub struct Flags {
         value_name = "HOST:PORT"
     )]
     pub advertise: Option<String>,
-    /// Where the ingress listens [default: 0.0.0.0:80, with --dev 127.0.0.1:8080]
+    /// Address of the ingress for HTTP [default: 0.0.0.0:80, with --dev 127.0.0.1:8080]
+    ///
+    /// `[::]:80` serves IPv4 and IPv6. It overlaps the default, so to switch on a running node,
+    /// drain the node, run `fleetd stop` and start it again.
     #[arg(
         long,
         global = true,
@@ -72,8 +83,10 @@ pub struct Flags {
         value_name = "ADDRESS:PORT"
     )]
     pub http_listen: Option<String>,
-    /// Addresses and networks whose connections to the ingress begin with a PROXY header, divided
-    /// by commas [default: none]
+    /// Load balancers whose connections to the ingress must start with a PROXY header [default:
+    /// none]
+    ///
+    /// Comma-separated addresses and networks, such as `10.0.0.0/8,192.0.2.7`. In the file, a list.
     #[arg(
         long,
         global = true,
@@ -81,8 +94,9 @@ pub struct Flags {
         value_name = "NETWORKS"
     )]
     pub proxy_protocol_from: Option<String>,
-    /// Proxies before the ingress whose X-Forwarded-For, -Proto and -Port are believed, as
-    /// 10.0.0.0/8,192.0.2.7 [default: none]
+    /// Proxies whose X-Forwarded-For, -Proto and -Port headers the ingress trusts [default: none]
+    ///
+    /// Comma-separated addresses and networks. In the file, a list.
     #[arg(
         long,
         global = true,
@@ -90,7 +104,7 @@ pub struct Flags {
         value_name = "NETWORKS"
     )]
     pub trusted_proxies: Option<String>,
-    /// Connections to the ingress that one address may have at once; 0: any number [default: 0]
+    /// Limit for concurrent ingress connections from one address; 0 is unlimited [default: 0]
     #[arg(
         long,
         global = true,
@@ -98,7 +112,9 @@ pub struct Flags {
         value_name = "N"
     )]
     pub connections_per_address: Option<u32>,
-    /// Handshakes of TLS that one address may make a second; 0: any number [default: 0]
+    /// Limit for TLS handshakes per second from one address; 0 is unlimited [default: 0]
+    ///
+    /// The same number is allowed in a burst.
     #[arg(
         long,
         global = true,
@@ -106,7 +122,7 @@ pub struct Flags {
         value_name = "N"
     )]
     pub handshakes_per_address: Option<u32>,
-    /// Close idle client connections to the ingress after this time [default: 75]
+    /// Seconds after which the ingress closes an idle client connection, 1 to 86400 [default: 75]
     #[arg(
         long,
         global = true,
@@ -114,7 +130,10 @@ pub struct Flags {
         value_name = "SECONDS"
     )]
     pub client_idle_timeout: Option<u32>,
-    /// The same for connections from --trusted-proxies [default: 920]
+    /// The idle timeout for connections from --trusted-proxies, 1 to 86400 [default: 920]
+    ///
+    /// It must exceed the proxy's own timeout (Google Cloud: 600, Cloudflare: 900), or requests
+    /// occasionally fail with 502.
     #[arg(
         long,
         global = true,
@@ -122,7 +141,7 @@ pub struct Flags {
         value_name = "SECONDS"
     )]
     pub proxy_idle_timeout: Option<u32>,
-    /// How long a stopping ingress keeps serving while it fails the health checks of a load balancer
+    /// Seconds for which a stopping ingress fails health checks but keeps serving, 0 to 25
     /// [default: 10]
     #[arg(
         long,
@@ -131,7 +150,9 @@ pub struct Flags {
         value_name = "SECONDS"
     )]
     pub ingress_stop_delay: Option<u32>,
-    /// Where the ingress speaks TLS, or "off" [default: 0.0.0.0:443, with --dev 127.0.0.1:8443]
+    /// Address of the ingress for HTTPS, or "off" [default: 0.0.0.0:443, with --dev 127.0.0.1:8443]
+    ///
+    /// `[::]:443` serves IPv4 and IPv6, as described for --http-listen.
     #[arg(
         long,
         global = true,
@@ -139,10 +160,13 @@ pub struct Flags {
         value_name = "ADDRESS:PORT"
     )]
     pub https_listen: Option<String>,
-    /// The port at which clients find that, if not its own: where plain HTTP is redirected to
+    /// Public HTTPS port, if a load balancer or NAT changes it [default: the port of
+    /// --https-listen]
+    ///
+    /// Plain HTTP is redirected to this port, and it is reported to frontends.
     #[arg(long, global = true, env = "FLEETD_HTTPS_PORT", value_name = "PORT")]
     pub https_port: Option<NonZeroU16>,
-    /// Where control and ingress nodes accept SSH, or "off" [default: port 2222 at the address of
+    /// Address for SSH on control and ingress nodes, or "off" [default: port 2222 at the address of
     /// --http-listen]
     #[arg(
         long,
@@ -151,8 +175,9 @@ pub struct Flags {
         value_name = "ADDRESS:PORT"
     )]
     pub ssh_listen: Option<String>,
-    /// Where the ingress shows its metrics to whoever asks, and control at the next port, or "off"
-    /// [default: off]
+    /// Address for the metrics of the ingress, or "off" [default: off]
+    ///
+    /// The control process uses the next port. Neither requires authentication.
     #[arg(
         long,
         global = true,
@@ -160,8 +185,9 @@ pub struct Flags {
         value_name = "ADDRESS:PORT"
     )]
     pub metrics_listen: Option<String>,
-    /// Which requests the ingress writes a line about: off, all, or 1/N, and then every one that
-    /// failed [default: off]
+    /// Requests that the ingress logs: off, all, or 1/N [default: off]
+    ///
+    /// 1/N logs a random sample of one in N requests, and all failed requests.
     #[arg(
         long,
         global = true,
@@ -169,7 +195,7 @@ pub struct Flags {
         value_name = "off|all|1/N"
     )]
     pub access_log: Option<String>,
-    /// Where those lines go [default: ingress/access.log in the data directory]
+    /// File of the access log [default: ingress/access.log in the data directory]
     #[arg(
         long,
         global = true,
@@ -177,19 +203,28 @@ pub struct Flags {
         value_name = "FILE"
     )]
     pub access_log_file: Option<PathBuf>,
-    /// Domain of a cluster founded on this node [default: localhost]
+    /// Domain of a cluster that is created on this node [default: localhost]
     #[arg(long, global = true, env = "FLEETD_DOMAIN")]
     pub domain: Option<String>,
-    /// What a cluster founded on this node is called; frontends see it as RACK [default: fleet]
+    /// Name of a cluster that is created on this node [default: fleet]
+    ///
+    /// Frontends see it as RACK.
     #[arg(long, global = true, env = "FLEETD_CLUSTER_NAME", value_name = "NAME")]
     pub cluster_name: Option<String>,
-    /// Any of control,worker,ingress [default: all]
+    /// Roles of this node, comma-separated [default: control,worker,ingress]
+    ///
+    /// They cannot be changed after init or join. In the file, a list.
     #[arg(long, global = true, env = "FLEETD_ROLES")]
     pub roles: Option<String>,
-    /// key=value, may be repeated
+    /// Label of this node; may be repeated [default: none]
+    ///
+    /// Services select nodes by labels, and are spread over the values of `zone`. In the file, a
+    /// table.
     #[arg(long = "label", global = true, value_name = "KEY=VALUE")]
     pub labels: Vec<String>,
-    /// Ports that frontends are given [default: 20000-29999]
+    /// Ports for frontends [default: 20000-29999]
+    ///
+    /// fleet does not restrict access to them, so allow only the nodes to connect.
     #[arg(
         long,
         global = true,
@@ -197,7 +232,7 @@ pub struct Flags {
         value_name = "FIRST-LAST"
     )]
     pub frontend_ports: Option<String>,
-    /// User ids that frontends are given [default: 700000-799999]
+    /// User ids for frontends, if fleetd runs as root [default: 700000-799999]
     #[arg(
         long,
         global = true,
@@ -205,7 +240,7 @@ pub struct Flags {
         value_name = "FIRST-LAST"
     )]
     pub frontend_uids: Option<String>,
-    /// Host user ids for containers, 65536 for each [default: 1073741824-1342177279]
+    /// Host user and group ids for containers, 65536 for each [default: 1073741824-1342177279]
     #[arg(
         long,
         global = true,
@@ -221,7 +256,7 @@ pub struct Flags {
         value_name = "CIDR"
     )]
     pub container_network: Option<String>,
-    /// A cluster of this one node, initialised at once
+    /// Create a one-node cluster on loopback, for development [default: off]
     #[arg(long, global = true)]
     pub dev: bool,
 }

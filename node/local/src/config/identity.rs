@@ -1,4 +1,4 @@
-//! Who this node is: written once, by init or join, and never changed.
+//! The identity of this node. Init or join writes it, and only a recovery changes it.
 
 use std::io;
 use std::path::PathBuf;
@@ -11,19 +11,19 @@ use super::{Paths, write_atomic};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Identity {
-    /// Layout of this file; see [`Identity::VERSION`].
+    /// The format version of this file. See [`Identity::VERSION`].
     pub version: u32,
     pub cluster_id: String,
-    /// What the cluster is called; frontends see it as `RACK`.
+    /// The name of the cluster. Frontends see it as `RACK`.
     pub cluster_name: String,
-    /// Taken from the log; never reused, also not after the node has left.
+    /// Derived from the log. It is never reused, even after the node has left.
     pub node_id: u64,
     pub name: String,
-    /// Below which every app has its host names.
+    /// The domain under which all apps have their host names.
     pub domain: String,
     /// As registered with the cluster: "control", "worker", "ingress".
     pub roles: Vec<String>,
-    /// How often the cluster's log began anew before this node's did; see docs/backup.md.
+    /// The log epoch: how often the cluster's log was replaced by a restore or a recovery.
     #[serde(default, rename = "generation")]
     pub generation: u64,
 }
@@ -32,13 +32,13 @@ pub struct Identity {
 pub enum IdentityError {
     #[error("could not read {path}")]
     Read { path: PathBuf, source: io::Error },
-    #[error("{path} is not an identity")]
+    #[error("{path} is not a valid identity file")]
     Parse {
         path: PathBuf,
         source: Box<toml::de::Error>,
     },
     #[error(
-        "{path} has layout version {found}; this fleetd knows {}",
+        "{path} has format version {found}; this fleetd supports {}",
         Identity::VERSION
     )]
     Version { path: PathBuf, found: u32 },
@@ -47,18 +47,18 @@ pub enum IdentityError {
     #[error("this node already belongs to cluster {cluster_id} as node {node_id}")]
     Taken { cluster_id: String, node_id: u64 },
     #[error(
-        "{root} holds {found} but no identity: it belongs to a node that was lost or removed; \
+        "{root} contains {found} but no identity: it belongs to a node that was lost or removed; \
          choose an empty directory, this node will get a new id"
     )]
     Foreign { root: PathBuf, found: String },
 }
 
 impl Identity {
-    /// The layout that this build writes.
+    /// The format version that this build writes.
     pub const VERSION: u32 = 1;
 
-    /// What the cluster is called between control nodes. A log that began anew has another name than
-    /// the one before, so that nodes of the two refuse each other's calls and stores.
+    /// Returns the cluster id that Raft uses. Each log epoch has its own, so that nodes of
+    /// different epochs refuse each other's calls and stores.
     pub fn log_name(&self) -> String {
         match self.generation {
             0 => self.cluster_id.clone(),
@@ -66,10 +66,10 @@ impl Identity {
         }
     }
 
-    /// The identity in the data directory; `None` if the directory is free to get one.
+    /// Reads the identity from the data directory. Returns `None` if the directory is unused.
     ///
-    /// Refuses a directory that holds another node's state without its identity: giving it a new
-    /// one would let an old log speak under a new name.
+    /// Refuses a directory that has a node's state but no identity, because the old log must not be
+    /// used with a new id.
     pub fn read(paths: &Paths) -> Result<Option<Self>, IdentityError> {
         let path = paths.identity();
         let text = match std::fs::read_to_string(&path) {
@@ -92,14 +92,14 @@ impl Identity {
         Ok(Some(identity))
     }
 
-    /// Gives the data directory this identity, unless it has one.
+    /// Writes the identity, unless the data directory already has one.
     pub fn write(&self, paths: &Paths) -> Result<(), IdentityError> {
-        if let Some(taken) = Self::read(paths)? {
+        if let Some(existing) = Self::read(paths)? {
             let Self {
                 cluster_id,
                 node_id,
                 ..
-            } = taken;
+            } = existing;
             return Err(IdentityError::Taken {
                 cluster_id,
                 node_id,
@@ -108,10 +108,10 @@ impl Identity {
         self.replace(paths)
     }
 
-    /// Writes this identity over the one there is: a recovery moves to another generation.
+    /// Overwrites the existing identity. A recovery uses this to change the log epoch.
     pub fn replace(&self, paths: &Paths) -> Result<(), IdentityError> {
         let path = paths.identity();
-        // Strings and numbers: nothing that TOML cannot say.
+        // Serialising strings and numbers cannot fail.
         let text = toml::to_string(self).unwrap_or_default();
         write_atomic(&path, text.as_bytes(), 0o600)
             .map_err(|source| IdentityError::Write { path, source })
@@ -119,11 +119,12 @@ impl Identity {
 }
 
 fn refuse_foreign(paths: &Paths) -> Result<(), IdentityError> {
-    let traces = [paths.raft(), paths.snapshots(), paths.worker()];
-    for trace in traces {
-        let occupied = std::fs::read_dir(&trace).is_ok_and(|mut entries| entries.next().is_some());
+    let directories = [paths.raft(), paths.snapshots(), paths.worker()];
+    for directory in directories {
+        let occupied =
+            std::fs::read_dir(&directory).is_ok_and(|mut entries| entries.next().is_some());
         if occupied {
-            let found = trace
+            let found = directory
                 .file_name()
                 .unwrap_or_default()
                 .to_string_lossy()

@@ -1,9 +1,9 @@
-//! Where a data directory lies: what tells a node's own disk from a copy of it.
+//! Detects that a data directory was copied or moved.
 //!
-//! Two processes with one identity would vote twice and answer for each other, so a copy must not
-//! start. The directory remembers the machine it is used on and its own inode: `cp`, `rsync`, an
-//! unpacked archive and a disk carried to another machine differ in one of the two. The clone of a
-//! whole machine differs in neither; that is noticed by the others (docs/nodes.md).
+//! Two processes with one identity would vote twice and answer each other's calls, so a copy must
+//! not start. The directory records the machine id and its own inode. After `cp`, `rsync`,
+//! unpacking an archive or moving the disk to another machine, one of the two differs. A clone of a
+//! whole machine differs in neither, and the other nodes detect it instead.
 
 use std::io;
 use std::os::unix::fs::MetadataExt as _;
@@ -13,13 +13,14 @@ use serde::{Deserialize, Serialize};
 
 use super::{Identity, IdentityError, Paths, write_atomic};
 
-/// The place of a data directory.
+/// The machine and the inode of a data directory.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Seat {
-    /// `/etc/machine-id`; empty where there is none, which matches every machine.
+    /// The content of `/etc/machine-id`. It is empty if the file is missing, and then matches every
+    /// machine.
     machine: String,
-    /// Inode of the data directory: kept across restarts, not by copies.
+    /// The inode of the data directory. It survives restarts, but not copies.
     directory: u64,
 }
 
@@ -27,7 +28,7 @@ pub struct Seat {
 pub enum SeatError {
     #[error("could not use {path}")]
     Io { path: PathBuf, source: io::Error },
-    #[error("{path} does not say where this data directory lies")]
+    #[error("{path} is not a valid location file")]
     Parse {
         path: PathBuf,
         source: Box<toml::de::Error>,
@@ -37,9 +38,9 @@ pub enum SeatError {
     #[error("there is no node in {}", .0.display())]
     Empty(PathBuf),
     #[error(
-        "{} was copied or moved here: it holds node {node} ({name}) of cluster {cluster}, which ran \
-         {from}. Two machines with one identity must never run. If this one shall be a new node: an \
-         empty data directory, then fleet node join. If the other is gone for good: fleetd moved \
+        "{} was copied or moved here: it belongs to node {node} ({name}) of cluster {cluster}, which ran \
+         {from}. Two machines with one identity must never run. To make this a new node: use an \
+         empty data directory, then fleet node join. If the other is permanently gone: fleetd moved \
          --data-dir {}, and start again", root.display(), root.display()
     )]
     Elsewhere {
@@ -52,11 +53,11 @@ pub enum SeatError {
 }
 
 impl Seat {
-    /// Checks that the node in a data directory belongs where the directory lies. A free directory
-    /// is fine, and so is one that never said where it lies; the latter says so from now on.
+    /// Checks that the data directory is at its recorded location. An unused directory passes. If
+    /// no location is recorded, this records the current one.
     ///
     /// # Errors
-    /// [`SeatError::Elsewhere`] of a copy.
+    /// [`SeatError::Elsewhere`] for a copy.
     pub fn check(paths: &Paths) -> Result<(), SeatError> {
         let Some(identity) = Identity::read(paths)? else {
             return Ok(());
@@ -76,13 +77,13 @@ impl Seat {
         }
     }
 
-    /// Writes down where the directory lies, before it gets an identity.
+    /// Records the current location. Call it before the directory gets an identity.
     pub fn record(paths: &Paths) -> Result<(), SeatError> {
         Self::here(paths.root())?.write(&paths.seat())
     }
 
-    /// Takes an operator's word that the node in a data directory lives here from now on. Answers who
-    /// it is.
+    /// Records the current location after an operator has confirmed the move. Returns the identity
+    /// of the node.
     pub fn take(paths: &Paths) -> Result<Identity, SeatError> {
         let empty = || SeatError::Empty(paths.root().to_owned());
         let identity = Identity::read(paths)?.ok_or_else(empty)?;
@@ -91,11 +92,11 @@ impl Seat {
     }
 
     fn here(root: &Path) -> Result<Self, SeatError> {
-        let about = std::fs::metadata(root).map_err(failed(root))?;
+        let metadata = std::fs::metadata(root).map_err(failed(root))?;
         let machine = std::fs::read_to_string("/etc/machine-id").unwrap_or_default();
         Ok(Self {
             machine: machine.trim().to_owned(),
-            directory: about.ino(),
+            directory: metadata.ino(),
         })
     }
 
@@ -113,12 +114,12 @@ impl Seat {
     }
 
     fn write(&self, path: &Path) -> Result<(), SeatError> {
-        // A string and a number: nothing that TOML cannot say.
+        // Serialising a string and a number cannot fail.
         let text = toml::to_string(self).unwrap_or_default();
         write_atomic(path, text.as_bytes(), 0o600).map_err(failed(path))
     }
 
-    /// Where it was, if that is not `here`.
+    /// Describes the recorded location if it differs from `here`.
     fn differs(&self, here: &Self) -> Option<&'static str> {
         let known = !self.machine.is_empty() && !here.machine.is_empty();
         if known && self.machine != here.machine {
@@ -142,7 +143,7 @@ mod tests {
 
     use super::*;
 
-    fn seat(machine: &str, directory: u64) -> Seat {
+    fn location(machine: &str, directory: u64) -> Seat {
         Seat {
             machine: machine.to_owned(),
             directory,
@@ -150,20 +151,23 @@ mod tests {
     }
 
     #[test]
-    fn a_copy_and_a_moved_disk_are_told_from_the_original() {
-        let recorded = seat("m1", 7);
-        assert_eq!(recorded.differs(&seat("m1", 7)), None);
+    fn a_copy_and_a_moved_disk_are_detected() {
+        let recorded = location("m1", 7);
+        assert_eq!(recorded.differs(&location("m1", 7)), None);
         assert_eq!(
-            recorded.differs(&seat("m1", 8)),
+            recorded.differs(&location("m1", 8)),
             Some("in another directory")
         );
-        assert_eq!(recorded.differs(&seat("m2", 7)), Some("on another machine"));
-        assert_eq!(recorded.differs(&seat("", 7)), None);
-        assert_eq!(seat("", 7).differs(&seat("m2", 7)), None);
+        assert_eq!(
+            recorded.differs(&location("m2", 7)),
+            Some("on another machine")
+        );
+        assert_eq!(recorded.differs(&location("", 7)), None);
+        assert_eq!(location("", 7).differs(&location("m2", 7)), None);
     }
 
     #[test]
-    fn a_directory_is_refused_elsewhere_until_somebody_answers_for_it() {
+    fn a_copy_is_refused_until_the_move_is_confirmed() {
         let dir = tempfile::tempdir().unwrap();
         let here = Paths::new(dir.path().join("here"));
         std::fs::create_dir(here.root()).unwrap();

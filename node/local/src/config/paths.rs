@@ -1,4 +1,4 @@
-//! Where everything lies below the data directory. The only place that spells these names.
+//! The names of all files and directories in the data directory.
 
 use std::path::{Path, PathBuf};
 
@@ -21,7 +21,7 @@ impl Paths {
         self.root.join("identity.toml")
     }
 
-    /// Where this directory lies, by which a copy of it is recognised.
+    /// The location of this directory, by which a copy of it is detected.
     pub fn seat(&self) -> PathBuf {
         self.root.join("seat.toml")
     }
@@ -36,27 +36,27 @@ impl Paths {
         self.trust().join("node.toml")
     }
 
-    /// Certificates of the authorities that this node believes.
+    /// The certificates of the trusted authorities.
     pub fn authorities(&self) -> PathBuf {
         self.trust().join("authorities.pem")
     }
 
-    /// Opens what is sealed in the replicated state; control nodes alone have it.
+    /// The key for the secrets in the replicated state. Only control nodes have it.
     pub fn cluster_key(&self) -> PathBuf {
         self.trust().join("cluster-key")
     }
 
-    /// Lets an operator in; control nodes alone have it.
+    /// The token that authenticates operators. Only control nodes have it.
     pub fn operator_token(&self) -> PathBuf {
         self.trust().join("operator-token")
     }
 
-    /// The authority of a cluster that is being founded here, its key sealed.
+    /// The authority of a cluster that is being created on this node, with its key sealed.
     pub fn founding(&self) -> PathBuf {
         self.trust().join("founding.toml")
     }
 
-    /// The key of a join whose answer has not been heard.
+    /// The key of a join request that has no response yet.
     pub fn joining_key(&self) -> PathBuf {
         self.trust().join("joining-key")
     }
@@ -74,17 +74,17 @@ impl Paths {
         self.root.join("first-start.toml")
     }
 
-    /// Request id of a join whose answer has not been heard.
+    /// The request id of a join request that has no response yet.
     pub fn join_attempt(&self) -> PathBuf {
         self.root.join("join-attempt")
     }
 
-    /// Settings as the agent resolved them, read by the tenants it starts.
+    /// The resolved settings, which the agent writes for the processes that it starts.
     pub fn effective_settings(&self) -> PathBuf {
         self.run().join("settings.toml")
     }
 
-    /// The log of the cluster as it was founded.
+    /// The Raft log of the first epoch.
     pub fn raft(&self) -> PathBuf {
         self.raft_of(0)
     }
@@ -93,28 +93,29 @@ impl Paths {
         self.snapshots_of(0)
     }
 
-    /// The log of one generation: a log that begins anew never touches the one it came from.
-    pub fn raft_of(&self, generation: u64) -> PathBuf {
-        self.of_generation("raft", generation)
+    /// The Raft log of one epoch. Each has its own directory, so a recovery never modifies the old
+    /// log.
+    pub fn raft_of(&self, epoch: u64) -> PathBuf {
+        self.of_epoch("raft", epoch)
     }
 
-    pub fn snapshots_of(&self, generation: u64) -> PathBuf {
-        self.of_generation("snapshots", generation)
+    pub fn snapshots_of(&self, epoch: u64) -> PathBuf {
+        self.of_epoch("snapshots", epoch)
     }
 
-    fn of_generation(&self, name: &str, generation: u64) -> PathBuf {
-        match generation {
+    fn of_epoch(&self, name: &str, epoch: u64) -> PathBuf {
+        match epoch {
             0 => self.root.join(name),
-            generation => self.root.join(format!("{name}-{generation}")),
+            epoch => self.root.join(format!("{name}-{epoch}")),
         }
     }
 
-    /// Where scheduled backups go unless the cluster says otherwise.
+    /// The default directory for scheduled backups.
     pub fn backups(&self) -> PathBuf {
         self.root.join("backups")
     }
 
-    /// A backup on its way in.
+    /// A backup that is being uploaded for a restore.
     pub fn restoring(&self) -> PathBuf {
         self.root.join("restoring.backup")
     }

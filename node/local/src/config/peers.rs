@@ -1,4 +1,4 @@
-//! The control nodes that were known last; where a node begins to look when it starts.
+//! The last known addresses of the control nodes, which a node contacts when it starts.
 
 use std::io;
 
@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Endpoint, Paths, write_atomic};
 
-/// API addresses of control nodes, in the order in which they were told.
+/// The API addresses of the control nodes, in the order in which the cluster reported them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Peers {
     pub control: Vec<Endpoint>,
@@ -18,7 +18,7 @@ struct Stored {
 }
 
 impl Peers {
-    /// What was written last. A damaged file counts as empty: it is a hint, not a fact.
+    /// Reads the stored addresses. They are only a hint, so a damaged file counts as empty.
     pub fn read(paths: &Paths) -> Self {
         let text = std::fs::read_to_string(paths.peers()).unwrap_or_default();
         let stored: Stored = toml::from_str(&text).unwrap_or_default();
@@ -56,7 +56,7 @@ impl Peers {
         }
     }
 
-    /// Keeps what can be dialled of addresses that came over the wire.
+    /// Parses addresses and skips invalid ones.
     pub fn parse(addresses: &[String]) -> Self {
         Self {
             control: addresses

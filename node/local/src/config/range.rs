@@ -1,9 +1,9 @@
-//! `first-last`: ports or user ids that frontends may be given.
+//! A range `first-last` of ports or user ids.
 
 use std::fmt;
 use std::str::FromStr;
 
-/// An inclusive, never empty range of numbers.
+/// An inclusive, non-empty range of numbers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Range {
     first: u32,
@@ -32,13 +32,13 @@ impl Range {
         self.last
     }
 
-    /// Numbers in the range, from 1 up.
+    /// Returns the number of values, which is at least 1.
     pub fn count(self) -> u64 {
         u64::from(self.last - self.first) + 1
     }
 
-    /// Every number once, beginning at a place that `key` decides, so that successive keys do
-    /// not reuse a number at once.
+    /// Returns every value once, starting at an offset that depends on `key`, so that consecutive
+    /// keys do not reuse a value at once.
     pub fn from_key(self, key: u64) -> impl Iterator<Item = u32> {
         let len = self.count();
         (0..len).map(move |step| {

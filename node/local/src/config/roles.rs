@@ -1,4 +1,4 @@
-//! What a node does for its cluster.
+//! The roles of a node.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -6,7 +6,7 @@ use std::str::FromStr;
 
 use fleet_model::node::Role;
 
-/// At least one role; all of them unless told otherwise.
+/// A non-empty set of roles. The default is all of them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Roles(BTreeSet<Role>);
 

@@ -1,4 +1,5 @@
-//! Settings as resolved: flag over variable over file over default, each value checked once.
+//! Resolves and validates the settings. The order of precedence is flag, environment variable,
+//! file, default.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -6,44 +7,44 @@ use std::num::{NonZeroU16, NonZeroU32};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use super::containers::{Containers, ContainersError};
 use super::file::{File, RaftFile};
 use super::{
-    AccessLines, AccessLinesError, Endpoint, EndpointError, Flags, IngressTimeouts, Network,
-    NetworkError, Paths, Range, RangeError, Roles, RolesError,
+    AccessLines, Containers, Endpoint, Flags, IngressTimeouts, Network, Paths, Range, Roles,
+    SettingsError,
 };
 
-/// What the operator decided about one node.
+/// The resolved settings of a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Settings {
     pub data_dir: PathBuf,
     pub name: String,
     pub api_listen: SocketAddr,
-    /// How other nodes reach the API; its host is also where frontends of this node are reached.
+    /// The address at which other nodes reach the API. They reach this node's frontends at the same
+    /// host.
     pub advertise: Endpoint,
     pub http_listen: SocketAddr,
-    /// Balancers before the ingress, which say in a PROXY header whose connection they pass on.
+    /// The load balancers whose connections to the ingress start with a PROXY header.
     pub proxy_protocol_from: Vec<Network>,
-    /// Proxies before the ingress whose `X-Forwarded-*` is believed.
+    /// The proxies whose `X-Forwarded-*` headers are trusted.
     pub trusted_proxies: Vec<Network>,
-    /// Connections to the ingress that one address may have; `None`: without limit.
+    /// The limit for concurrent ingress connections from one address. `None` is unlimited.
     pub connections_per_address: Option<NonZeroU32>,
-    /// Handshakes of TLS that one address may make a second; `None`: without limit.
+    /// The limit for TLS handshakes per second from one address. `None` is unlimited.
     pub handshakes_per_address: Option<NonZeroU32>,
     pub ingress_timeouts: IngressTimeouts,
-    /// `None`: the ingress speaks no TLS.
+    /// `None` disables HTTPS.
     pub https_listen: Option<SocketAddr>,
-    /// At which port clients find that; `None`: at its own.
+    /// The public HTTPS port. `None` means the port of `https_listen`.
     pub https_port: Option<NonZeroU16>,
-    /// `None`: this node has no SSH port.
+    /// `None` disables SSH.
     pub ssh_listen: Option<SocketAddr>,
-    /// `None`: no metrics are shown. The ingress shows them here, control at the next port.
+    /// The ingress serves its metrics here, and control on the next port. `None` disables both.
     pub metrics_listen: Option<SocketAddr>,
     pub access_log: AccessLines,
     pub access_log_file: PathBuf,
-    /// Of a cluster that is founded here; a cluster that is joined has its own.
+    /// Applies only to a cluster that is created on this node.
     pub domain: String,
-    /// As above.
+    /// Applies only to a cluster that is created on this node.
     pub cluster_name: String,
     pub roles: Roles,
     pub labels: BTreeMap<String, String>,
@@ -55,8 +56,8 @@ pub struct Settings {
     pub dev: bool,
 }
 
-/// How fast a dead leader is noticed. Defaults 100 ms and 500-1000 ms, so that a new leader
-/// speaks within two seconds (engineering notes on raft, timers).
+/// The timers that determine how fast a dead leader is detected. The defaults elect a new leader
+/// within two seconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RaftTimers {
     pub heartbeat: Duration,
@@ -64,79 +65,15 @@ pub struct RaftTimers {
     pub election_max: Duration,
 }
 
-#[derive(Debug, thiserror::Error)]
-pub enum SettingsError {
-    #[error("could not read the settings file {path}")]
-    Read {
-        path: PathBuf,
-        source: std::io::Error,
-    },
-    #[error("the settings file {path} is not valid")]
-    Parse {
-        path: PathBuf,
-        source: Box<toml::de::Error>,
-    },
-    #[error("{path:?} cannot be a data directory")]
-    DataDir {
-        path: PathBuf,
-        source: std::io::Error,
-    },
-    #[error("{setting} is not an IP address and a port, as 0.0.0.0:80 or [::]:80: {value:?}")]
-    Address {
-        setting: &'static str,
-        value: String,
-    },
-    #[error("{setting} needs a fixed port, because its clients must know it")]
-    PortZero { setting: &'static str },
-    #[error(
-        "the advertised address is not usable (set `advertise` when the API listens on every address)"
-    )]
-    Advertise(#[source] EndpointError),
-    #[error(transparent)]
-    Roles(#[from] RolesError),
-    #[error("{setting} is not usable")]
-    Range {
-        setting: &'static str,
-        source: RangeError,
-    },
-    #[error("{setting} is not usable")]
-    Networks {
-        setting: &'static str,
-        source: NetworkError,
-    },
-    #[error("{setting} must be between {min} and {max} seconds")]
-    Seconds {
-        setting: &'static str,
-        min: u32,
-        max: u32,
-    },
-    #[error("metrics_listen needs a fixed port below 65535: control has the next one")]
-    MetricsPort,
-    #[error("access_log is not usable")]
-    AccessLog(#[from] AccessLinesError),
-    #[error("frontend_ports must lie within 1024-65535")]
-    PortRange,
-    #[error("frontend_uids must not hold 0, which is root, nor numbers above 4294967293")]
-    UidRange,
-    #[error(transparent)]
-    Containers(#[from] ContainersError),
-    #[error("label {0:?} is not of the form key=value")]
-    Label(String),
-    #[error("{0:?} is not a node name: lowercase letters, digits and dashes, at most 63")]
-    Name(String),
-    #[error("raft timers must satisfy heartbeat x 2 <= election_min < election_max")]
-    Timers,
-}
-
-/// Of `https_listen`, `ssh_listen` and `metrics_listen`.
+/// The value that disables `https_listen`, `ssh_listen` and `metrics_listen`.
 const OFF: &str = "off";
 
 /// Default range of frontend ports: below the ephemeral range of Linux (32768-60999), so that
 /// outgoing connections do not take them.
 const FRONTEND_PORTS: Range = Range::new(20_000, 29_999);
 
-/// Default range of frontend uids, as the process runtime argues it: outside those of users, of
-/// systemd's dynamic users and of `/etc/subuid` (docs/runtime.md).
+/// The default range of frontend uids. It avoids regular users, the dynamic users of systemd and
+/// the ranges in `/etc/subuid`.
 const FRONTEND_UIDS: Range = Range::new(700_000, 799_999);
 
 impl Default for RaftTimers {
@@ -159,7 +96,7 @@ impl Settings {
         Self::resolve(flags, file)
     }
 
-    /// The same settings as a file, for the processes that the agent starts.
+    /// Returns the settings as a file, for the processes that the agent starts.
     pub fn to_toml(&self) -> String {
         let file = File {
             data_dir: Some(self.data_dir.clone()),
@@ -208,7 +145,7 @@ impl Settings {
                 election_max_ms: Some(millis(self.raft.election_max)),
             },
         };
-        // Strings, numbers and maps of strings: nothing that TOML cannot say.
+        // Serialising strings, numbers and maps cannot fail.
         toml::to_string(&file).unwrap_or_default()
     }
 
@@ -260,11 +197,14 @@ impl Settings {
                 flags.trusted_proxies.as_deref(),
                 file.trusted_proxies,
             )?,
-            connections_per_address: most(
+            connections_per_address: limit(
                 flags.connections_per_address,
                 file.connections_per_address,
             ),
-            handshakes_per_address: most(flags.handshakes_per_address, file.handshakes_per_address),
+            handshakes_per_address: limit(
+                flags.handshakes_per_address,
+                file.handshakes_per_address,
+            ),
             ingress_timeouts,
             https_listen: match https.as_str() {
                 OFF => None,
@@ -348,7 +288,7 @@ fn metrics_address(value: &str) -> Result<SocketAddr, SettingsError> {
     }
 }
 
-/// Lowercase letters, digits and dashes: it becomes part of tables and file names.
+/// Validates a node name, which is used in tables and file names.
 fn name(text: String) -> Result<String, SettingsError> {
     let legal = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-';
     let good = (1..=63).contains(&text.len()) && !text.starts_with('-') && text.chars().all(legal);
@@ -359,8 +299,8 @@ fn name(text: String) -> Result<String, SettingsError> {
     }
 }
 
-/// 0 is without limit, which is what it is without the setting.
-fn most(flag: Option<u32>, file: Option<u32>) -> Option<NonZeroU32> {
+/// Returns `None`, which is unlimited, for 0 and for a missing value.
+fn limit(flag: Option<u32>, file: Option<u32>) -> Option<NonZeroU32> {
     flag.or(file).and_then(NonZeroU32::new)
 }
 
@@ -444,7 +384,7 @@ fn timers(file: &RaftFile) -> Result<RaftTimers, SettingsError> {
     }
 }
 
-/// Frontends and tenants have working directories of their own, so no path may be relative.
+/// Makes the path absolute, because managed processes have their own working directories.
 fn absolute(data_dir: Option<PathBuf>, dev: bool) -> Result<PathBuf, SettingsError> {
     let path = data_dir.unwrap_or_else(|| default_data_dir(dev));
     std::path::absolute(&path).map_err(|source| SettingsError::DataDir { path, source })

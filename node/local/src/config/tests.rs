@@ -46,7 +46,7 @@ fn a_flag_wins_over_the_file() {
 }
 
 #[test]
-fn what_the_agent_hands_on_means_the_same() {
+fn settings_round_trip_through_the_file_for_child_processes() {
     let flags = Flags {
         labels: vec!["zone=b".into(), "disk=".into()],
         roles: Some("worker,control".into()),
@@ -70,12 +70,12 @@ fn what_the_agent_hands_on_means_the_same() {
     let agent = settings(text, flags).unwrap();
     assert_eq!(agent.https_listen, None);
     assert_eq!(agent.ssh_listen, None);
-    let tenant = settings(&agent.to_toml(), Flags::default()).unwrap();
-    assert_eq!(tenant, agent);
+    let child = settings(&agent.to_toml(), Flags::default()).unwrap();
+    assert_eq!(child, agent);
 }
 
 #[test]
-fn every_bad_setting_is_named() {
+fn errors_name_the_invalid_setting() {
     let cases = [
         (
             "api_listen = 'localhost'",
@@ -105,12 +105,12 @@ fn every_bad_setting_is_named() {
         ("roles = ['boss']", "unknown role \"boss\""),
         ("roles = []", "at least one role"),
         ("frontend_ports = '10'", "frontend_ports is not usable"),
-        ("frontend_ports = '80-90'", "frontend_ports must lie within"),
+        ("frontend_ports = '80-90'", "frontend_ports must be within"),
         (
             "frontend_ports = '3000-2000'",
             "frontend_ports is not usable",
         ),
-        ("frontend_uids = '0-10'", "frontend_uids must not hold 0"),
+        ("frontend_uids = '0-10'", "frontend_uids must not include 0"),
         ("container_ids = '0-65535'", "container_ids"),
         ("container_ids = '1048576-1048999'", "container_ids"),
         ("container_network = 'fd00::/64'", "container_network"),
@@ -126,7 +126,7 @@ fn every_bad_setting_is_named() {
 }
 
 #[test]
-fn endpoints_are_dialable_or_refused() {
+fn only_connectable_endpoints_are_accepted() {
     for good in ["n1:7400", "10.0.0.1:1", "[fe80::1]:65535", "a_b.c-d:80"] {
         assert_eq!(good.parse::<Endpoint>().unwrap().to_string(), good);
     }
@@ -149,14 +149,14 @@ fn endpoints_are_dialable_or_refused() {
 }
 
 #[test]
-fn a_range_is_walked_once_from_where_the_key_says() {
+fn a_range_yields_each_value_once_from_the_offset_of_the_key() {
     let range: Range = "10-13".parse().unwrap();
     assert_eq!(range.from_key(6).collect::<Vec<_>>(), [12, 13, 10, 11]);
     assert_eq!(Range::new(7, 7).from_key(u64::MAX).collect::<Vec<_>>(), [7]);
 }
 
 #[test]
-fn an_identity_is_given_once_and_kept_private() {
+fn an_identity_is_written_once_with_mode_0600() {
     let dir = tempfile::tempdir().unwrap();
     let paths = Paths::new(dir.path());
     assert_eq!(Identity::read(&paths).unwrap(), None);
@@ -182,7 +182,7 @@ fn a_directory_with_another_nodes_state_is_refused() {
     assert_eq!(
         Identity::read(&paths).unwrap(),
         None,
-        "an empty directory is no trace"
+        "an empty directory contains no state"
     );
     std::fs::write(paths.raft().join("CURRENT"), "x").unwrap();
     assert!(matches!(
@@ -196,7 +196,7 @@ fn a_directory_with_another_nodes_state_is_refused() {
 }
 
 #[test]
-fn an_identity_of_another_layout_is_refused() {
+fn an_identity_of_another_format_version_is_refused() {
     let dir = tempfile::tempdir().unwrap();
     let paths = Paths::new(dir.path());
     let text = toml::to_string(&Identity {
@@ -217,7 +217,7 @@ fn an_identity_of_another_layout_is_refused() {
 }
 
 #[test]
-fn the_first_start_is_announced_and_finished_once() {
+fn the_first_start_marker_is_written_and_removed() {
     let dir = tempfile::tempdir().unwrap();
     let paths = Paths::new(dir.path());
     assert_eq!(FirstStart::pending(&paths).unwrap(), None);
@@ -232,7 +232,7 @@ fn the_first_start_is_announced_and_finished_once() {
 }
 
 #[test]
-fn a_node_is_what_it_was_registered_as() {
+fn the_registered_name_and_roles_override_the_settings() {
     let dir = tempfile::tempdir().unwrap();
     let flags = Flags {
         data_dir: Some(dir.path().to_owned()),
@@ -264,7 +264,7 @@ fn a_torn_write_leaves_the_old_content() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("file");
     write_atomic(&path, b"old", 0o600).unwrap();
-    // A writer that died between its first byte and the rename.
+    // Simulate a writer that crashed before the rename.
     std::fs::write(dir.path().join("file.tmp"), b"ne").unwrap();
     assert_eq!(std::fs::read(&path).unwrap(), b"old");
     write_atomic(&path, b"new", 0o600).unwrap();
@@ -273,7 +273,7 @@ fn a_torn_write_leaves_the_old_content() {
 }
 
 #[test]
-fn peers_that_cannot_be_dialled_are_dropped() {
+fn invalid_peer_addresses_are_dropped() {
     let dir = tempfile::tempdir().unwrap();
     let paths = Paths::new(dir.path());
     assert_eq!(Peers::read(&paths), Peers::default());

@@ -1,5 +1,5 @@
-//! What lies on the disk of a node: `trust/` below its data directory, mode 0700, and every file
-//! with a key in it 0600 from its first byte on.
+//! The key and certificate files in `trust/` of the data directory. The directory has mode 0700,
+//! and the files are created with mode 0600.
 
 use std::io;
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
@@ -20,13 +20,13 @@ pub enum FilesError {
     Read { path: PathBuf, source: io::Error },
     #[error("could not write {path}")]
     Write { path: PathBuf, source: io::Error },
-    #[error("{path} does not hold {what}")]
+    #[error("{path} does not contain {what}")]
     Form { path: PathBuf, what: &'static str },
-    #[error("{path} does not hold the key of a cluster")]
+    #[error("{path} does not contain a cluster key")]
     ClusterKey { path: PathBuf, source: SealError },
 }
 
-/// Why a node cannot show who it is.
+/// The certificate of the node cannot be loaded.
 #[derive(Debug, thiserror::Error)]
 pub enum TrustError {
     #[error(transparent)]
@@ -81,12 +81,12 @@ impl Certified {
     }
 }
 
-/// The authority of a cluster in the making, until it is part of the replicated state.
+/// The authority of a new cluster, until it is part of the replicated state.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Founding {
     certificate: String,
-    /// Hexadecimal digits of the sealed key: no key lies open, not even for a moment.
+    /// The sealed key in hexadecimal. The key is never stored unencrypted.
     sealed_key: String,
 }
 
@@ -103,7 +103,7 @@ impl Founding {
         write_toml(&paths.founding(), self, paths)
     }
 
-    /// Certificate and sealed key of the authority; `None` where nothing is being founded.
+    /// Returns the certificate and the sealed key, or `None` if no cluster is being created.
     pub fn read(paths: &Paths) -> Result<Option<(CertificateDer<'static>, Vec<u8>)>, FilesError> {
         let path = paths.founding();
         let form = || FilesError::Form {
@@ -152,7 +152,7 @@ pub fn write_cluster_key(paths: &Paths, key: &Seal) -> Result<(), FilesError> {
 }
 
 /// # Errors
-/// Also on a node without the control role, which has none.
+/// Also on a node without the control role, which has no cluster key.
 pub fn read_cluster_key(paths: &Paths) -> Result<Seal, FilesError> {
     let path = paths.cluster_key();
     Seal::parse(&read(&path)?).map_err(|source| FilesError::ClusterKey { path, source })
@@ -169,8 +169,8 @@ pub fn read_operator_token(paths: &Paths) -> Option<String> {
     Some(token.trim().to_owned())
 }
 
-/// The key of a join that may have got through unheard, or a new one: the cluster gives a
-/// certificate for a repeated request only to the key of the first.
+/// Returns the key of an earlier join attempt, or creates one. That attempt may have succeeded
+/// without a response, and the cluster repeats the certificate only for the same key.
 pub fn read_joining_key(paths: &Paths) -> Result<NodeKey, FilesError> {
     read_or_create_key(paths.joining_key(), paths)
 }

@@ -143,7 +143,7 @@ fn install(
 }
 
 impl Certified {
-    /// A certificate as it was sent, with the key it was asked for.
+    /// Combines a received certificate with the key that it was requested for.
     #[must_use]
     pub fn from_wire(wire: wire::NodeCertificate, key: NodeKey) -> Self {
         let at = |ms| SystemTime::UNIX_EPOCH + Duration::from_millis(ms);

@@ -14,26 +14,27 @@ use tonic::transport::Endpoint;
 use super::renewal::{RenewError, renew, renew_expired, update_authorities};
 use crate::config::{Node, Peers};
 
-/// Between two calls. A rotation of the authority takes a few of them.
+/// The interval between calls. A rotation of the authority takes a few of them.
 const INTERVAL: Duration = Duration::from_secs(5);
 
-/// After a failure. Each further failure adds as much, up to [`INTERVAL`].
+/// The pause after a failure. Each further failure adds as much, up to [`INTERVAL`].
 const RETRY: Duration = Duration::from_millis(500);
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Between two scheduled renewals. If clocks differ by weeks, a new certificate is due immediately.
+/// The minimum time between scheduled renewals. If clocks differ by weeks, a new certificate is due
+/// immediately.
 const MIN_RENEWAL_INTERVAL: Duration = Duration::from_secs(3600);
 
-/// In this part of its life a certificate is renewed, at a point that chance chooses, so that the
-/// nodes of a cluster that was made in one go do not all ask at once (Swarm does the same).
-const RENEWED: std::ops::Range<f64> = 0.5..0.8;
+/// A certificate is renewed at a random point in this part of its lifetime, so that nodes that
+/// joined together do not all renew at once.
+const RENEWAL_WINDOW: std::ops::Range<f64> = 0.5..0.8;
 
-struct Keeper<'a> {
+struct ClusterSync<'a> {
     node: &'a Node,
     refused: &'a watch::Sender<Option<String>>,
-    /// A value in [`RENEWED`].
+    /// A value in [`RENEWAL_WINDOW`].
     renewal_point: f64,
     last_renewal: Option<Instant>,
     address_pending: bool,
@@ -41,22 +42,22 @@ struct Keeper<'a> {
 
 /// Runs until dropped. `refused` receives the reason if an expired certificate cannot be renewed.
 pub async fn keep(node: &Node, refused: &watch::Sender<Option<String>>) {
-    let mut keeper = Keeper {
+    let mut sync = ClusterSync {
         node,
         refused,
-        renewal_point: rand::random_range(RENEWED),
+        renewal_point: rand::random_range(RENEWAL_WINDOW),
         last_renewal: None,
         address_pending: true,
     };
     let mut logged = String::new();
     let mut retry = Duration::ZERO;
     loop {
-        let result = keeper.sync().await;
-        let done = result.is_ok() && !keeper.address_pending;
+        let result = sync.sync().await;
+        let done = result.is_ok() && !sync.address_pending;
         match result {
             Ok(()) => logged.clear(),
             // An unavailable control plane is reported elsewhere, and there are weeks left.
-            Err(error) if error.code() == Code::Unavailable && !keeper.is_due() => {}
+            Err(error) if error.code() == Code::Unavailable && !sync.is_due() => {}
             Err(error) => {
                 let error = format!("{:#}", anyhow::Error::from(error));
                 if logged != error {
@@ -74,7 +75,7 @@ pub async fn keep(node: &Node, refused: &watch::Sender<Option<String>>) {
     }
 }
 
-impl Keeper<'_> {
+impl ClusterSync<'_> {
     /// Tries one control node after the other.
     async fn sync(&mut self) -> Result<(), RenewError> {
         let mut result = Ok(());
@@ -150,10 +151,10 @@ impl Keeper<'_> {
     }
 }
 
-/// When `part` of a life is over.
+/// Returns the time at which the fraction `part` of the lifetime has passed.
 fn renewal(begins: SystemTime, expires: SystemTime, part: f64) -> SystemTime {
-    let life = expires.duration_since(begins).unwrap_or_default();
-    begins + life.mul_f64(part)
+    let lifetime = expires.duration_since(begins).unwrap_or_default();
+    begins + lifetime.mul_f64(part)
 }
 
 #[cfg(test)]
@@ -164,9 +165,9 @@ mod tests {
     fn a_certificate_is_renewed_long_before_its_end() {
         let (begins, day) = (SystemTime::UNIX_EPOCH, Duration::from_secs(86_400));
         let at = |part| renewal(begins, begins + 90 * day, part);
-        assert_eq!(at(RENEWED.start), begins + 45 * day);
-        assert_eq!(at(RENEWED.end), begins + 72 * day);
-        // A clock that was set back while it was made.
+        assert_eq!(at(RENEWAL_WINDOW.start), begins + 45 * day);
+        assert_eq!(at(RENEWAL_WINDOW.end), begins + 72 * day);
+        // The clock was set back while the certificate was issued.
         assert_eq!(renewal(begins + day, begins, 0.5), begins + day);
     }
 }

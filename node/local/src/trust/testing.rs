@@ -1,5 +1,5 @@
-//! Clusters of tests: an authority, and as many nodes as are wanted. Compiled always, for the tests of
-//! other crates need it, and a feature would have everything above compiled twice.
+//! A certificate authority for tests. It is always compiled, because other crates' tests need it
+//! and a feature flag would compile all dependent crates twice.
 
 #![allow(clippy::unwrap_used)]
 
@@ -7,12 +7,12 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use arc_swap::ArcSwap;
-use fleet_trust::{Authority, Credentials, NodeKey};
+use fleet_trust::{Authority, NodeKey};
 
-use super::{Certified, Held, Trust, write_authorities};
+use super::{Certified, Loaded, Trust, write_authorities};
 use crate::config::Paths;
 
-/// An authority that lives in memory.
+/// An in-memory authority.
 #[derive(Clone)]
 pub struct TestAuthority(Arc<Authority>);
 
@@ -25,35 +25,27 @@ impl TestAuthority {
 
     /// Writes the files of the node `id`.
     pub fn equip(&self, paths: &Paths, id: u64, roles: &[&str]) {
+        write_authorities(paths, &[self.0.certificate().clone()]).unwrap();
+        self.certify(id, roles).write(paths).unwrap();
+    }
+
+    /// Returns the TLS identity of the node `id`.
+    pub fn node(&self, id: u64, roles: &[&str]) -> Trust {
+        let authorities = vec![self.0.certificate().clone()];
+        let loaded = Loaded::new(self.certify(id, roles), authorities, [None; 2]).unwrap();
+        Trust(Arc::new(ArcSwap::from_pointee(loaded)))
+    }
+
+    fn certify(&self, id: u64, roles: &[&str]) -> Certified {
         let key = NodeKey::generate().unwrap();
         let roles = roles.iter().copied();
         let signed = self.0.sign(id, roles, &key.public(), SystemTime::now());
         let signed = signed.unwrap();
-        write_authorities(paths, &[self.0.certificate().clone()]).unwrap();
-        let certified = Certified {
+        Certified {
             certificate: signed.certificate,
             key,
             begins: signed.begins,
             expires: signed.expires,
-        };
-        certified.write(paths).unwrap();
-    }
-
-    /// The node `id`, as others with the same authority believe it.
-    pub fn node(&self, id: u64, roles: &[&str]) -> Trust {
-        let key = NodeKey::generate().unwrap();
-        let roles = roles.iter().copied();
-        let signed = self.0.sign(id, roles, &key.public(), SystemTime::now());
-        let signed = signed.unwrap();
-        let authorities = vec![self.0.certificate().clone()];
-        let credentials =
-            Credentials::new(&signed.certificate, &key, authorities, signed.begins).unwrap();
-        Trust(Arc::new(ArcSwap::from_pointee(Held {
-            credentials: Arc::new(credentials),
-            begins: signed.begins,
-            expires: signed.expires,
-            certificate: signed.certificate,
-            stamp: [None; 2],
-        })))
+        }
     }
 }

@@ -1,0 +1,71 @@
+//! Invalid settings.
+
+use std::path::PathBuf;
+
+use super::{
+    AccessLinesError, ContainersError, EndpointError, NetworkError, RangeError, RolesError,
+};
+
+#[derive(Debug, thiserror::Error)]
+pub enum SettingsError {
+    #[error("could not read the settings file {path}")]
+    Read {
+        path: PathBuf,
+        source: std::io::Error,
+    },
+    #[error("the settings file {path} is not valid")]
+    Parse {
+        path: PathBuf,
+        source: Box<toml::de::Error>,
+    },
+    #[error("{path:?} cannot be a data directory")]
+    DataDir {
+        path: PathBuf,
+        source: std::io::Error,
+    },
+    #[error("{setting} is not an IP address and a port, such as 0.0.0.0:80 or [::]:80: {value:?}")]
+    Address {
+        setting: &'static str,
+        value: String,
+    },
+    #[error("{setting} needs a fixed port, because its clients must know it")]
+    PortZero { setting: &'static str },
+    #[error(
+        "the advertised address is not usable (set `advertise` when the API listens on every address)"
+    )]
+    Advertise(#[source] EndpointError),
+    #[error(transparent)]
+    Roles(#[from] RolesError),
+    #[error("{setting} is not usable")]
+    Range {
+        setting: &'static str,
+        source: RangeError,
+    },
+    #[error("{setting} is not usable")]
+    Networks {
+        setting: &'static str,
+        source: NetworkError,
+    },
+    #[error("{setting} must be between {min} and {max} seconds")]
+    Seconds {
+        setting: &'static str,
+        min: u32,
+        max: u32,
+    },
+    #[error("metrics_listen needs a fixed port below 65535: control uses the next port")]
+    MetricsPort,
+    #[error("access_log is not usable")]
+    AccessLog(#[from] AccessLinesError),
+    #[error("frontend_ports must be within 1024-65535")]
+    PortRange,
+    #[error("frontend_uids must not include 0, which is root, or numbers above 4294967293")]
+    UidRange,
+    #[error(transparent)]
+    Containers(#[from] ContainersError),
+    #[error("label {0:?} is not of the form key=value")]
+    Label(String),
+    #[error("{0:?} is not a node name: lowercase letters, digits and dashes, at most 63")]
+    Name(String),
+    #[error("raft timers must satisfy heartbeat x 2 <= election_min < election_max")]
+    Timers,
+}

@@ -1,18 +1,18 @@
-//! What is inside an artefact: a tar archive, as it is or compressed with gzip or zstd.
+//! Reads artefacts: tar archives, plain or compressed with gzip or zstd.
 //!
-//! An archive comes from outside and may be built to do harm. One walker ([`walk`]) reads it and
-//! refuses everything that is not plainly a directory, a regular file, or a link that stays
-//! inside; it is strict where two parsers could disagree, so that what was looked at is what is
-//! unpacked. Looking ([`inspect`]) and unpacking ([`unpack`]) are two sinks of that walker and
-//! cannot differ in what they refuse.
+//! An archive is untrusted input. One walker ([`walk`]) reads it and accepts only directories,
+//! regular files and links that stay inside the archive. It is strict wherever two parsers could
+//! disagree, so the inspected content is also the unpacked content. [`inspect`] and [`unpack`] are
+//! two sinks of that walker, so they refuse the same archives.
 //!
-//! The manifest must lie at the archive's root. An archive with everything below one top
-//! directory is refused with that advice: silently descending would give relative links a
-//! different meaning than they had when they were checked.
+//! The manifest must be at the root of the archive. An archive with everything in one top directory
+//! is refused with a hint, because stripping that directory would change the meaning of relative
+//! links after they were checked.
 //!
-//! What is absent: owners, set-user-id bits, extended attributes, sparse files, devices. They are
-//! dropped where harmless and refused where not.
+//! Owners, set-user-id bits and extended attributes are dropped. Sparse files and devices are
+//! refused.
 
+mod decompress;
 mod error;
 mod format;
 mod header;

@@ -1,8 +1,8 @@
-//! Brings an artefact from whoever holds it into a store.
+//! Fetches an artefact from its replicas into a store.
 //!
-//! Holders are asked in the caller's order (nearest first). When one breaks off, the next goes on
-//! where it stopped. What was put together is verified as a whole; if it is damaged, the blame
-//! cannot be divided, so every holder is then asked for all of it alone.
+//! The replicas are tried in the caller's order, nearest first. If a transfer breaks, the next
+//! replica continues at the same offset. The result is verified as a whole. If it is damaged, the
+//! faulty replica is unknown, so each replica is then asked for the whole artefact.
 
 use std::{fmt, time::Duration};
 
@@ -17,28 +17,29 @@ use tonic::{
 
 use super::{
     digest::Digest,
+    locks::DigestLocks,
     receive::{Incoming, blocking},
     store::{self, Object, Store},
-    turns::Turns,
 };
 use fleet_local::trust::Trust;
 
-/// Fetches artefacts; clones share what is under way, so that one artefact is fetched once.
+/// Fetches artefacts. Concurrent fetches of one artefact through clones of a client transfer it
+/// once.
 #[derive(Clone)]
 pub struct Client {
-    /// Shows holders that a node asks.
+    /// Authenticates this node to the replicas.
     trust: Trust,
     deadlines: Deadlines,
-    turns: Turns,
+    locks: DigestLocks,
 }
 
-/// How long to wait for a holder before the next one is asked. A whole fetch has no deadline of
-/// its own: it moves on as long as bytes come, and the caller may drop it at any moment.
+/// How long to wait for a replica before trying the next one. A whole fetch has no deadline: it
+/// continues as long as bytes arrive, and the caller may drop it at any time.
 #[derive(Clone, Copy, Debug)]
 pub struct Deadlines {
-    /// Until the connection stands.
+    /// For establishing the connection.
     pub connect: Duration,
-    /// Between two chunks. A holder that resumes reads up to the offset first, at disk speed.
+    /// Between two chunks. To resume, a replica first reads its file up to the offset.
     pub stall: Duration,
 }
 
@@ -53,23 +54,23 @@ impl Default for Deadlines {
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    #[error("failed storing a fetched artefact")]
+    #[error("cannot store a fetched artefact")]
     Store(#[from] store::Error),
-    #[error("no holder gave artefact {digest}: {}", Attempts(attempts))]
+    #[error("no replica delivered artefact {digest}: {}", Attempts(attempts))]
     Exhausted {
         digest: Digest,
         attempts: Vec<Attempt>,
     },
 }
 
-/// One holder asked in vain.
+/// A failed attempt to fetch from one replica.
 #[derive(Debug)]
 pub struct Attempt {
-    pub holder: String,
+    pub replica: String,
     pub failure: Failure,
 }
 
-/// Why a holder did not give the object.
+/// The reason why a replica did not deliver the object.
 #[derive(Debug, thiserror::Error)]
 pub enum Failure {
     #[error("not an address")]
@@ -80,9 +81,9 @@ pub enum Failure {
     Stalled { after: Duration },
     #[error("{}", status.message())]
     Refused { status: Status },
-    #[error("speaks of {found} bytes instead of {expected}")]
+    #[error("reported {found} bytes instead of {expected}")]
     Size { expected: u64, found: u64 },
-    #[error("gave bytes that do not hash to the name")]
+    #[error("sent data that does not match the digest")]
     Damaged,
 }
 
@@ -95,50 +96,50 @@ impl Client {
         Self {
             trust,
             deadlines,
-            turns: Turns::default(),
+            locks: DigestLocks::default(),
         }
     }
 
-    /// Sees to it that `store` has the object undamaged, asking `holders` (`host:port`) in their order.
-    /// Safe to drop at any point: nothing half fetched stays.
+    /// Ensures that `store` has an intact copy of the object, trying `replicas` (`host:port`) in
+    /// order. Cancelling it leaves no partial data.
     pub async fn fetch(
         &self,
         object: &Object,
-        holders: &[String],
+        replicas: &[String],
         store: &Store,
     ) -> Result<(), Error> {
-        let _turn = self.turns.take(&object.digest).await;
-        self.fetch_in_turn(object, holders, store).await
+        let _lock = self.locks.lock(&object.digest).await;
+        self.fetch_locked(object, replicas, store).await
     }
 
-    async fn fetch_in_turn(
+    async fn fetch_locked(
         &self,
         object: &Object,
-        holders: &[String],
+        replicas: &[String],
         store: &Store,
     ) -> Result<(), Error> {
-        let (asked, digest) = (store.clone(), object.digest.clone());
-        let intact = move || Ok(asked.open_verified(&digest)?.is_some() && asked.confirm(&digest)?);
+        let (local, digest) = (store.clone(), object.digest.clone());
+        let intact = move || Ok(local.open_verified(&digest)?.is_some() && local.confirm(&digest)?);
         if blocking(intact).await? {
             return Ok(());
         }
         store.ensure_space(object.size)?;
         let mut attempts = Vec::new();
         if self
-            .fetch_together(object, holders, store, &mut attempts)
+            .fetch_from(object, replicas, store, &mut attempts)
             .await?
         {
             return Ok(());
         }
-        // Without damage, everyone has been asked; with it, each gets one more chance alone.
+        // All replicas have been tried. After damage, try each one again for the whole object.
         if attempts
             .iter()
             .any(|attempt| matches!(attempt.failure, Failure::Damaged))
         {
-            for holder in holders {
-                let holder = std::slice::from_ref(holder);
+            for replica in replicas {
+                let replica = std::slice::from_ref(replica);
                 if self
-                    .fetch_together(object, holder, store, &mut attempts)
+                    .fetch_from(object, replica, store, &mut attempts)
                     .await?
                 {
                     return Ok(());
@@ -151,24 +152,24 @@ impl Client {
         })
     }
 
-    /// One object out of the holders' pieces; `false` when they did not make it.
-    async fn fetch_together(
+    /// Assembles the object from the parts that the replicas deliver. Returns false if that fails.
+    async fn fetch_from(
         &self,
         object: &Object,
-        holders: &[String],
+        replicas: &[String],
         store: &Store,
         attempts: &mut Vec<Attempt>,
     ) -> Result<bool, store::Error> {
         let mut incoming = Incoming::begin(store).await?;
-        for holder in holders {
+        for replica in replicas {
             let mut failed = |failure| {
-                tracing::debug!(digest = %object.digest, holder, %failure, "artefact not fetched");
+                tracing::debug!(digest = %object.digest, replica, %failure, "artefact not fetched");
                 attempts.push(Attempt {
-                    holder: holder.clone(),
+                    replica: replica.clone(),
                     failure,
                 });
             };
-            match self.copy(holder, object, &mut incoming).await {
+            match self.copy(replica, object, &mut incoming).await {
                 Ok(()) => match incoming.finish(Some(object.digest.clone())).await {
                     Ok(_) => return Ok(true),
                     Err(store::Error::Mismatch { .. }) => {
@@ -177,38 +178,42 @@ impl Client {
                     }
                     Err(error) => return Err(error),
                 },
-                Err(Ended::Store(error)) => return Err(error),
-                Err(Ended::Holder(Failure::Damaged)) => {
+                Err(CopyError::Store(error)) => return Err(error),
+                Err(CopyError::Replica(Failure::Damaged)) => {
                     failed(Failure::Damaged);
                     return Ok(false);
                 }
-                Err(Ended::Holder(failure)) => failed(failure),
+                Err(CopyError::Replica(failure)) => failed(failure),
             }
         }
         Ok(false)
     }
 
-    /// Appends to `incoming` what `holder` has beyond it.
+    /// Appends the rest of the object from `replica` to `incoming`.
     async fn copy(
         &self,
-        holder: &str,
+        replica: &str,
         object: &Object,
         incoming: &mut Incoming,
-    ) -> Result<(), Ended> {
-        let mut client = self.connect(holder).await?;
+    ) -> Result<(), CopyError> {
+        let mut client = self.connect(replica).await?;
         let request = FetchRequest {
             digest: object.digest.to_string(),
             offset: incoming.written(),
         };
-        let mut chunks = self.within_stall(client.fetch(request)).await?.into_inner();
+        let mut chunks = self
+            .with_stall_timeout(client.fetch(request))
+            .await?
+            .into_inner();
         let mut expected = object.size;
         let mut announced = None;
-        while let Some(chunk) = self.within_stall(chunks.message()).await? {
+        while let Some(chunk) = self.with_stall_timeout(chunks.message()).await? {
             let found = *announced.get_or_insert(chunk.total);
             if chunk.data.is_empty() {
                 continue;
             }
-            // The name of a layer does not determine its size: versions of zstd differ.
+            // The digest of a layer does not determine its compressed size, which depends on the
+            // zstd version.
             if incoming.written() == 0 && chunk.data.starts_with(&layer::MARKER) {
                 expected = found;
             }
@@ -217,7 +222,7 @@ impl Client {
                 let found = found.max(after);
                 return Err(Failure::Size { expected, found }.into());
             }
-            incoming.write(chunk.data).await.map_err(Ended::Store)?;
+            incoming.write(chunk.data).await.map_err(CopyError::Store)?;
         }
         if incoming.written() < expected {
             let found = incoming.written();
@@ -226,8 +231,8 @@ impl Client {
         Ok(())
     }
 
-    async fn connect(&self, holder: &str) -> Result<BlobsClient<Channel>, Failure> {
-        let endpoint = Endpoint::from_shared(format!("https://{holder}"))
+    async fn connect(&self, replica: &str) -> Result<BlobsClient<Channel>, Failure> {
+        let endpoint = Endpoint::from_shared(format!("https://{replica}"))
             .map_err(|source| Failure::Address { source })?
             .connect_timeout(self.deadlines.connect);
         let channel = self.trust.connect(&endpoint, ExpectedPeer::Control).await;
@@ -235,7 +240,7 @@ impl Client {
         Ok(BlobsClient::new(channel))
     }
 
-    async fn within_stall<T>(
+    async fn with_stall_timeout<T>(
         &self,
         answer: impl Future<Output = Result<T, Status>>,
     ) -> Result<T, Failure> {
@@ -250,15 +255,15 @@ impl Client {
     }
 }
 
-/// Why copying from one holder ended early: its fault, or ours, which no other holder mends.
-enum Ended {
-    Holder(Failure),
+/// The reason why a copy failed. Another replica cannot help after an error of the local store.
+enum CopyError {
+    Replica(Failure),
     Store(store::Error),
 }
 
-impl From<Failure> for Ended {
+impl From<Failure> for CopyError {
     fn from(failure: Failure) -> Self {
-        Self::Holder(failure)
+        Self::Replica(failure)
     }
 }
 
@@ -268,11 +273,11 @@ struct Attempts<'a>(&'a [Attempt]);
 impl fmt::Display for Attempts<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.0.is_empty() {
-            return f.write_str("nobody holds it");
+            return f.write_str("no node has it");
         }
-        for (position, Attempt { holder, failure }) in self.0.iter().enumerate() {
+        for (position, Attempt { replica, failure }) in self.0.iter().enumerate() {
             let separator = if position == 0 { "" } else { "; " };
-            write!(f, "{separator}{holder}: {failure}")?;
+            write!(f, "{separator}{replica}: {failure}")?;
         }
         Ok(())
     }

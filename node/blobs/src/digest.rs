@@ -1,4 +1,4 @@
-//! The name of an object, computed while its bytes pass by.
+//! Computes the digest of an object from a stream of bytes.
 //!
 //! An object is named by the sha256 of its bytes. An image layer, which starts with
 //! [`MARKER`], is named by the sha256 of what it decompresses to.
@@ -18,7 +18,7 @@ pub struct Hasher {
 }
 
 enum Content {
-    /// So many bytes have arrived, and all match the marker.
+    /// This many bytes have arrived, and all match the marker.
     Undecided(usize),
     Plain,
     Layer(Decompressor),
@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn the_digest_of_nothing_is_the_known_one() {
+    fn the_digest_of_empty_input_matches_the_standard() {
         // FIPS 180-4, the empty message.
         let known = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";
         assert_eq!(of(b"").as_str(), known);

@@ -1,29 +1,27 @@
-//! Artefacts, named by what they contain.
+//! Content-addressed storage of artefacts.
 //!
-//! An artefact is the archive somebody uploaded for a build, called by its sha256. It never goes
-//! through consensus: the log holds its digest, the directories of the control nodes hold its
-//! bytes, and everybody else fetches it from any of them. Whoever reads an artefact in order to
-//! use it reads it against its name, so the bytes that run hash to the digest that was committed.
+//! An artefact is the archive of a build, named by its SHA-256. The Raft log contains only the
+//! digest. The control nodes store the bytes, and other nodes fetch them from any replica. Every
+//! use verifies the bytes against the digest, so the code that runs is the code that was committed.
 //!
-//! The rooms here:
-//! - [`store`]: a directory of artefacts; nothing half written is ever visible in it.
-//! - [`receive`]: a stream of chunks becomes an artefact. Uploads and fetches both end there.
-//! - [`server`], [`client`]: `fleet.internal.Blobs`, by which nodes copy from each other.
-//! - [`send`]: an object goes to a control node, as from outside.
-//! - [`archive`]: what is inside an artefact, and how it is unpacked without trusting it.
+//! - [`store`]: a directory of artefacts, in which partial files are never visible.
+//! - [`receive`]: stores a stream of chunks, for uploads and fetches.
+//! - [`server`], [`client`]: `fleet.internal.Blobs`, with which nodes copy artefacts.
+//! - [`send`]: uploads an object to a control node through the public API.
+//! - [`archive`]: validates and unpacks the untrusted content of an artefact.
 //!
-//! What is absent: who should hold which copy and when an artefact may go, which the model and its
-//! planner decide, and the unpacked trees of a worker, which `worker::artefacts` keeps.
+//! The model decides which nodes store an artefact and when it is deleted. The worker manages the
+//! unpacked trees.
 
 pub mod archive;
 pub mod client;
 pub mod digest;
 pub mod image;
+mod locks;
 pub mod receive;
 pub mod send;
 pub mod server;
 pub mod store;
-mod turns;
 
 pub use client::Client;
 pub use digest::Digest;

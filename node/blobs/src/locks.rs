@@ -1,4 +1,4 @@
-//! One at a time for each artefact, so that what many want is fetched once.
+//! One lock per digest, so that concurrent requests for an artefact fetch it once.
 
 use std::{
     collections::BTreeMap,
@@ -9,50 +9,50 @@ use tokio::sync::OwnedMutexGuard;
 
 use super::digest::Digest;
 
-/// Queues, one for each artefact somebody is busy with. Clones share them.
+/// The locks that are held or awaited. Clones share them.
 #[derive(Clone, Default)]
-pub(super) struct Turns(Arc<Mutex<Queues>>);
+pub(super) struct DigestLocks(Arc<Mutex<LockMap>>);
 
-type Queues = BTreeMap<Digest, Arc<tokio::sync::Mutex<()>>>;
+type LockMap = BTreeMap<Digest, Arc<tokio::sync::Mutex<()>>>;
 
-/// A place in a queue, and after waiting the turn itself. Dropped, it leaves.
-pub(super) struct Turn {
-    turns: Turns,
+/// Holds or awaits a lock. The last guard of a digest removes its lock from the map.
+pub(super) struct DigestGuard {
+    locks: DigestLocks,
     digest: Digest,
-    queue: Arc<tokio::sync::Mutex<()>>,
-    mine: Option<OwnedMutexGuard<()>>,
+    mutex: Arc<tokio::sync::Mutex<()>>,
+    held: Option<OwnedMutexGuard<()>>,
 }
 
-impl Turns {
-    pub(super) async fn take(&self, digest: &Digest) -> Turn {
-        let queue = Arc::clone(self.queues().entry(digest.clone()).or_default());
-        let mut turn = Turn {
-            turns: self.clone(),
+impl DigestLocks {
+    pub(super) async fn lock(&self, digest: &Digest) -> DigestGuard {
+        let mutex = Arc::clone(self.map().entry(digest.clone()).or_default());
+        let mut guard = DigestGuard {
+            locks: self.clone(),
             digest: digest.clone(),
-            queue,
-            mine: None,
+            mutex,
+            held: None,
         };
-        turn.mine = Some(Arc::clone(&turn.queue).lock_owned().await);
-        turn
+        guard.held = Some(Arc::clone(&guard.mutex).lock_owned().await);
+        guard
     }
 
     #[cfg(test)]
     pub(super) fn is_empty(&self) -> bool {
-        self.queues().is_empty()
+        self.map().is_empty()
     }
 
-    fn queues(&self) -> MutexGuard<'_, Queues> {
+    fn map(&self) -> MutexGuard<'_, LockMap> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Drop for Turn {
+impl Drop for DigestGuard {
     fn drop(&mut self) {
-        self.mine = None;
-        let mut queues = self.turns.queues();
-        // The map's and this one: nobody else waits.
-        if Arc::strong_count(&self.queue) == 2 {
-            queues.remove(&self.digest);
+        self.held = None;
+        let mut map = self.locks.map();
+        // Only the map and this guard refer to the lock, so no other task waits.
+        if Arc::strong_count(&self.mutex) == 2 {
+            map.remove(&self.digest);
         }
     }
 }

@@ -1,9 +1,8 @@
-//! A stream of chunks becomes an artefact.
+//! Stores a stream of chunks as an artefact.
 //!
-//! The disk blocks, so every chunk is written on the blocking pool, one after another: the sender
-//! is slowed down to the speed of the disk and memory holds one chunk, whatever the artefact's
-//! size. A caller that goes away takes its half artefact with it, unless it is one to be gone on
-//! with.
+//! The chunks are written one at a time on the blocking pool. This slows the sender to the speed of
+//! the disk and keeps only one chunk in memory. A cancelled upload removes its partial file, unless
+//! it is resumable.
 
 use bytes::Bytes;
 use futures::{Stream, StreamExt as _};
@@ -13,18 +12,18 @@ use super::{
     store::{self, Store, Stored, Upload},
 };
 
-/// Why an upload ended without an artefact: the store's reason, or the sender's.
+/// An upload failed in the store or at the sender.
 #[derive(Debug, thiserror::Error)]
 pub enum Error<E> {
-    #[error("failed storing the upload")]
+    #[error("cannot store the upload")]
     Store(#[from] store::Error),
-    #[error("the upload broke off")]
+    #[error("the upload was interrupted")]
     Sender { source: E },
 }
 
-/// Stores what `chunks` brings, under `expected` only when that is given.
+/// Stores a stream of chunks. If `expected` is set, the digest must match it.
 ///
-/// Whoever mounts this behind a server sets the deadline between chunks there.
+/// The caller must apply a timeout between chunks.
 pub async fn receive<E>(
     store: &Store,
     chunks: impl Stream<Item = Result<Bytes, E>>,
@@ -42,7 +41,7 @@ pub async fn receive<E>(
 
 /// An [`Upload`] for asynchronous callers.
 pub struct Incoming {
-    /// `None` after an error: what was written is gone.
+    /// `None` after an error, which discards the upload.
     upload: Option<Upload>,
     written: u64,
 }
@@ -57,7 +56,7 @@ impl Incoming {
         })
     }
 
-    /// Goes on with `digest` at byte `offset`; see [`Store::resume`].
+    /// Resumes the upload of `digest` at byte `offset`. See [`Store::resume`].
     pub async fn resume(store: &Store, digest: Digest, offset: u64) -> Result<Self, store::Error> {
         let store = store.clone();
         let upload = blocking(move || store.resume(&digest, offset)).await?;
@@ -86,7 +85,7 @@ impl Incoming {
         self.upload.as_ref().is_some_and(Upload::is_layer)
     }
 
-    /// Bytes taken so far.
+    /// Returns the number of bytes written so far.
     #[must_use]
     pub fn written(&self) -> u64 {
         self.written
@@ -100,7 +99,7 @@ impl Incoming {
     }
 }
 
-/// Runs `work` where it may block.
+/// Runs `work` on the blocking pool.
 pub async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, store::Error> + Send + 'static,
 ) -> Result<T, store::Error> {
@@ -148,7 +147,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn nothing_is_stored_under_another_name_or_beyond_the_limit_or_from_half_a_stream() {
+    async fn mismatched_oversized_and_interrupted_uploads_are_not_stored() {
         let (dir, store) = store(4);
         let wrong = Some(digest::of(b"other"));
         let mismatch = receive(&store, stream::iter(chunks(&["abc"])), wrong).await;

@@ -1,7 +1,7 @@
-//! Sends an object to a control node, as whoever makes a build does from outside.
+//! Uploads an object to a control node through the public API.
 //!
-//! An object is named by its digest, so sending it twice is the same as once; a node that holds its
-//! first bytes is sent the rest.
+//! The upload is idempotent, because an object is named by its digest. If the node has a part of
+//! the object, only the rest is sent.
 
 use std::{io::SeekFrom, path::Path, time::Duration};
 
@@ -23,11 +23,11 @@ use tonic::{
 use super::store::Object;
 use fleet_local::trust::Trust;
 
-/// Until the connection stands, and until a node says what it holds.
-const CONNECT_WITHIN: Duration = Duration::from_secs(2);
-const ANSWER_WITHIN: Duration = Duration::from_secs(10);
+/// The timeouts for connecting and for the response to `Has`.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Bytes of one message, the most that is taken.
+/// The maximum size of one chunk that the server accepts.
 const CHUNK: u64 = 256 << 10;
 
 #[derive(Debug, thiserror::Error)]
@@ -40,8 +40,8 @@ pub enum Error {
     #[error("{address} refused: {}", status.message())]
     Refused { address: String, status: Status },
     #[error("{address} does not answer")]
-    Silent { address: String },
-    #[error("failed reading what is to be sent")]
+    Timeout { address: String },
+    #[error("cannot read the file to upload")]
     Read { source: std::io::Error },
 }
 
@@ -53,10 +53,10 @@ impl Error {
     }
 }
 
-/// Makes sure that the control node at `address` (`host:port`) holds `object`, which lies in `file`.
+/// Ensures that the control node at `address` (`host:port`) has `object`, whose content is in
+/// `file`.
 ///
-/// # Errors
-/// Trying again is always safe. A connection that hangs is noticed within seconds.
+/// A retry is always safe. A hung connection is detected within seconds.
 pub async fn send(object: &Object, file: &Path, address: &str, trust: &Trust) -> Result<(), Error> {
     let refused = |status| Error::Refused {
         address: address.to_owned(),
@@ -64,18 +64,18 @@ pub async fn send(object: &Object, file: &Path, address: &str, trust: &Trust) ->
     };
     let channel = connect(address, trust).await?;
     let mut client = BlobsClient::new(channel);
-    let question = HasBlobRequest {
+    let request = HasBlobRequest {
         sha256: object.digest.to_string(),
     };
-    let silent = |_| Error::Silent {
+    let timed_out = |_| Error::Timeout {
         address: address.to_owned(),
     };
-    let there = tokio::time::timeout(ANSWER_WITHIN, client.has(question)).await;
-    let there = there.map_err(silent)?.map_err(refused)?.into_inner();
-    let offset = match there.present {
-        // Asked for by an upload without content, so that its grace before collection begins anew.
+    let stored = tokio::time::timeout(RESPONSE_TIMEOUT, client.has(request)).await;
+    let stored = stored.map_err(timed_out)?.map_err(refused)?.into_inner();
+    let offset = match stored.present {
+        // An upload without content restarts the object's grace period for garbage collection.
         true => object.size,
-        false => there.received.min(object.size),
+        false => stored.received.min(object.size),
     };
     let messages = messages(object, offset, file).await;
     let messages = messages.map_err(|source| Error::Read { source })?;
@@ -90,15 +90,15 @@ async fn connect(address: &str, trust: &Trust) -> Result<Channel, Error> {
     };
     let endpoint = Endpoint::from_shared(format!("https://{address}")).map_err(failed)?;
     let endpoint = endpoint
-        .connect_timeout(CONNECT_WITHIN)
+        .connect_timeout(CONNECT_TIMEOUT)
         .http2_keep_alive_interval(Duration::from_secs(2))
         .keep_alive_timeout(Duration::from_secs(4));
     let channel = trust.connect(&endpoint, ExpectedPeer::Control).await;
     channel.map_err(failed)
 }
 
-/// The header, then the rest of the file. A file that cannot be read further ends the stream early,
-/// which is refused because the size does not match.
+/// Returns the header and the rest of the file. A read error ends the stream early, and the server
+/// then refuses the wrong size.
 async fn messages(
     object: &Object,
     offset: u64,

@@ -1,8 +1,8 @@
-//! `fleet.internal.Blobs`: gives other nodes what the store holds.
+//! `fleet.internal.Blobs`: serves the objects of a store to other nodes.
 //!
-//! An object is hashed while it is sent. A copy that turns out to be damaged is put into
-//! quarantine and the stream ends with DATA_LOSS: the reader would notice by itself, but this way
-//! the bad copy is out of the world and replaced, instead of being offered again.
+//! An object is hashed while it is sent. A damaged copy is quarantined and the stream ends with
+//! DATA_LOSS. The client would detect the damage too, but this way the copy is replaced instead of
+//! being served again.
 
 use std::{fs::File, io::Read as _, pin::Pin};
 
@@ -19,10 +19,10 @@ use super::{
     store::{self, CHUNK, Store},
 };
 
-/// Objects asked about in one `Has`; a node that holds more asks again.
-const ASKED_AT_ONCE: usize = 1000;
+/// The maximum number of digests in one `Has` request.
+const MAX_DIGESTS: usize = 1000;
 
-/// The service on a store; whoever mounts it checks who calls.
+/// The gRPC service for a store. The server must authorise the callers.
 #[derive(Clone)]
 pub struct Service {
     store: Store,
@@ -38,12 +38,12 @@ impl Service {
 #[tonic::async_trait]
 impl Blobs for Service {
     async fn has(&self, request: Request<HasRequest>) -> Result<Response<HasResponse>, Status> {
-        let asked = request.into_inner().digests;
-        if asked.len() > ASKED_AT_ONCE {
-            let text = format!("at most {ASKED_AT_ONCE} objects can be asked about at once");
+        let requested = request.into_inner().digests;
+        if requested.len() > MAX_DIGESTS {
+            let text = format!("at most {MAX_DIGESTS} digests are allowed in one request");
             return Err(Status::invalid_argument(text));
         }
-        let digests = asked
+        let digests = requested
             .iter()
             .map(|text| parse(text))
             .collect::<Result<Vec<_>, _>>()?;
@@ -74,23 +74,23 @@ impl Blobs for Service {
         let FetchRequest { digest, offset } = request.into_inner();
         let digest = parse(&digest)?;
         let store = self.store.clone();
-        let reading = blocking(move || Reading::open(store, digest, offset))
+        let download = blocking(move || Download::open(store, digest, offset))
             .await
             .map_err(|error| status(&error))?;
-        let Some(reading) = reading else {
-            return Err(Status::not_found("this node does not hold the object"));
+        let Some(download) = download else {
+            return Err(Status::not_found("this node does not have the object"));
         };
-        if offset > reading.total {
+        if offset > download.total {
             return Err(Status::out_of_range(
                 "the object is shorter than the offset",
             ));
         }
-        let chunks = stream::try_unfold(reading, |mut reading| async move {
-            let (chunk, reading) = blocking(move || Ok((reading.next()?, reading)))
+        let chunks = stream::try_unfold(download, |mut download| async move {
+            let (chunk, download) = blocking(move || Ok((download.next()?, download)))
                 .await
                 .map_err(|error| status(&error))?;
             match chunk {
-                Step::Chunk(chunk) => Ok(Some((chunk, reading))),
+                Step::Chunk(chunk) => Ok(Some((chunk, download))),
                 Step::End => Ok(None),
                 Step::Damaged => Err(Status::data_loss("this node's copy is damaged")),
             }
@@ -100,16 +100,16 @@ impl Blobs for Service {
 }
 
 /// An object being sent.
-struct Reading {
+struct Download {
     store: Store,
     digest: Digest,
     file: File,
-    /// `None` once compared.
+    /// `None` after the digest was checked.
     hasher: Option<Hasher>,
-    /// Bytes to read, for the digest, before the first is sent.
+    /// The number of bytes before the requested offset, which are hashed but not sent.
     skip: u64,
     total: u64,
-    told_total: bool,
+    sent_total: bool,
 }
 
 enum Step {
@@ -118,7 +118,7 @@ enum Step {
     Damaged,
 }
 
-impl Reading {
+impl Download {
     fn open(store: Store, digest: Digest, offset: u64) -> Result<Option<Self>, store::Error> {
         let (Some(file), Some(total)) = (store.open_unverified(&digest)?, store.size(&digest)?)
         else {
@@ -132,13 +132,13 @@ impl Reading {
             hasher,
             skip: offset,
             total,
-            told_total: false,
+            sent_total: false,
         }))
     }
 
     fn next(&mut self) -> Result<Step, store::Error> {
-        if !self.told_total {
-            self.told_total = true;
+        if !self.sent_total {
+            self.sent_total = true;
             return Ok(Step::Chunk(Chunk {
                 data: Bytes::new(),
                 total: self.total,
@@ -190,9 +190,9 @@ fn parse(text: &str) -> Result<Digest, Status> {
         .ok_or_else(|| Status::invalid_argument("a digest is 64 lowercase hexadecimal digits"))
 }
 
-/// The store's error as other nodes see it.
+/// Converts a store error to a gRPC status.
 fn status(error: &store::Error) -> Status {
-    tracing::warn!(%error, "artefact store");
+    tracing::warn!(%error, "the artefact store failed");
     match error {
         store::Error::NoSpace { .. } | store::Error::TooLarge { .. } => {
             Status::resource_exhausted(error.to_string())

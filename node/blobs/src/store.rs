@@ -1,17 +1,18 @@
 //! A directory of artefacts.
 //!
 //! ```text
-//! lock                 held while a store is open; two openers would clean up each other's uploads
-//! objects/<digest>     complete, verified, on disk: its name appears by rename after fsync
-//! incoming/<number>    being written; removed at open, nobody else can own what lies there
-//! incoming/<digest>    the beginning of an object whose sender may go on, see `partial`
-//! quarantine/<digest>  bytes that no longer hash to their name, kept for whoever wants to know why
+//! lock                 prevents a second process from removing this one's uploads
+//! objects/<digest>     a complete, verified object; renamed into place after fsync
+//! incoming/<number>    an upload in progress; removed when the store is opened
+//! incoming/<digest>    a resumable upload, see `partial`
+//! quarantine/<digest>  a damaged object, kept for inspection
 //! ```
 //!
-//! Calls here block on the disk; asynchronous callers go through [`super::receive`],
-//! [`super::client`] or `spawn_blocking`. A full disk or a damaged object is an error of one call
-//! and leaves everything else readable.
+//! These calls block on the disk, so asynchronous callers use [`super::receive`], [`super::client`]
+//! or `spawn_blocking`. A full disk or a damaged object fails one call and leaves everything else
+//! readable.
 
+mod claims;
 mod collect;
 mod error;
 mod partial;
@@ -37,11 +38,11 @@ pub use self::{
 };
 use super::digest::{Digest, Hasher};
 
-/// The largest artefact taken where nobody says otherwise: as much as an archive may unpack to,
-/// since packing does not make it larger ([`super::archive::Limits`]).
+/// The default size limit of an artefact. It equals the limit for unpacked content
+/// ([`super::archive::Limits`]).
 pub const LARGEST: u64 = 2 << 30;
 
-/// A directory of artefacts, open. Clones share it.
+/// An open directory of artefacts. Clones share it.
 #[derive(Clone)]
 pub struct Store {
     inner: Arc<Inner>,
@@ -53,9 +54,9 @@ struct Inner {
     quarantine: PathBuf,
     largest: u64,
     next_upload: AtomicU64,
-    claims: partial::Claims,
-    /// Held while an object's name appears, is confirmed or goes, so that [`Store::collect`] never
-    /// removes what an upload has just been told is already there.
+    claims: claims::Claims,
+    /// Locked while an object is added, confirmed or removed, so that [`Store::collect`] never
+    /// removes an object that was just reported as present.
     names: Mutex<()>,
     /// Cloned by [`Store::pause_collection`].
     pauses: Arc<()>,
@@ -67,13 +68,12 @@ struct Inner {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Object {
     pub digest: Digest,
-    /// Bytes.
     pub size: u64,
 }
 
 impl Store {
-    /// Opens the store in `dir`, creating what is missing and removing what interrupted uploads
-    /// left behind. Objects larger than `largest` bytes are refused.
+    /// Opens or creates the store in `dir`, and removes the files of interrupted uploads that are
+    /// not resumable. Objects larger than `largest` bytes are refused.
     ///
     /// # Errors
     /// [`Error::InUse`] while another process has it open.
@@ -84,7 +84,7 @@ impl Store {
             quarantine: dir.join("quarantine"),
             largest,
             next_upload: AtomicU64::new(0),
-            claims: partial::Claims::default(),
+            claims: claims::Claims::default(),
             names: Mutex::new(()),
             pauses: Arc::default(),
             _lock: lock(dir)?,
@@ -105,7 +105,7 @@ impl Store {
         })
     }
 
-    /// Begins to take in an object. Dropped before [`Upload::finish`], it leaves nothing behind.
+    /// Starts an upload. If it is dropped before [`Upload::finish`], its file is removed.
     pub fn begin(&self) -> Result<Upload, Error> {
         let number = self.inner.next_upload.fetch_add(1, Ordering::Relaxed);
         Upload::begin(self.clone(), self.inner.incoming.join(number.to_string()))
@@ -116,7 +116,7 @@ impl Store {
         fleet_images::space::ensure(&self.inner.objects, bytes).map_err(Error::Reserve)
     }
 
-    /// Takes in all that `source` gives.
+    /// Stores everything that `source` returns.
     pub fn put(&self, mut source: impl io::Read) -> Result<Stored, Error> {
         let mut upload = self.begin()?;
         let mut buffer = vec![0; CHUNK];
@@ -130,14 +130,14 @@ impl Store {
         }
     }
 
-    /// Whether an object of this name is here, by name alone.
+    /// Whether the object exists. Its content is not verified.
     #[must_use]
     pub fn has(&self, digest: &Digest) -> bool {
         self.path(digest).is_file()
     }
 
-    /// Like [`Store::has`], for a caller about to refer to the object: its grace before
-    /// [`Store::collect`] starts anew.
+    /// Like [`Store::has`], but also restarts the object's grace period for [`Store::collect`].
+    /// Call it before creating a reference to the object.
     pub fn confirm(&self, digest: &Digest) -> Result<bool, Error> {
         let _names = self.names();
         let here = self.has(digest);
@@ -147,13 +147,13 @@ impl Store {
         Ok(here)
     }
 
-    /// Size in bytes of an object, `None` when it is not here.
+    /// Returns the size of an object in bytes, or `None` if it is missing.
     pub fn size(&self, digest: &Digest) -> Result<Option<u64>, Error> {
         let path = self.path(digest);
         match fs::metadata(&path) {
             Ok(metadata) => Ok(Some(metadata.len())),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(Error::io("look at", &path)(error)),
+            Err(error) => Err(Error::io("stat", &path)(error)),
         }
     }
 
@@ -173,7 +173,7 @@ impl Store {
         Ok(found)
     }
 
-    /// Opens an object as it lies there, for a reader that verifies what it reads.
+    /// Opens an object without verifying it. The caller must verify what it reads.
     pub fn open_unverified(&self, digest: &Digest) -> Result<Option<File>, Error> {
         let path = self.path(digest);
         match File::open(&path) {
@@ -183,15 +183,14 @@ impl Store {
         }
     }
 
-    /// Opens an object for use: reads it through once and hands over the same open file, at its
-    /// beginning, only if it still hashes to its name. A damaged one is put into quarantine and
-    /// counts as missing, so that the caller fetches a good copy.
+    /// Verifies an object and returns the same open file, rewound. A damaged object is quarantined
+    /// and reported as missing, so that the caller fetches a good copy.
     pub fn open_verified(&self, digest: &Digest) -> Result<Option<File>, Error> {
         let Some(mut file) = self.open_unverified(digest)? else {
             return Ok(None);
         };
         let failed = |error| Error::io("read", &self.path(digest))(error);
-        if hash(&mut file).map_err(failed)? != *digest {
+        if hash(&mut file).map_err(failed)?.finish() != *digest {
             self.quarantine(digest)?;
             return Ok(None);
         }
@@ -199,13 +198,13 @@ impl Store {
         Ok(Some(file))
     }
 
-    /// Takes an object whose bytes no longer hash to its name out of the way.
+    /// Moves a damaged object to the quarantine directory.
     pub fn quarantine(&self, digest: &Digest) -> Result<(), Error> {
         let _names = self.names();
         let kept = self.inner.quarantine.join(digest.as_str());
         match fs::rename(self.path(digest), &kept) {
             Ok(()) => {
-                // From here on its age counts, see `collect`.
+                // `collect` counts its age from now.
                 touch(&kept)?;
                 tracing::error!(%digest, kept = %kept.display(), "artefact is damaged");
                 sync_directory(&self.inner.objects)
@@ -215,7 +214,7 @@ impl Store {
         }
     }
 
-    /// Removes an object; whoever has it open keeps reading. `false` when it was not here.
+    /// Removes an object, and returns whether it existed. Open files stay readable.
     pub fn remove(&self, digest: &Digest) -> Result<bool, Error> {
         let _names = self.names();
         let path = self.path(digest);
@@ -226,7 +225,7 @@ impl Store {
         }
     }
 
-    /// Bytes of the largest image layer, or other object, that this store takes.
+    /// Returns the size limit for an image layer or for another object.
     #[must_use]
     pub fn largest(&self, layer: bool) -> u64 {
         match layer {
@@ -240,7 +239,7 @@ impl Store {
     }
 
     fn names(&self) -> MutexGuard<'_, ()> {
-        // Guards no data of its own, so a panic of another holder has spoilt nothing.
+        // The mutex guards no data, so poisoning is harmless.
         self.inner
             .names
             .lock()
@@ -248,7 +247,7 @@ impl Store {
     }
 }
 
-/// How much is read or sent at once, as the API's upload does (256 KiB, reliability.md 5.3 row 20).
+/// The size of one read or message, the same as in the upload API.
 pub(super) const CHUNK: usize = 256 << 10;
 
 fn lock(dir: &Path) -> Result<File, Error> {
@@ -275,12 +274,13 @@ fn entries(dir: &Path) -> Result<Vec<PathBuf>, Error> {
         .map_err(Error::io("list", dir))
 }
 
-fn hash(file: &mut File) -> io::Result<Digest> {
+/// Hashes the rest of `file`.
+fn hash(file: &mut File) -> io::Result<Hasher> {
     let mut hasher = Hasher::default();
     let mut buffer = vec![0; CHUNK];
     loop {
         match file.read(&mut buffer) {
-            Ok(0) => return Ok(hasher.finish()),
+            Ok(0) => return Ok(hasher),
             Ok(read) => hasher.update(&buffer[..read]),
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
             Err(error) => return Err(error),
@@ -288,7 +288,7 @@ fn hash(file: &mut File) -> io::Result<Digest> {
     }
 }
 
-/// Sets the times of `path` to now: the moment its age is counted from.
+/// Sets the times of `path` to now, which resets its age.
 fn touch(path: &Path) -> Result<(), Error> {
     let now = Timespec {
         tv_sec: 0,
@@ -302,7 +302,7 @@ fn touch(path: &Path) -> Result<(), Error> {
         .map_err(|errno| Error::io("touch", path)(errno.into()))
 }
 
-/// Makes the names in `dir` durable.
+/// Makes the entries of `dir` durable.
 fn sync_directory(dir: &Path) -> Result<(), Error> {
     File::open(dir)
         .and_then(|dir| dir.sync_all())

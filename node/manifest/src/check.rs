@@ -1,4 +1,5 @@
-//! A text against the table of keys: every key known, every value of its kind.
+//! Validates a manifest against the table of keys: every key must be known, and every value must
+//! have the right type.
 
 use fleet_model::manifest as model;
 
@@ -15,7 +16,8 @@ pub(super) fn check(root: &Node) -> Vec<ManifestError> {
     section(root, "the manifest", keys::TOP, root.at)
 }
 
-/// A mapping, called `what` in errors, as `health of service www`; `at` is where it is named.
+/// Checks a mapping. `what` is its name in errors, such as `health of service www`, and `at` is the
+/// position of its key.
 pub(super) fn section(node: &Node, what: &str, known: &[Key], at: Position) -> Vec<ManifestError> {
     let entries = match node.entries(what) {
         Ok(entries) => entries,
@@ -39,7 +41,7 @@ pub(super) fn section(node: &Node, what: &str, known: &[Key], at: Position) -> V
     errors
 }
 
-/// One key of a mapping, with its value.
+/// Checks one key of a mapping and its value.
 pub(super) fn field(
     name: &node::Key,
     value: &Node,
@@ -48,7 +50,7 @@ pub(super) fn field(
 ) -> Vec<ManifestError> {
     match known.iter().find(|key| key.name == name.name) {
         None => vec![unknown(name, what, known)],
-        // `key:` with nothing behind it is as good as no key, as Convox has it.
+        // As in Convox, a key without a value counts as absent.
         Some(_) if matches!(value.value, Value::Null) => Vec::new(),
         Some(key) => entry(key, value, what),
     }
@@ -60,7 +62,7 @@ fn entry(key: &Key, node: &Node, what: &str) -> Vec<ManifestError> {
         Kind::Anything => None,
         Kind::Text => values::text(node, name).err(),
         Kind::Flag => values::flag(node, name).err(),
-        Kind::Whole(low, high) => values::whole(node, name, *low, *high).err(),
+        Kind::Integer(low, high) => values::whole(node, name, *low, *high).err(),
         Kind::Choice(words) => values::choice(node, name, words).err(),
         Kind::Run => values::run(node, name).err(),
         Kind::Port => values::port(node, name).err(),
@@ -92,7 +94,7 @@ fn entry(key: &Key, node: &Node, what: &str) -> Vec<ManifestError> {
     error.into_iter().collect()
 }
 
-/// Named entries: `services` has `service www`.
+/// Checks named entries, such as `service www` in `services`.
 fn each(node: &Node, plural: &str, known: &[Key]) -> Vec<ManifestError> {
     let entries = match node.entries(plural) {
         Ok([]) if plural == "services" => return vec![node.error("services has no entry")],
@@ -110,7 +112,8 @@ fn each(node: &Node, plural: &str, known: &[Key]) -> Vec<ManifestError> {
         .collect()
 }
 
-/// Which check a path belongs to: the short form is the check, otherwise it is in one.
+/// Returns the name of the check that a path belongs to. In the short form, the key itself is the
+/// check.
 fn check_of<'a>(name: &'a str, what: &'a str) -> &'a str {
     match name {
         "path" => what.split(' ').next().unwrap_or(name),
@@ -129,11 +132,11 @@ fn unknown(key: &node::Key, what: &str, known: &[Key]) -> ManifestError {
     let name = &key.name;
     let advice = match keys::nearest(name, known) {
         Some(nearest) => format!("did you mean {nearest}?"),
-        // More than fit into a sentence.
-        None if known.len() > 12 => "docs/manifest.md lists those that are known".to_owned(),
+        // There are too many keys to list.
+        None if known.len() > 12 => "docs/manifest.md lists the known keys".to_owned(),
         None => {
             let names: Vec<_> = known.iter().map(|key| key.name).collect();
-            format!("known are {}", names.join(", "))
+            format!("expected one of {}", names.join(", "))
         }
     };
     ManifestError::at(key.at, format!("unknown key {name:?} in {what}; {advice}"))

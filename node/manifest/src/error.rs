@@ -1,8 +1,9 @@
-//! What is wrong with a manifest, and where.
+//! Manifest errors and their positions.
 
 use std::fmt;
 
-/// A place in a text; both count from 1, columns in characters. 0 where the parser knew no place.
+/// A position in the text. Lines and columns start at 1, and columns count characters. Both are 0
+/// if the position is unknown.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Position {
     pub line: u64,
@@ -15,12 +16,11 @@ impl fmt::Display for Position {
     }
 }
 
-/// One error; the caller puts the file's name before it.
+/// One error. The caller prefixes it with the file name.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{at}: {problem}")]
 pub struct ManifestError {
     pub at: Position,
-    /// Ready to print.
     pub problem: String,
 }
 

@@ -1,4 +1,4 @@
-//! A mapping that has been checked, to be read out of.
+//! Typed access to a validated mapping.
 
 use fleet_model::time::Millis;
 
@@ -18,7 +18,7 @@ impl<'a> Fields<'a> {
         Self { entries }
     }
 
-    /// The fields behind a key; none where the key is missing.
+    /// Returns the fields of a nested mapping, or none if the key is missing.
     pub(super) fn within(&self, name: &str) -> Self {
         self.get(name).map_or(Self { entries: &[] }, Self::of)
     }
@@ -60,7 +60,7 @@ impl<'a> Fields<'a> {
         self.entries
     }
 
-    /// The keys of a mapping, whatever is behind them.
+    /// Returns the keys of the mapping.
     pub(super) fn names(&self) -> impl Iterator<Item = &'a str> {
         self.entries.iter().map(|(key, _)| key.name.as_str())
     }

@@ -1,11 +1,11 @@
-//! The table of every key a manifest may have (surface.md B.4).
+//! The table of all manifest keys.
 //!
-//! It is read four times: to check a manifest, to name the nearest key to one that is misspelt, to
-//! write the list of keys in `docs/manifest.md`, and to write the schema editors complete from. So
-//! what is documented is what is checked.
+//! Validation, suggestions for misspelt keys, the reference in `docs/manifest.md` and the JSON
+//! schema all use this table, so the documentation always matches the validation.
 
 mod checks;
 mod parts;
+mod port;
 mod scale;
 mod security;
 mod service;
@@ -20,79 +20,84 @@ pub(super) use self::{security::SECURITY, top::TOP};
 pub(super) struct Key {
     pub(super) name: &'static str,
     pub(super) kind: Kind,
-    /// For people; empty where nothing is as good as any default.
+    /// The default, for the documentation. Empty if there is none.
     pub(super) default: &'static str,
     pub(super) required: bool,
-    /// A value, as it would stand behind the key on one line.
+    /// An example value on one line.
     pub(super) example: &'static str,
-    /// What it means, as one sentence without a full stop.
-    pub(super) says: &'static str,
+    /// One sentence without a full stop.
+    pub(super) description: &'static str,
     pub(super) effect: Effect,
 }
 
-/// What comes of it when a key is given.
+/// The effect of setting a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Effect {
-    /// What it says.
-    Works,
-    /// Nothing yet, and nothing is lost by that: the app runs as it would without.
+    /// The key is supported.
+    Supported,
+    /// The key has no effect yet, and the app works without it.
     Ignored,
-    /// The release is refused when it is loaded or promoted, since without what the key asks for
-    /// the app would not be what its manifest promises.
+    /// The key is not supported yet. Loading or promoting the release fails, because the app would
+    /// not work as its manifest describes.
     Refused,
 }
 
-/// What may stand behind a key.
+/// The type of a value.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Kind {
     Text,
     Flag,
-    /// A whole number within bounds.
-    Whole(u32, u32),
+    /// An integer within inclusive bounds.
+    Integer(u32, u32),
     /// One of a few words.
     Choice(&'static [&'static str]),
     /// A line for the shell, or a list of words.
     Run,
     Port,
-    /// A path on the frontend itself.
+    /// A URL path on the frontend.
     Path,
     /// `N` or `A-B`.
     Count,
     /// Host names, as a list or comma-separated.
     Domains,
-    /// Networks, likewise.
+    /// Networks, as a list or comma-separated.
     Networks,
     /// A list of `NAME`, `NAME=default` or `*`.
     Environment,
     Texts,
-    /// Names with texts.
+    /// A mapping from names to strings.
     Labels,
-    /// Whatever it is, nobody looks into it.
+    /// Any value. It is not validated.
     Anything,
     /// A mapping with these keys.
     Section(&'static [Key]),
     /// A short form, or a mapping with these keys.
     Or(&'static Kind, &'static [Key]),
-    /// Names, each with a mapping with these keys.
+    /// A mapping from names to mappings with these keys.
     Each(&'static [Key]),
     /// A list of mappings with these keys.
     Items(&'static [Key]),
 }
 
-const fn key(name: &'static str, kind: Kind, example: &'static str, says: &'static str) -> Key {
+const fn key(
+    name: &'static str,
+    kind: Kind,
+    example: &'static str,
+    description: &'static str,
+) -> Key {
     Key {
         name,
         kind,
         default: "",
         required: false,
         example,
-        says,
-        effect: Effect::Works,
+        description,
+        effect: Effect::Supported,
     }
 }
 
 impl Key {
-    const fn or(self, default: &'static str) -> Self {
+    const fn defaults_to(self, default: &'static str) -> Self {
         Self { default, ..self }
     }
 
@@ -119,7 +124,7 @@ impl Key {
 }
 
 impl Kind {
-    /// The keys of a mapping that may stand here.
+    /// Returns the keys of the nested mapping, if this type has one.
     pub(super) fn keys(&self) -> &'static [Key] {
         match self {
             Self::Section(keys) | Self::Or(_, keys) | Self::Each(keys) | Self::Items(keys) => keys,
@@ -128,15 +133,16 @@ impl Kind {
     }
 }
 
-/// Frontends of one service: ten times the largest fleet this is built for (design section 1).
+/// The allowed number of frontends of one service. The limit is ten times the largest supported
+/// cluster.
 pub(super) const COUNT: RangeInclusive<u32> = 0..=10_000;
 
-/// Seconds an interval, timeout or grace may take; an hour is beyond any use.
+/// The limit for intervals, timeouts and grace periods, in seconds.
 const HOUR: u32 = 3600;
 
-/// The known key that `name` was most likely meant to be.
+/// Returns the known key that `name` most likely misspells.
 pub(super) fn nearest(name: &str, known: &[Key]) -> Option<&'static str> {
-    // Of the right word in another case nothing is wrong but the case.
+    // A match that differs only in case always wins.
     if let Some(same) = known.iter().find(|key| key.name.eq_ignore_ascii_case(name)) {
         return Some(same.name);
     }
@@ -144,6 +150,7 @@ pub(super) fn nearest(name: &str, known: &[Key]) -> Option<&'static str> {
         .iter()
         .map(|key| (strsim::jaro_winkler(name, key.name), key.name));
     let (score, best) = scored.max_by(|a, b| a.0.total_cmp(&b.0))?;
-    // Below this, suggestions are worse than none ("ports" for "pots", nothing for "foo").
+    // Below this score, suggestions are misleading. It suggests "ports" for "pots" and nothing for
+    // "foo".
     (score > 0.8).then_some(best)
 }

@@ -1,15 +1,15 @@
-//! `fleet.yml` becomes the model's manifest, or errors with line and column.
+//! Parses `fleet.yml` into the model's manifest, or into errors with line and column.
 //!
-//! `convox.yml` is read as it is: the same keys mean the same. Every key of that format is in one
-//! table ([`keys`]), against which the text is checked from top to bottom before anything is read
-//! out of it; a key that is not known is an error with the nearest one that is, because a misspelt
-//! `health` would otherwise be found out in production.
+//! `convox.yml` is accepted unchanged, and its keys have the same meaning. All keys are in one
+//! table ([`keys`]), against which the whole text is validated before any value is read. An unknown
+//! key is an error that suggests the nearest known key, because a misspelt `health` would otherwise
+//! only be noticed in production.
 //!
-//! The text is data from outside. It is read within budgets ([`LARGEST`], [`DEEPEST`], [`ALIASED`])
-//! and with YAML 1.2's idea of booleans, so that `no` stays a word.
+//! The text is untrusted. It is parsed within limits ([`MAX_BYTES`], [`MAX_DEPTH`],
+//! [`MAX_ALIAS_NODES`]) and with the booleans of YAML 1.2, so `no` is a string.
 //!
-//! What is absent: the values of variables. `${NAME}` is left in texts, checked for what can be
-//! checked without them, and filled in by the model when a release is loaded.
+//! Variables are not expanded here. `${NAME}` stays in strings, and the model substitutes it when a
+//! release is loaded.
 
 mod check;
 mod crontab;
@@ -28,11 +28,10 @@ use fleet_model::{ids::ServiceName, manifest::Manifest};
 use self::node::Node;
 pub use self::{crontab::add_crontab, error::ManifestError, reference::reference, schema::schema};
 
-/// Bytes of a manifest; depth of its nesting; nodes that its aliases may add to it
-/// (reliability.md 5.3 row 5).
-pub const LARGEST: usize = 1 << 20;
-pub const DEEPEST: usize = 64;
-pub const ALIASED: usize = 1000;
+/// The limits for the size of a manifest, its nesting, and the nodes that aliases may add.
+pub const MAX_BYTES: usize = 1 << 20;
+pub const MAX_DEPTH: usize = 64;
+pub const MAX_ALIAS_NODES: usize = 1000;
 
 /// The valid parts of a manifest, and the errors in the rest.
 #[derive(Debug, Default)]
@@ -77,8 +76,8 @@ pub fn parse(text: &str) -> Result<Manifest, ManifestError> {
 /// Reads as much of a manifest as possible. Only a YAML syntax error stops it.
 #[must_use]
 pub fn report(text: &str) -> Report {
-    // Readers of YAML recurse: a level costs tens of kilobytes in an unoptimised build, and the
-    // deepest text allowed must not overflow the stack of whichever thread this is called on.
+    // The YAML parser is recursive, and one level uses tens of kilobytes in an unoptimised build. A
+    // separate thread ensures that the maximum depth does not overflow the caller's stack.
     std::thread::scope(|scope| {
         let reader = std::thread::Builder::new()
             .stack_size(STACK)
@@ -86,13 +85,13 @@ pub fn report(text: &str) -> Report {
         let refused = |what| Report::failed(ManifestError::at(error::Position::default(), what));
         match reader.map(std::thread::ScopedJoinHandle::join) {
             Ok(Ok(report)) => report,
-            Ok(Err(_)) => refused("reading it failed unexpectedly"),
-            Err(_) => refused("there is no memory to read it with"),
+            Ok(Err(_)) => refused("the parser failed unexpectedly"),
+            Err(_) => refused("cannot start the parser: out of memory"),
         }
     })
 }
 
-/// Address space of the stack; only what is touched costs memory.
+/// The stack size of the parser's thread. Only the pages in use cost memory.
 const STACK: usize = 32 << 20;
 
 fn report_here(text: &str) -> Report {

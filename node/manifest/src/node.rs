@@ -1,4 +1,4 @@
-//! YAML as a tree that remembers where everything stood.
+//! A YAML tree with the position of every node.
 
 use std::fmt;
 
@@ -8,7 +8,7 @@ use serde::{
 };
 use serde_saphyr::{Spanned, options::DuplicateKeyPolicy};
 
-use super::{ALIASED, DEEPEST, LARGEST, ManifestError, error::Position};
+use super::{MAX_ALIAS_NODES, MAX_BYTES, MAX_DEPTH, ManifestError, error::Position};
 
 #[derive(Debug)]
 pub(super) struct Node {
@@ -27,7 +27,7 @@ pub(super) enum Value {
     Null,
     Boolean(bool),
     Integer(i128),
-    Fraction(f64),
+    Float(f64),
     Text(String),
     List(Vec<Node>),
     Mapping(Vec<(Key, Node)>),
@@ -35,21 +35,21 @@ pub(super) enum Value {
 
 impl Node {
     pub(super) fn parse(text: &str) -> Result<Self, ManifestError> {
-        if text.len() > LARGEST {
-            let problem = format!("the manifest is larger than {LARGEST} bytes");
+        if text.len() > MAX_BYTES {
+            let problem = format!("the manifest is larger than {MAX_BYTES} bytes");
             return Err(ManifestError::at(Position { line: 1, column: 1 }, problem));
         }
         serde_saphyr::from_str_with_options(text, options()).map_err(|error| explain(&error))
     }
 
-    /// What it is, for "expected …, found …".
+    /// Describes the value for an error message.
     pub(super) fn kind(&self) -> String {
         match &self.value {
             Value::Null => "nothing".to_owned(),
             Value::Boolean(value) => value.to_string(),
             Value::Integer(value) => format!("the number {value}"),
-            Value::Fraction(value) => format!("the number {value}"),
-            Value::Text(text) => format!("the text {:?}", shorten(text)),
+            Value::Float(value) => format!("the number {value}"),
+            Value::Text(text) => format!("the string {:?}", shorten(text)),
             Value::List(_) => "a list".to_owned(),
             Value::Mapping(_) => "a mapping".to_owned(),
         }
@@ -60,7 +60,7 @@ impl Node {
         ManifestError::at(self.at, problem)
     }
 
-    /// The entries of what must be a mapping; `what` is its name in the error.
+    /// Returns the entries of a mapping. `what` is its name in the error for other types.
     pub(super) fn entries(&self, what: &str) -> Result<&[(Key, Node)], ManifestError> {
         match &self.value {
             Value::Mapping(entries) => Ok(entries),
@@ -72,14 +72,14 @@ impl Node {
 fn options() -> serde_saphyr::Options {
     serde_saphyr::options! {
         budget: serde_saphyr::budget! {
-            max_depth: DEEPEST,
-            flow_nesting_limit: DEEPEST,
+            max_depth: MAX_DEPTH,
+            flow_nesting_limit: MAX_DEPTH,
             max_documents: 1,
-            max_anchors: ALIASED,
-            max_aliases: ALIASED,
+            max_anchors: MAX_ALIAS_NODES,
+            max_aliases: MAX_ALIAS_NODES,
         },
         alias_limits: serde_saphyr::alias_limits! {
-            max_total_replayed_events: ALIASED,
+            max_total_replayed_events: MAX_ALIAS_NODES,
         },
         duplicate_keys: DuplicateKeyPolicy::Error,
         strict_booleans: true,
@@ -90,7 +90,7 @@ fn options() -> serde_saphyr::Options {
     }
 }
 
-/// The reader's errors in our words where its own speak of its settings.
+/// Converts a parser error, and rewords those that mention the parser's settings.
 fn explain(error: &serde_saphyr::Error) -> ManifestError {
     use serde_saphyr::{Error, budget::BudgetBreach};
     let at = error.location().map(Position::from).unwrap_or_default();
@@ -100,18 +100,18 @@ fn explain(error: &serde_saphyr::Error) -> ManifestError {
             breach: BudgetBreach::Depth { .. },
             ..
         } => {
-            format!("nested more than {DEEPEST} deep")
+            format!("nested more than {MAX_DEPTH} deep")
         }
         Error::Budget {
             breach: BudgetBreach::Documents { .. },
             ..
-        } => "a second document begins; a manifest is one".to_owned(),
-        // The limit, as it shows where the alias stands; nothing else fails inside an alias, since
-        // a tree takes whatever was well-formed where it was defined.
+        } => "a second document begins, but a manifest must be a single document".to_owned(),
+        // The parser reports the alias limit at the position of the alias. Nothing else can fail
+        // there, because the aliased value was already accepted at its definition.
         Error::AliasError { .. }
         | Error::AliasReplayLimitExceeded { .. }
         | Error::Budget { .. } => {
-            format!("aliases add more than {ALIASED} nodes")
+            format!("aliases add more than {MAX_ALIAS_NODES} nodes")
         }
         Error::NonFiniteFloat { .. } => "a number is too large".to_owned(),
         other => {
@@ -192,7 +192,7 @@ impl<'de> Visitor<'de> for Reader {
     }
 
     fn visit_f64<E>(self, value: f64) -> Result<Value, E> {
-        Ok(Value::Fraction(value))
+        Ok(Value::Float(value))
     }
 
     fn visit_str<E>(self, value: &str) -> Result<Value, E> {

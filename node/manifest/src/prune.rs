@@ -8,7 +8,8 @@ use super::{
     node::{Node, Value},
 };
 
-/// Names of services, each with a key that it lost. A misspelt key counts as the nearest known one.
+/// The removed keys, as pairs of service name and key. A misspelt key counts as the nearest known
+/// one.
 pub(super) type Removed = BTreeSet<(String, &'static str)>;
 
 pub(super) fn prune(root: &mut Node) -> Removed {

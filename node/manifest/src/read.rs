@@ -1,11 +1,11 @@
-//! What a checked text says, in the model's words.
+//! Converts a validated manifest to the types of the model.
 
 mod checks;
-mod later;
 mod scale;
 mod security;
 mod service;
 mod timers;
+mod unsupported;
 
 use std::collections::{BTreeMap, BTreeSet};
 

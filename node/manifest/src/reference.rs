@@ -1,4 +1,4 @@
-//! The list of keys of `docs/manifest.md`, written from the table.
+//! Generates the key reference in `docs/manifest.md` from the table of keys.
 
 use std::fmt::Write as _;
 
@@ -8,7 +8,7 @@ use super::keys::{Effect, Key, Kind, TOP};
 #[must_use]
 pub fn reference() -> String {
     let mut text = String::new();
-    section(&mut text, "Keys at the top", TOP, "");
+    section(&mut text, "Top-level keys", TOP, "");
     for (title, name) in [
         ("Keys of a service", "services"),
         ("Keys of a timer", "timers"),
@@ -45,16 +45,16 @@ fn rows(text: &mut String, keys: &[Key], within: &str) {
             (false, default) => code(default),
         };
         let effect = match key.effect {
-            Effect::Works => "",
+            Effect::Supported => "",
             Effect::Ignored => "; *no effect yet*",
-            Effect::Refused => "; *refused when loaded, until it exists*",
+            Effect::Refused => "; *not supported yet: loading the release fails*",
         };
         let _ = writeln!(
             text,
             "| `{name}` | {} | {default} | `{}` | {}{effect} |",
             value(&key.kind),
             key.example,
-            key.says.replace('|', "\\|"),
+            key.description.replace('|', "\\|"),
         );
         match key.kind {
             Kind::Section(keys) | Kind::Or(_, keys) => rows(text, keys, &format!("{name}.")),
@@ -64,7 +64,7 @@ fn rows(text: &mut String, keys: &[Key], within: &str) {
     }
 }
 
-/// A default that is a value stands as it would in a manifest.
+/// Formats a default as code if it is a literal value.
 fn code(default: &str) -> String {
     match default.contains([' ', '`', '[']) {
         true => default.to_owned(),
@@ -74,23 +74,23 @@ fn code(default: &str) -> String {
 
 fn value(kind: &Kind) -> String {
     match kind {
-        Kind::Text => "text".to_owned(),
+        Kind::Text => "a string".to_owned(),
         Kind::Flag => "`true` or `false`".to_owned(),
-        Kind::Whole(low, high) => format!("{low} to {high}"),
+        Kind::Integer(low, high) => format!("{low} to {high}"),
         Kind::Choice(words) => words.join(", "),
-        Kind::Run => "text, or a list of texts".to_owned(),
+        Kind::Run => "a string, or a list of strings".to_owned(),
         Kind::Port => "1 to 65535, or `scheme:number`".to_owned(),
         Kind::Path => "a path".to_owned(),
         Kind::Count => "`2` or `1-5`, up to 10000".to_owned(),
         Kind::Domains => "host names".to_owned(),
         Kind::Networks => "addresses or networks".to_owned(),
         Kind::Environment => "a list of `NAME`, `NAME=default` or `\"*\"`".to_owned(),
-        Kind::Texts => "a list of texts".to_owned(),
-        Kind::Labels => "names with texts".to_owned(),
+        Kind::Texts => "a list of strings".to_owned(),
+        Kind::Labels => "a mapping of names to strings".to_owned(),
         Kind::Anything => "anything".to_owned(),
         Kind::Section(_) => "a mapping".to_owned(),
         Kind::Or(short, _) => format!("{}, or a mapping", value(short)),
-        Kind::Each(_) => "names with mappings".to_owned(),
+        Kind::Each(_) => "a mapping of names to mappings".to_owned(),
         Kind::Items(_) => "a list of mappings".to_owned(),
     }
 }

@@ -1,13 +1,14 @@
-//! The JSON schema of the manifest, written from the table, for editors that complete and check.
+//! Generates the JSON schema of the manifest from the table of keys, for completion and validation
+//! in editors.
 //!
-//! Draft 7, since that is what the YAML plug-ins of editors understand. It says what a schema can:
-//! keys, types, bounds; what depends on two keys at once is left to the reader.
+//! It uses draft 7, which the YAML plug-ins of editors support. It covers keys, types and bounds.
+//! Rules that involve several keys are checked only by the parser.
 
 use serde_json::{Value, json};
 
 use super::keys::{Effect, Key, Kind, TOP};
 
-/// The schema, as `docs/fleet.schema.json` has it.
+/// Returns the content of `docs/fleet.schema.json`.
 #[must_use]
 pub fn schema() -> Value {
     let mut schema = mapping(TOP);
@@ -40,12 +41,12 @@ fn mapping(keys: &[Key]) -> Value {
 fn property(key: &Key) -> Value {
     let mut schema = value(&key.kind);
     let effect = match key.effect {
-        Effect::Works => "",
+        Effect::Supported => "",
         Effect::Ignored => " (no effect yet)",
-        Effect::Refused => " (refused when loaded, until it exists)",
+        Effect::Refused => " (not supported yet: loading the release fails)",
     };
-    schema["description"] = json!(format!("{}{effect}", key.says));
-    // Nothing behind a key is as good as no key.
+    schema["description"] = json!(format!("{}{effect}", key.description));
+    // A null value counts as an absent key.
     if !key.required && !matches!(key.kind, Kind::Anything) {
         let description = schema["description"].take();
         if let Some(schema) = schema.as_object_mut() {
@@ -62,7 +63,7 @@ fn value(kind: &Kind) -> Value {
     match kind {
         Kind::Text | Kind::Path => text(),
         Kind::Flag => json!({"type": "boolean"}),
-        Kind::Whole(low, high) => json!({"type": "integer", "minimum": low, "maximum": high}),
+        Kind::Integer(low, high) => json!({"type": "integer", "minimum": low, "maximum": high}),
         Kind::Choice(words) => json!({"enum": words}),
         Kind::Run => json!({"anyOf": [text(), {"type": "array", "items": text(), "minItems": 1}]}),
         Kind::Port => json!({"anyOf": [

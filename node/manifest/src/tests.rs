@@ -21,7 +21,7 @@ fn www(text: &str) -> Service {
     manifest.services[&ServiceName::parse("www").unwrap()].clone()
 }
 
-/// A service `www` with a command and `rest`, one key per line.
+/// Parses a service `www` with a command and the keys in `rest`.
 fn with(rest: &str) -> Service {
     www(&format!(
         "services:\n  www:\n    command: run\n    {rest}\n"
@@ -32,11 +32,11 @@ fn refused(text: &str) -> String {
     parse(text)
         .err()
         .map(|error| error.to_string())
-        .unwrap_or_else(|| panic!("taken: {text}"))
+        .unwrap_or_else(|| panic!("accepted: {text}"))
 }
 
 #[test]
-fn a_whole_manifest() {
+fn a_complete_manifest_is_parsed() {
     let text = "\
 environment:
   - COLOR=red
@@ -122,7 +122,7 @@ timers:
 }
 
 #[test]
-fn the_example_is_one() {
+fn the_example_app_is_parsed() {
     let shop = parse(include_str!("../../../examples/shop/fleet.yml")).unwrap();
     let scales: Vec<_> = shop
         .services
@@ -148,7 +148,7 @@ fn the_example_is_one() {
 }
 
 #[test]
-fn short_forms() {
+fn short_forms_are_expanded() {
     assert_eq!(
         with("health: /up?deep=1").health.path.as_deref(),
         Some("/up?deep=1")
@@ -210,13 +210,13 @@ fn short_forms() {
         })
     );
     assert_eq!(with("scale: {cpu: 256, memory: 512}").scale, None);
-    let said_twice = "scale: {targets: {cpu: 70}, autoscale: {cpu: {threshold: 70}}}";
-    assert_eq!(with(said_twice).targets.cpu_percent, Some(70));
-    let a_minute = with("scale: {targets: {requests: 3599}}").targets;
-    assert_eq!((a_minute.rps, a_minute.any()), (Some(59), true));
+    let both_syntaxes = "scale: {targets: {cpu: 70}, autoscale: {cpu: {threshold: 70}}}";
+    assert_eq!(with(both_syntaxes).targets.cpu_percent, Some(70));
+    let per_minute = with("scale: {targets: {requests: 3599}}").targets;
+    assert_eq!((per_minute.rps, per_minute.any()), (Some(59), true));
     let cooldown = with("scale: {autoscale: {cooldownPeriod: 60}}").targets;
     assert_eq!(cooldown.cooldown, Some(Millis::seconds(60)));
-    assert!(!cooldown.any(), "a cooldown is nothing to aim at");
+    assert!(!cooldown.any(), "a cooldown is not a target");
     assert!(with("internalRouter: true").internal);
     assert_eq!(with("domain: 'a.org, b.org'").domains, ["a.org", "b.org"]);
     assert_eq!(with("domain: [a.org, '${B}']").domains, ["a.org", "${B}"]);
@@ -229,7 +229,7 @@ fn short_forms() {
 }
 
 #[test]
-fn what_yaml_can_do() {
+fn anchors_merges_and_plain_scalars_are_supported() {
     // A byte order mark, anchors with merges, and words that look like booleans.
     let service = www(
         "\u{feff}services:\n  base: &base\n    command: run\n    port: 1\n  www:\n    <<: *base\n    port: 2\n",
@@ -253,9 +253,8 @@ fn what_yaml_can_do() {
     );
 }
 
-/// Where and why: each text with its error.
 #[test]
-fn errors_name_place_key_and_the_nearest_known_key() {
+fn errors_name_the_position_and_suggest_a_key() {
     let cases = [
         (
             "",
@@ -286,7 +285,7 @@ fn errors_name_place_key_and_the_nearest_known_key() {
         ),
         (
             "services: {www: {command: a, health: {zzz: 1}}}",
-            r#"line 1, column 39: unknown key "zzz" in health of service www; known are disable, grace, interval, path, port, timeout"#,
+            r#"line 1, column 39: unknown key "zzz" in health of service www; expected one of disable, grace, interval, path, port, timeout"#,
         ),
         (
             "services:\n  Www: {command: a}",
@@ -294,11 +293,11 @@ fn errors_name_place_key_and_the_nearest_known_key() {
         ),
         (
             "services: {www: a}",
-            r#"line 1, column 17: service www must be a mapping, not the text "a""#,
+            r#"line 1, column 17: service www must be a mapping, not the string "a""#,
         ),
         (
             "services: {www: {command: {a: b}}}",
-            "line 1, column 27: command must be text or a list of texts, not a mapping",
+            "line 1, column 27: command must be a string or a list of strings, not a mapping",
         ),
         (
             "services: {www: {command: ' '}}",
@@ -310,7 +309,7 @@ fn errors_name_place_key_and_the_nearest_known_key() {
         ),
         (
             "services: {www: {command: [sleep, 1.10]}}",
-            "line 1, column 35: a word of command must be text, not the number 1.1: put it in quotes",
+            "line 1, column 35: a word of command must be a string, not the number 1.1: put it in quotes",
         ),
         (
             "services: {www: {command: \"a\\0\"}}",
@@ -318,19 +317,19 @@ fn errors_name_place_key_and_the_nearest_known_key() {
         ),
         (
             "services: {www: {command: a, port: 70000}}",
-            "line 1, column 36: port must be a number from 1 to 65535 or as http:3000, not the number 70000",
+            "line 1, column 36: port must be a number from 1 to 65535 or have the form http:3000, not the number 70000",
         ),
         (
             "services: {www: {command: a, port: 0}}",
-            "line 1, column 36: port must be a number from 1 to 65535 or as http:3000, not the number 0",
+            "line 1, column 36: port must be a number from 1 to 65535 or have the form http:3000, not the number 0",
         ),
         (
             "services: {www: {command: a, port: 'ftp:21'}}",
-            r#"line 1, column 36: port has scheme "ftp"; known are http, https, grpc, secure-grpc"#,
+            r#"line 1, column 36: port has scheme "ftp"; expected one of http, https, grpc, secure-grpc"#,
         ),
         (
             "services: {www: {command: a, internal: yes}}",
-            r#"line 1, column 40: internal must be true or false, not the text "yes""#,
+            r#"line 1, column 40: internal must be true or false, not the string "yes""#,
         ),
         (
             "services: {www: {command: a, internal: true, internalRouter: true}}",
@@ -342,7 +341,7 @@ fn errors_name_place_key_and_the_nearest_known_key() {
         ),
         (
             "services: {www: {command: a, health: {timeout: 5s}}}",
-            r#"line 1, column 48: timeout must be a whole number from 1 to 3600, not the text "5s""#,
+            r#"line 1, column 48: timeout must be a whole number from 1 to 3600, not the string "5s""#,
         ),
         (
             "services: {www: {command: a, scale: -1}}",
@@ -354,7 +353,7 @@ fn errors_name_place_key_and_the_nearest_known_key() {
         ),
         (
             "services: {www: {command: a, scale: 5-2}}",
-            r#"line 1, column 37: scale must be as 2 or 1-5, up to 10000, not the text "5-2""#,
+            r#"line 1, column 37: scale must be a number or a range such as 1-5, up to 10000, not the string "5-2""#,
         ),
         (
             "services: {www: {command: a, scale: {targets: {cpu: 70}, autoscale: {cpu: 80}}}}",
@@ -387,19 +386,19 @@ fn errors_name_place_key_and_the_nearest_known_key() {
         "/ü",
         "",
     ] {
-        let said = refused(&format!(
+        let message = refused(&format!(
             "services: {{www: {{command: a, health: {path:?}}}}}"
         ));
         assert!(
-            said.contains("a health path must begin with one /"),
-            "{said}"
+            message.contains("a health path must begin with one /"),
+            "{message}"
         );
     }
 }
 
-/// What the YAML reader itself refuses; of its words only the place and the gist are fixed.
+/// Errors of the YAML parser. Only their position and a part of their text are asserted.
 #[test]
-fn hostile_and_broken_yaml() {
+fn malformed_and_oversized_yaml_is_refused() {
     let deep = "[".repeat(10_000);
     let block: String = (0..100)
         .map(|depth| format!("{}a:\n", " ".repeat(depth)))
@@ -410,7 +409,7 @@ fn hostile_and_broken_yaml() {
             format!("a{n}: &a{n} [{aliases}]\n")
         }))
         .collect();
-    let large = format!("services: {{}} # {}", "x".repeat(LARGEST));
+    let large = format!("services: {{}} # {}", "x".repeat(MAX_BYTES));
     let cases = [
         (
             "services: {www: {command: a}}\nservices: {}",
@@ -428,16 +427,19 @@ fn hostile_and_broken_yaml() {
         (&bomb, "line 3, column", "aliases add more than 1000 nodes"),
         (&large, "line 1, column 1", "larger than 1048576 bytes"),
     ];
-    for (text, place, gist) in cases {
+    for (text, position, fragment) in cases {
         let began = std::time::Instant::now();
-        let said = refused(text);
+        let message = refused(text);
         let start = &text[..text.len().min(40)];
         assert!(
-            said.starts_with(place) && said.contains(gist),
-            "{start}: {said}"
+            message.starts_with(position) && message.contains(fragment),
+            "{start}: {message}"
         );
-        assert!(!said.contains("line 0"), "{start}: {said}");
-        assert!(!said.contains('\n') && said.len() < 300, "{start}: {said}");
+        assert!(!message.contains("line 0"), "{start}: {message}");
+        assert!(
+            !message.contains('\n') && message.len() < 300,
+            "{start}: {message}"
+        );
         assert!(
             began.elapsed().as_secs() < 20,
             "{start} took {:?}",

@@ -1,4 +1,4 @@
-//! Values that may stand behind a key: each is checked and read by one function.
+//! One function per type of value, which validates and reads it.
 
 use fleet_model::manifest::{self, Declared, Doubt, Port, Run, Scheme, Variable, names_in};
 
@@ -17,17 +17,18 @@ pub(super) fn text(node: &Node, name: &str) -> Result<String, ManifestError> {
         Value::Text(text) if text.trim().is_empty() => Err(node.error(format!("{name} is empty"))),
         Value::Text(text) => Ok(text.clone()),
         _ => Err(node.error(format!(
-            "{name} must be text, not {}{}",
+            "{name} must be a string, not {}{}",
             node.kind(),
-            quotes(node)
+            quote_hint(node)
         ))),
     }
 }
 
-/// YAML has forgotten how a number was written (`1.10`, `0x10`), so it is not guessed.
-fn quotes(node: &Node) -> &'static str {
+/// Returns a hint to quote the value. The parser does not keep the spelling of a number (`1.10`,
+/// `0x10`), so it cannot be converted to a string.
+fn quote_hint(node: &Node) -> &'static str {
     match node.value {
-        Value::Integer(_) | Value::Fraction(_) | Value::Boolean(_) => ": put it in quotes",
+        Value::Integer(_) | Value::Float(_) | Value::Boolean(_) => ": put it in quotes",
         _ => "",
     }
 }
@@ -38,12 +39,12 @@ pub(super) fn flag(node: &Node, name: &str) -> Result<bool, ManifestError> {
         _ => Err(node.error(format!(
             "{name} must be true or false, not {}{}",
             node.kind(),
-            late(node)
+            variable_hint(node)
         ))),
     }
 }
 
-/// A whole number within bounds.
+/// Reads an integer within inclusive bounds.
 pub(super) fn whole(node: &Node, name: &str, low: u32, high: u32) -> Result<u32, ManifestError> {
     let found = match node.value {
         Value::Integer(value) => u32::try_from(value).ok(),
@@ -54,17 +55,16 @@ pub(super) fn whole(node: &Node, name: &str, low: u32, high: u32) -> Result<u32,
         node.error(format!(
             "{name} must be a whole number from {low} to {high}, not {}{}",
             node.kind(),
-            late(node)
+            variable_hint(node)
         ))
     })
 }
 
-/// What there is to say of a variable where no text stands: its value is known too late.
-fn late(node: &Node) -> &'static str {
+/// Returns a hint if a variable is used in a value that is not a string. Variables are substituted
+/// too late for those.
+fn variable_hint(node: &Node) -> &'static str {
     match &node.value {
-        Value::Text(text) if text.contains("${") => {
-            "; variables are filled in only where texts stand"
-        }
+        Value::Text(text) if text.contains("${") => "; variables can only be used in strings",
         _ => "",
     }
 }
@@ -95,7 +95,7 @@ pub(super) fn run(node: &Node, name: &str) -> Result<Run, ManifestError> {
         _ => {
             let kind = node.kind();
             Err(node.error(format!(
-                "{name} must be text or a list of texts, not {kind}"
+                "{name} must be a string or a list of strings, not {kind}"
             )))
         }
     }
@@ -106,9 +106,9 @@ fn word(node: &Node, name: &str) -> Result<String, ManifestError> {
         Value::Text(text) if !text.contains('\0') => Ok(text.clone()),
         Value::Text(_) => Err(node.error(format!("{name} has a NUL character"))),
         _ => Err(node.error(format!(
-            "a word of {name} must be text, not {}{}",
+            "a word of {name} must be a string, not {}{}",
             node.kind(),
-            quotes(node)
+            quote_hint(node)
         ))),
     }
 }
@@ -118,14 +118,14 @@ pub(super) fn port(node: &Node, name: &str) -> Result<Port, ManifestError> {
     let malformed = || {
         let kind = node.kind();
         node.error(format!(
-            "{name} must be a number from 1 to 65535 or as http:3000, not {kind}{}",
-            late(node)
+            "{name} must be a number from 1 to 65535 or have the form http:3000, not {kind}{}",
+            variable_hint(node)
         ))
     };
     if let Some(number) = Fields::of(node).get("port") {
         let Port { scheme, number } = port(number, name)?;
         let named = Fields::of(node).text("scheme");
-        let named = named.and_then(|scheme| scheme_called(&scheme));
+        let named = named.and_then(|scheme| parse_scheme(&scheme));
         let scheme = named.unwrap_or(scheme);
         return Ok(Port { scheme, number });
     }
@@ -135,9 +135,9 @@ pub(super) fn port(node: &Node, name: &str) -> Result<Port, ManifestError> {
             let (scheme, number) = text.split_once(':').unwrap_or(("http", text));
             let plain = number.bytes().all(|byte| byte.is_ascii_digit());
             let number = number.parse().ok().filter(|_| plain);
-            let Some(scheme) = scheme_called(scheme) else {
+            let Some(scheme) = parse_scheme(scheme) else {
                 let known = Scheme::ALL.map(|scheme| scheme.to_string()).join(", ");
-                let problem = format!("{name} has scheme {scheme:?}; known are {known}");
+                let problem = format!("{name} has scheme {scheme:?}; expected one of {known}");
                 return Err(node.error(problem));
             };
             (scheme, number)
@@ -150,7 +150,7 @@ pub(super) fn port(node: &Node, name: &str) -> Result<Port, ManifestError> {
     }
 }
 
-fn scheme_called(name: &str) -> Option<Scheme> {
+fn parse_scheme(name: &str) -> Option<Scheme> {
     let mut all = Scheme::ALL.into_iter();
     all.find(|scheme| scheme.to_string() == name.to_ascii_lowercase())
 }
@@ -171,24 +171,24 @@ pub(super) fn count(node: &Node, name: &str) -> Result<(u32, u32), ManifestError
     match (parse(min), parse(max)) {
         (Some(min), Some(max)) if min <= max => Ok((min, max)),
         _ => Err(node.error(format!(
-            "{name} must be as 2 or 1-5, up to {}, not {}{}",
+            "{name} must be a number or a range such as 1-5, up to {}, not {}{}",
             COUNT.end(),
             node.kind(),
-            late(node)
+            variable_hint(node)
         ))),
     }
 }
 
 pub(super) fn path(node: &Node, name: &str) -> Result<String, ManifestError> {
     let Value::Text(path) = &node.value else {
-        return Err(node.error(format!("{name} must be text, not {}", node.kind())));
+        return Err(node.error(format!("{name} must be a string, not {}", node.kind())));
     };
     checked(node, path, manifest::health_path)
-        .map_err(|doubt| node.error(format!("{name} {doubt}, unlike {}", node.kind())))?;
+        .map_err(|problem| node.error(format!("{name} {problem}, not {}", node.kind())))?;
     Ok(path.clone())
 }
 
-/// What a variable stands for is checked when the variable is known.
+/// A value with variables is validated later, when they are substituted.
 fn checked(node: &Node, text: &str, check: fn(&str) -> Result<(), Doubt>) -> Result<(), Doubt> {
     debug_assert!(matches!(node.value, Value::Text(_)));
     match names_in(text).next() {
@@ -197,7 +197,7 @@ fn checked(node: &Node, text: &str, check: fn(&str) -> Result<(), Doubt>) -> Res
     }
 }
 
-/// A list of texts, or one text with commas.
+/// Reads a list of strings, or one comma-separated string.
 pub(super) fn items(
     node: &Node,
     name: &str,
@@ -216,7 +216,7 @@ pub(super) fn items(
             .filter(|item| !item.is_empty())
         {
             checked(node, item, check)
-                .map_err(|doubt| node.error(format!("{name} {doubt}, unlike {item:?}")))?;
+                .map_err(|problem| node.error(format!("{name} {problem}, not {item:?}")))?;
             items.push(item.to_owned());
         }
     }
@@ -277,9 +277,11 @@ fn variable_problem(name: &str) -> Option<&'static str> {
     let word = |c: char| c.is_ascii_alphanumeric() || c == '_';
     if name.is_empty() || name.starts_with(|c: char| c.is_ascii_digit()) || !name.chars().all(word)
     {
-        Some("is not the name of a variable: letters, digits and underscores, no digit first")
+        Some(
+            "is not a valid variable name: use letters, digits and underscores, and do not start with a digit",
+        )
     } else if name.starts_with("LD_") {
-        // The loader obeys these before the app has a say.
+        // The dynamic loader reads these variables before the app starts.
         Some("belongs to the dynamic loader")
     } else {
         None

@@ -1,7 +1,6 @@
-//! Serves the metrics page and the health checks of a process, at an address of its own.
+//! Serves the metrics page and the health checks of a process on a separate address.
 //!
-//! Nothing is asked of who asks: whoever reaches the address reads. So the settings have none by
-//! default, and say who reaches it (docs/operating.md).
+//! There is no authentication, so the endpoint is disabled by default.
 
 use std::convert::Infallible;
 use std::io;
@@ -20,7 +19,7 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 
-/// Where the page is.
+/// The path of the metrics page.
 pub const PATH: &str = "/metrics";
 
 /// Succeeds while the process responds.
@@ -29,18 +28,19 @@ const LIVENESS: &str = "/healthz";
 /// Succeeds while the process can do its work.
 const READINESS: &str = "/readyz";
 
-/// What the page says of itself.
+/// The content type of the Prometheus text format.
 pub const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
-/// Between attempts to bind: a process that is being replaced lets go of the address when it drains.
-const AGAIN: Duration = Duration::from_millis(200);
-/// For a request, and for its answer to be taken.
-const TIME: Duration = Duration::from_secs(10);
-/// Connections at once: collectors are few, and each costs a page.
-const AT_ONCE: usize = 8;
+/// The pause between attempts to bind. A process that is being replaced releases the address when
+/// it drains.
+const RETRY: Duration = Duration::from_millis(200);
+/// The time limit for a whole connection.
+const CONNECTION_TIMEOUT: Duration = Duration::from_secs(10);
+/// The limit for concurrent connections. There are few collectors, and each request renders a page.
+const MAX_CONNECTIONS: usize = 8;
 
-/// Shows what `page` writes at `address`, for as long as it is polled. An address that cannot be bound
-/// is said, and tried again: figures are never a reason for a process to end.
+/// Serves the output of `page` at `address` until dropped. A failure to bind is logged and retried,
+/// because metrics must never stop the process.
 ///
 /// `unready` returns the reasons why the process is not ready, if any.
 pub async fn serve(
@@ -49,11 +49,11 @@ pub async fn serve(
     unready: impl Fn() -> Vec<String> + Send + Sync + 'static,
 ) {
     let respond = Arc::new(move |request: Request<Incoming>| answer(&request, &page, &unready));
-    let listener = bound(address).await;
-    let places = Arc::new(Semaphore::new(AT_ONCE));
+    let listener = bind(address).await;
+    let permits = Arc::new(Semaphore::new(MAX_CONNECTIONS));
     let mut connections = tokio::task::JoinSet::new();
     loop {
-        let Ok(place) = Arc::clone(&places).acquire_owned().await else {
+        let Ok(permit) = Arc::clone(&permits).acquire_owned().await else {
             return;
         };
         while connections.try_join_next().is_some() {}
@@ -61,38 +61,42 @@ pub async fn serve(
             Ok((stream, _)) => {
                 let respond = Arc::clone(&respond);
                 connections.spawn(async move {
-                    // Who leaves early has no figures, and that is all.
-                    let _ = tokio::time::timeout(TIME, show(stream, respond.as_ref())).await;
-                    drop(place);
+                    // A failed or slow client affects only itself.
+                    let _ = tokio::time::timeout(
+                        CONNECTION_TIMEOUT,
+                        serve_connection(stream, respond.as_ref()),
+                    )
+                    .await;
+                    drop(permit);
                 });
             }
             Err(error) => {
                 tracing::warn!(%error, "accepting a connection for metrics failed");
-                tokio::time::sleep(AGAIN).await;
+                tokio::time::sleep(RETRY).await;
             }
         }
     }
 }
 
-async fn bound(address: SocketAddr) -> TcpListener {
-    let mut said = false;
+async fn bind(address: SocketAddr) -> TcpListener {
+    let mut warned = false;
     loop {
         match TcpListener::bind(address).await {
             Ok(listener) => {
-                tracing::info!(%address, "metrics are shown");
+                tracing::info!(%address, "serving metrics");
                 return listener;
             }
-            Err(error) if !std::mem::replace(&mut said, true) => {
-                tracing::warn!(%address, %error, "metrics cannot be shown yet");
+            Err(error) if !std::mem::replace(&mut warned, true) => {
+                tracing::warn!(%address, %error, "cannot listen for metrics; retrying");
             }
             Err(_) => {}
         }
-        tokio::time::sleep(AGAIN).await;
+        tokio::time::sleep(RETRY).await;
     }
 }
 
-/// One request on a connection; the next one makes another.
-async fn show(
+/// Serves one request and closes the connection.
+async fn serve_connection(
     stream: TcpStream,
     respond: &impl Fn(Request<Incoming>) -> Response<Full<Bytes>>,
 ) -> io::Result<()> {
@@ -138,10 +142,10 @@ mod tests {
 
     use super::*;
 
-    async fn ask(address: SocketAddr, line: &str) -> String {
-        let asked = async {
+    async fn request_page(address: SocketAddr, line: &str) -> String {
+        let response = async {
             loop {
-                // It may not be bound yet.
+                // The server may not be listening yet.
                 let Ok(mut stream) = TcpStream::connect(address).await else {
                     tokio::task::yield_now().await;
                     continue;
@@ -153,7 +157,7 @@ mod tests {
                 return text;
             }
         };
-        tokio::time::timeout(Duration::from_secs(20), asked)
+        tokio::time::timeout(Duration::from_secs(20), response)
             .await
             .expect("an answer")
     }
@@ -167,20 +171,20 @@ mod tests {
             || "a 1\n".to_owned(),
             || vec!["starting".to_owned()],
         ));
-        // Somebody else has the address, and lets go of it.
+        // The address is in use at first and then becomes free.
         tokio::task::yield_now().await;
         drop(taken);
-        let page = ask(address, "GET /metrics").await;
+        let page = request_page(address, "GET /metrics").await;
         assert!(page.starts_with("HTTP/1.1 200 OK\r\n"), "{page}");
         assert!(page.contains(CONTENT_TYPE), "{page}");
         assert!(page.ends_with("\r\n\r\na 1\n"), "{page}");
-        let elsewhere = ask(address, "GET /").await;
+        let elsewhere = request_page(address, "GET /").await;
         assert!(elsewhere.starts_with("HTTP/1.1 404"), "{elsewhere}");
-        let posted = ask(address, "POST /metrics").await;
+        let posted = request_page(address, "POST /metrics").await;
         assert!(posted.starts_with("HTTP/1.1 405"), "{posted}");
-        let live = ask(address, "HEAD /healthz").await;
+        let live = request_page(address, "HEAD /healthz").await;
         assert!(live.starts_with("HTTP/1.1 200"), "{live}");
-        let ready = ask(address, "GET /readyz").await;
+        let ready = request_page(address, "GET /readyz").await;
         assert!(ready.starts_with("HTTP/1.1 503"), "{ready}");
         assert!(ready.ends_with("\r\n\r\nstarting\n"), "{ready}");
         served.abort();

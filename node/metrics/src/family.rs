@@ -1,22 +1,21 @@
-//! What a metric is.
+//! The definition of a metric.
 
 use std::fmt;
 
 /// All series of one name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Family {
-    /// As Prometheus wants it: letters, digits and underscores, the unit at its end, `_total` after
-    /// that for counters.
+    /// Follows the Prometheus conventions: letters, digits and underscores, then the unit, and
+    /// `_total` for counters.
     pub name: &'static str,
     pub kind: Kind,
-    /// Names of the labels that every series has, in order; `le` of a histogram is not among them.
+    /// The label names of every series, in order, without the `le` of a histogram.
     pub labels: &'static [&'static str],
     /// One sentence without a full stop.
     pub help: &'static str,
 }
 
 impl Family {
-    /// One whose `name`, `labels` and `help` are as the fields say.
     #[must_use]
     pub const fn new(
         kind: Kind,
@@ -33,14 +32,14 @@ impl Family {
     }
 }
 
-/// How the numbers of a metric behave.
+/// The Prometheus metric type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// Grows; zero again with a new process.
+    /// Only increases, and resets when the process restarts.
     Counter,
-    /// Whatever it is now.
+    /// A current value.
     Gauge,
-    /// Counts per bucket, each with those below it, their number and their sum.
+    /// Cumulative bucket counts, with the total count and the sum.
     Histogram,
 }
 

@@ -1,11 +1,11 @@
-//! What a process says of its work, for whoever collects figures.
+//! Prometheus metrics of a process.
 //!
-//! A [`Family`] is a metric with its name, kind, labels and meaning; a room keeps its families in one
-//! constant table, which is what its documentation is compared with. A [`Page`] is what is shown when
-//! somebody asks: text of Prometheus, version 0.0.4, which every collector reads. [`serve`] shows it.
+//! A [`Family`] defines a metric. Each crate keeps its families in one constant table, against
+//! which the documentation is checked. A [`Page`] renders the text format, version 0.0.4, and
+//! [`serve`] serves it.
 //!
-//! Absent on purpose: a registry, and counters. Those that count know best what counting may cost;
-//! here is only what is done when somebody asks, every some seconds.
+//! There is no registry and there are no counter types, on purpose. Each component counts in the
+//! way that is cheapest for it, and this crate runs only when a collector scrapes.
 
 mod endpoint;
 mod family;

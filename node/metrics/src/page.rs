@@ -6,11 +6,11 @@ use std::fmt::{self, Write as _};
 
 use crate::{Family, Kind};
 
-/// A page under way.
+/// A metrics page that is being written.
 #[derive(Debug, Default)]
 pub struct Page(String);
 
-/// Takes the series of one family.
+/// Writes the series of one family.
 #[derive(Debug)]
 pub struct Samples<'a> {
     page: &'a mut String,
@@ -20,8 +20,8 @@ pub struct Samples<'a> {
 /// A value of a series.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Number {
-    Whole(u64),
-    Real(f64),
+    Integer(u64),
+    Float(f64),
 }
 
 impl Page {
@@ -29,7 +29,8 @@ impl Page {
         Self::default()
     }
 
-    /// Begins a family. It is named even if no series follows: what is not there yet is known.
+    /// Starts a family. Its header is written even without series, so that collectors learn of the
+    /// metric.
     pub fn family<'a>(&'a mut self, family: &'a Family) -> Samples<'a> {
         let Family {
             name, kind, help, ..
@@ -52,15 +53,15 @@ impl Page {
 }
 
 impl Samples<'_> {
-    /// One series; `values` are those of the family's labels, in their order.
+    /// Writes one series. `values` are the label values, in the order of the family's labels.
     pub fn add(&mut self, values: &[&str], value: impl Into<Number>) -> &mut Self {
         debug_assert_ne!(self.family.kind, Kind::Histogram);
         self.line("", values, None, value.into());
         self
     }
 
-    /// One histogram: `counts` are per bucket, not summed up, the last one of what is above all
-    /// `bounds` (seconds, ascending); `sum` is in seconds too.
+    /// Writes one histogram. `bounds` are ascending, and they and `sum` are in seconds. `counts`
+    /// are not cumulative, and the last one is for values above all bounds.
     pub fn histogram(
         &mut self,
         values: &[&str],
@@ -94,7 +95,7 @@ impl Samples<'_> {
             before = ',';
         }
         if let Some(bound) = le {
-            let _ = write!(page, "{before}le=\"{}\"", Number::Real(bound));
+            let _ = write!(page, "{before}le=\"{}\"", Number::Float(bound));
             before = ',';
         }
         if before == ',' {
@@ -104,7 +105,7 @@ impl Samples<'_> {
     }
 }
 
-/// What would end a line early, or a label's value, is written otherwise.
+/// Escapes the characters that would end a line or a label value.
 fn escaped(page: &mut String, text: &str, quoted: bool) {
     for c in text.chars() {
         match c {
@@ -118,24 +119,24 @@ fn escaped(page: &mut String, text: &str, quoted: bool) {
 
 impl From<u64> for Number {
     fn from(value: u64) -> Self {
-        Self::Whole(value)
+        Self::Integer(value)
     }
 }
 
 impl From<f64> for Number {
     fn from(value: f64) -> Self {
-        Self::Real(value)
+        Self::Float(value)
     }
 }
 
 impl fmt::Display for Number {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Whole(value) => value.fmt(f),
-            Self::Real(value) if *value == f64::INFINITY => f.write_str("+Inf"),
-            Self::Real(value) if *value == f64::NEG_INFINITY => f.write_str("-Inf"),
-            // NaN is spelt as the format wants it.
-            Self::Real(value) => value.fmt(f),
+            Self::Integer(value) => value.fmt(f),
+            Self::Float(value) if *value == f64::INFINITY => f.write_str("+Inf"),
+            Self::Float(value) if *value == f64::NEG_INFINITY => f.write_str("-Inf"),
+            // Rust spells NaN as the format requires.
+            Self::Float(value) => value.fmt(f),
         }
     }
 }
@@ -145,7 +146,7 @@ mod tests {
     use super::*;
     use crate::read;
 
-    const STRANGE: Family = Family {
+    const ESCAPED: Family = Family {
         name: "strange_total",
         kind: Kind::Counter,
         labels: &["app", "path"],
@@ -159,9 +160,9 @@ mod tests {
     };
 
     #[test]
-    fn what_is_written_has_the_form_of_the_specification() {
+    fn the_output_follows_the_specification() {
         let mut page = Page::new();
-        page.family(&STRANGE)
+        page.family(&ESCAPED)
             .add(&["a", "C:\\DIR\n\"x\""], 7)
             .add(&["", "ü"], f64::NAN);
         page.family(&TIME)
@@ -182,15 +183,15 @@ time_seconds_count{app="a"} 3
     }
 
     #[test]
-    fn what_is_written_is_read_back() {
-        let nasty = ["", "\\", "\\n", "a\"b", "}{,=\"", "two\nlines\\"];
+    fn escaped_text_round_trips() {
+        let special = ["", "\\", "\\n", "a\"b", "}{,=\"", "two\nlines\\"];
         let mut page = Page::new();
-        for text in nasty {
-            page.family(&STRANGE).add(&[text, "x"], 3);
+        for text in special {
+            page.family(&ESCAPED).add(&[text, "x"], 3);
             let read = read(&std::mem::take(&mut page).into_text()).unwrap();
             let series = &read["strange_total"];
             assert_eq!(series.samples[0].label("app"), Some(text));
-            assert_eq!(series.help, STRANGE.help);
+            assert_eq!(series.help, ESCAPED.help);
         }
     }
 }

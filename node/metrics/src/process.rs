@@ -1,4 +1,4 @@
-//! What the kernel says of this process, under the names that collectors know.
+//! The standard `process_*` metrics.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -8,35 +8,35 @@ use rustix::time::{ClockId, clock_gettime};
 use crate::{Family, Kind, Page};
 
 /// The families of [`Process::write`].
-pub const PROCESS: [Family; 5] = [CPU, RESIDENT, FDS, MOST_FDS, STARTED];
+pub const PROCESS: [Family; 5] = [CPU, RESIDENT, FDS, MAX_FDS, STARTED];
 
-const CPU: Family = gauge_or(
+const CPU: Family = unlabelled(
     Kind::Counter,
     "process_cpu_seconds_total",
-    "CPU time that this process has used, of user and system, in seconds",
+    "user and system CPU time of this process, in seconds",
 );
-const RESIDENT: Family = gauge_or(
+const RESIDENT: Family = unlabelled(
     Kind::Gauge,
     "process_resident_memory_bytes",
-    "memory of this process that is resident",
+    "resident memory of this process",
 );
-const FDS: Family = gauge_or(
+const FDS: Family = unlabelled(
     Kind::Gauge,
     "process_open_fds",
-    "file descriptors that this process has open",
+    "open file descriptors of this process",
 );
-const MOST_FDS: Family = gauge_or(
+const MAX_FDS: Family = unlabelled(
     Kind::Gauge,
     "process_max_fds",
-    "file descriptors that this process may have open",
+    "limit for the open file descriptors of this process",
 );
-const STARTED: Family = gauge_or(
+const STARTED: Family = unlabelled(
     Kind::Gauge,
     "process_start_time_seconds",
-    "when this process began to serve, in seconds since 1970",
+    "start time of this process, in seconds since 1970",
 );
 
-const fn gauge_or(kind: Kind, name: &'static str, help: &'static str) -> Family {
+const fn unlabelled(kind: Kind, name: &'static str, help: &'static str) -> Family {
     Family {
         name,
         kind,
@@ -45,21 +45,21 @@ const fn gauge_or(kind: Kind, name: &'static str, help: &'static str) -> Family 
     }
 }
 
-/// This process.
+/// Collects the metrics of this process.
 #[derive(Clone, Copy, Debug)]
 pub struct Process {
     started: SystemTime,
 }
 
 impl Process {
-    /// To be called once, when the process begins.
+    /// Call it once, at the start of the process.
     pub fn begins() -> Self {
         Self {
             started: SystemTime::now(),
         }
     }
 
-    /// Writes what is known now. What the kernel does not tell has no series.
+    /// Writes the current values. A value that cannot be read has no series.
     pub fn write(&self, page: &mut Page) {
         let cpu = clock_gettime(ClockId::ProcessCPUTime);
         let cpu = Duration::try_from(cpu).unwrap_or_default();
@@ -70,12 +70,12 @@ impl Process {
         }
         let mut family = page.family(&FDS);
         if let Ok(open) = std::fs::read_dir("/proc/self/fd") {
-            // One of them is that of the directory itself.
+            // One descriptor belongs to the directory listing itself.
             family.add(&[], (open.count() as u64).saturating_sub(1));
         }
-        let mut family = page.family(&MOST_FDS);
-        if let Some(most) = getrlimit(Resource::Nofile).current {
-            family.add(&[], most);
+        let mut family = page.family(&MAX_FDS);
+        if let Some(limit) = getrlimit(Resource::Nofile).current {
+            family.add(&[], limit);
         }
         let since = self.started.duration_since(UNIX_EPOCH).unwrap_or_default();
         page.one(&STARTED, since.as_secs_f64());
@@ -95,7 +95,7 @@ mod tests {
     use crate::read;
 
     #[test]
-    fn the_kernel_tells_of_this_process() {
+    fn all_process_metrics_have_values() {
         let process = Process::begins();
         let open = std::fs::File::open("/proc/self/status").unwrap();
         let mut page = Page::new();
@@ -105,7 +105,7 @@ mod tests {
         let value = |family: &Family| read[family.name].samples[0].value;
         assert!(value(&CPU) > 0.0);
         assert!(value(&RESIDENT) > 100_000.0, "{}", value(&RESIDENT));
-        assert!((4.0..=value(&MOST_FDS)).contains(&value(&FDS)));
+        assert!((4.0..=value(&MAX_FDS)).contains(&value(&FDS)));
         assert!(value(&STARTED) > 1.7e9);
         drop(open);
     }

@@ -1,8 +1,9 @@
-//! Reads a page, strictly: for tests, which must notice what a lenient collector would swallow.
+//! A strict parser of the text format, so that tests detect errors that a lenient collector would
+//! ignore.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A family as it was read.
+/// A parsed metric family.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Series {
     pub kind: String,
@@ -12,14 +13,14 @@ pub struct Series {
 
 #[derive(Clone, Debug, PartialEq)]
 pub struct Sample {
-    /// Of a histogram with `_bucket`, `_sum` or `_count`; else that of its family.
+    /// The family's name. For a histogram it ends in `_bucket`, `_sum` or `_count`.
     pub name: String,
     /// In the order of the page.
     pub labels: Vec<(String, String)>,
     pub value: f64,
 }
 
-/// Why a page is none.
+/// A page is invalid.
 #[derive(Debug, thiserror::Error)]
 #[error("line {line}: {what}")]
 pub struct ReadError {
@@ -27,11 +28,11 @@ pub struct ReadError {
     what: String,
 }
 
-/// The families of a page by their names.
+/// Parses a page into its families, by name.
 ///
 /// # Errors
-/// For whatever the format does not allow, and beyond it: a family that comes twice, a series of a
-/// family that was not announced, a series that comes twice, buckets that shrink.
+/// For invalid syntax, duplicate families or series, series without a header, and decreasing
+/// buckets.
 pub fn read(page: &str) -> Result<BTreeMap<String, Series>, ReadError> {
     let mut all: BTreeMap<String, Series> = BTreeMap::new();
     let mut current = String::new();
@@ -55,7 +56,7 @@ pub fn read(page: &str) -> Result<BTreeMap<String, Series>, ReadError> {
                 ..Series::default()
             };
             if all.insert(name.to_owned(), series).is_some() {
-                return Err(failed("a family comes twice"));
+                return Err(failed("a family is repeated"));
             }
             current = name.to_owned();
         } else if let Some(rest) = line.strip_prefix("# TYPE ") {
@@ -70,10 +71,12 @@ pub fn read(page: &str) -> Result<BTreeMap<String, Series>, ReadError> {
         } else {
             let sample = sample(line).ok_or_else(|| failed("not a sample"))?;
             if !seen.insert((sample.name.clone(), sample.labels.clone())) {
-                return Err(failed("a series comes twice"));
+                return Err(failed("a series is repeated"));
             }
-            let series = all.get_mut(&current).filter(|s| s.takes(&current, &sample));
-            let series = series.ok_or_else(|| failed("not of the family announced"))?;
+            let series = all
+                .get_mut(&current)
+                .filter(|s| s.accepts(&current, &sample));
+            let series = series.ok_or_else(|| failed("does not match the current family"))?;
             series.samples.push(sample);
         }
     }
@@ -83,18 +86,18 @@ pub fn read(page: &str) -> Result<BTreeMap<String, Series>, ReadError> {
 impl Series {
     /// The sum of all series with these labels.
     pub fn sum(&self, labels: &[(&str, &str)]) -> f64 {
-        let fits = |sample: &&Sample| {
+        let matches = |sample: &&Sample| {
             let mut labels = labels.iter();
             labels.all(|(name, value)| sample.label(name) == Some(value))
         };
-        self.samples.iter().filter(fits).map(|s| s.value).sum()
+        self.samples.iter().filter(matches).map(|s| s.value).sum()
     }
 
-    fn takes(&self, family: &str, sample: &Sample) -> bool {
+    fn accepts(&self, family: &str, sample: &Sample) -> bool {
         let suffix = sample.name.strip_prefix(family);
         match self.kind.as_str() {
             "histogram" => match suffix {
-                Some("_bucket") => sample.label("le").is_some() && self.grows(sample),
+                Some("_bucket") => sample.label("le").is_some() && self.is_cumulative(sample),
                 Some("_sum" | "_count") => true,
                 _ => false,
             },
@@ -103,8 +106,8 @@ impl Series {
         }
     }
 
-    /// Whether a bucket holds at least what the one before it does.
-    fn grows(&self, bucket: &Sample) -> bool {
+    /// Whether a bucket's count is at least that of the previous bucket.
+    fn is_cumulative(&self, bucket: &Sample) -> bool {
         let others = |sample: &Sample| {
             let labels = sample.labels.iter().filter(|(name, _)| name != "le");
             labels.cloned().collect::<Vec<_>>()
@@ -161,7 +164,7 @@ fn is_name(text: &str) -> bool {
     !text.is_empty() && text.chars().all(legal) && !text.starts_with(|c: char| c.is_ascii_digit())
 }
 
-/// Where the quote is that ends a value.
+/// Returns the position of the closing quote of a value.
 fn end_of_value(text: &str) -> Option<usize> {
     let mut escaped = false;
     text.char_indices()
@@ -194,14 +197,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_not_a_page_is_refused() {
+    fn invalid_pages_are_refused() {
         let head = "# HELP a_total what\n# TYPE a_total counter\n";
         let buckets = "# HELP h what\n# TYPE h histogram\nh_bucket{le=\"1\"} 2\n";
         let table = [
-            ("a_total 1\n".to_owned(), "family announced"),
-            (format!("{head}b_total 1\n"), "family announced"),
-            (format!("{head}a_total 1\na_total 1\n"), "comes twice"),
-            (format!("{head}{head}"), "comes twice"),
+            ("a_total 1\n".to_owned(), "current family"),
+            (format!("{head}b_total 1\n"), "current family"),
+            (format!("{head}a_total 1\na_total 1\n"), "is repeated"),
+            (format!("{head}{head}"), "is repeated"),
             (format!("{head}a_total{{x=1}} 1\n"), "not a sample"),
             (format!("{head}a_total{{x=\"1\"}}\n"), "not a sample"),
             (format!("{head}a_total one\n"), "not a sample"),
@@ -209,7 +212,7 @@ mod tests {
             ("# TYPE a_total counter\n".to_owned(), "without its help"),
             (
                 format!("{buckets}h_bucket{{le=\"2\"}} 1\n"),
-                "family announced",
+                "current family",
             ),
         ];
         for (page, expected) in table {

@@ -1,38 +1,17 @@
-//! Which kind of archive it is, told by its first bytes and never by a file name.
+//! Detects the compression of an archive from its first bytes, never from a file name.
 
-use std::{
-    fmt,
-    io::{self, BufReader, Read},
-};
+use std::io::{self, BufReader, Read};
 
 use super::{
-    Error, Limits, header,
+    Error, Format, Limits, header,
     meter::{Counter, Counting, Metered},
 };
 
-/// How the tar archive is packed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Format {
-    Tar,
-    Gzip,
-    Zstd,
-}
-
-impl fmt::Display for Format {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Tar => "tar",
-            Self::Gzip => "gzip",
-            Self::Zstd => "zstd",
-        })
-    }
-}
-
-/// The decoder keeps this much of what it unpacked, 2^25 = 32 MiB: enough for `zstd -19` and
-/// `--long=25`, and half of what one upload may add to a node's memory (reliability.md 5.3).
+/// Limits the decoder's window to 2^25 bytes (32 MiB). That is enough for `zstd -19` and
+/// `--long=25`, and half of the memory that one upload may use.
 const ZSTD_WINDOW_LOG: u32 = 25;
 
-/// The tar stream inside `reader`, metered.
+/// Returns the format and the decompressed tar stream, which enforces the limits.
 pub(super) fn open<'a>(
     mut reader: impl Read + 'a,
     limits: &Limits,
@@ -64,7 +43,7 @@ pub(super) fn open<'a>(
 }
 
 fn detect(head: &[u8]) -> Result<Format, Error> {
-    // RFC 1952 with deflate, the only method there is; RFC 8878.
+    // The magic numbers of RFC 1952 (with deflate, its only method) and RFC 8878.
     if head.starts_with(&[0x1f, 0x8b, 0x08]) {
         return Ok(Format::Gzip);
     }
@@ -72,7 +51,7 @@ fn detect(head: &[u8]) -> Result<Format, Error> {
     {
         return Ok(Format::Zstd);
     }
-    if header::looks_like_one(head) {
+    if header::looks_like_tar(head) {
         return Ok(Format::Tar);
     }
     let known: [(&[u8], &str); 5] = [

@@ -1,4 +1,4 @@
-//! Why an archive was not taken, naming the entry that is to blame.
+//! The reasons for refusing an archive.
 
 use std::{io, path::PathBuf};
 
@@ -6,28 +6,28 @@ use super::Format;
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    #[error("not a tar archive, nor one compressed with gzip or zstd{}", what(*looks_like))]
+    #[error("not a tar archive, nor one compressed with gzip or zstd{}", format_hint(*looks_like))]
     UnknownFormat { looks_like: Option<&'static str> },
     #[error("entry {entry:?} {refusal}")]
     Refused { entry: String, refusal: Refusal },
-    #[error("the archive is cut off{}", after(entry.as_deref()))]
+    #[error("the archive is truncated{}", at_entry(entry.as_deref()))]
     Truncated { entry: Option<String> },
-    #[error("the archive is damaged{}: {problem}", after(entry.as_deref()))]
+    #[error("the archive is damaged{}: {problem}", at_entry(entry.as_deref()))]
     Malformed {
         entry: Option<String>,
         problem: &'static str,
     },
-    #[error("the archive unpacks to more than {limit} bytes{}", at(entry.as_deref()))]
+    #[error("the archive unpacks to more than {limit} bytes{}", with_entry(entry.as_deref()))]
     TooLarge { entry: Option<String>, limit: u64 },
     #[error("the archive has more than {limit} entries")]
     TooManyEntries { limit: u64 },
     #[error("the names in the archive take more than {limit} bytes")]
     NamesTooLong { limit: u64 },
-    #[error("the archive unpacks to more than {limit} times its size{}", at(entry.as_deref()))]
+    #[error("the archive unpacks to more than {limit} times its size{}", with_entry(entry.as_deref()))]
     Bomb { entry: Option<String>, limit: u64 },
-    #[error("no fleet.yml or convox.yml at the root of the archive{}", advice(below.as_deref()))]
+    #[error("no fleet.yml or convox.yml at the root of the archive{}", manifest_hint(below.as_deref()))]
     NoManifest {
-        /// Where one lies instead, below a single top directory.
+        /// The path of a manifest that is inside a single top directory instead.
         below: Option<String>,
     },
     #[error("{name} is larger than {limit} bytes")]
@@ -36,15 +36,15 @@ pub enum Error {
     ManifestNotAFile { name: String },
     #[error("{name} is not UTF-8 text")]
     ManifestNotText { name: String },
-    #[error("failed to decompress {format}{}", after(entry.as_deref()))]
+    #[error("failed to decompress {format}{}", at_entry(entry.as_deref()))]
     Decompress {
         format: Format,
         entry: Option<String>,
         source: io::Error,
     },
-    #[error("failed reading the archive")]
+    #[error("cannot read the archive")]
     Read { source: io::Error },
-    #[error("{} exists already", path.display())]
+    #[error("{} already exists", path.display())]
     Exists { path: PathBuf },
     /// Unpacking would use the disk reserve.
     #[error(transparent)]
@@ -59,7 +59,7 @@ pub enum Error {
     },
 }
 
-/// What is wrong with one entry.
+/// The reason for refusing one entry.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
     #[error("has a name that begins with /")]
@@ -74,16 +74,16 @@ pub enum Refusal {
     LongComponent { limit: usize },
     #[error("has a name of more than {limit} bytes")]
     LongName { limit: usize },
-    #[error("lies more than {limit} directories deep")]
+    #[error("is more than {limit} directories deep")]
     Deep { limit: usize },
     #[error("is a link that leaves the archive, to {target:?}")]
     LinkLeaves { target: String },
-    #[error("is a link to {target:?}, with .. behind a name: where that leads depends on links")]
-    LinkWinds { target: String },
+    #[error("is a link to {target:?}, which has .. after a name and could leave the archive")]
+    LinkWithInnerParent { target: String },
     #[error("is a hard link to {target:?}, which is not an earlier regular file")]
-    LinkToNothing { target: String },
-    #[error("lies behind {ancestor:?}, which is not a directory")]
-    BehindNonDirectory { ancestor: String },
+    MissingLinkTarget { target: String },
+    #[error("is below {ancestor:?}, which is not a directory")]
+    BelowNonDirectory { ancestor: String },
     #[error("appears twice")]
     Duplicate,
     #[error("is a {kind}")]
@@ -96,7 +96,7 @@ pub enum Refusal {
     Sparse,
 }
 
-/// An entry's name for people: escaped where it is not printable, never lossy.
+/// Returns an entry's name for display. Unprintable bytes are escaped.
 pub(super) fn printable(name: &[u8]) -> String {
     match std::str::from_utf8(name) {
         Ok(text) if !text.chars().any(char::is_control) => text.to_owned(),
@@ -104,25 +104,25 @@ pub(super) fn printable(name: &[u8]) -> String {
     }
 }
 
-fn what(looks_like: Option<&str>) -> String {
+fn format_hint(looks_like: Option<&str>) -> String {
     looks_like
         .map(|kind| format!(" (it looks like {kind})"))
         .unwrap_or_default()
 }
 
-fn after(entry: Option<&str>) -> String {
+fn at_entry(entry: Option<&str>) -> String {
     entry
         .map(|entry| format!(" at entry {entry:?}"))
         .unwrap_or_default()
 }
 
-fn at(entry: Option<&str>) -> String {
+fn with_entry(entry: Option<&str>) -> String {
     entry
         .map(|entry| format!(" with entry {entry:?}"))
         .unwrap_or_default()
 }
 
-fn advice(below: Option<&str>) -> String {
+fn manifest_hint(below: Option<&str>) -> String {
     below
         .map(|below| {
             let top = below.split('/').next().unwrap_or(below);

@@ -1,9 +1,9 @@
-//! The 512 bytes before each entry (POSIX.1-2017 `pax`, ustar interchange format; GNU variants).
+//! Parses the 512-byte header of an entry (POSIX.1-2017 ustar, and GNU variants).
 //!
-//! Parsed here and not by the `tar` crate, because that one forgives where this must refuse: a
-//! number with something behind it, a name with bytes after its end.
+//! The `tar` crate is not used here, because it accepts input that must be refused: a number with
+//! trailing garbage, or a name with bytes after its terminator.
 
-/// Everything in a tar archive comes in blocks of this many bytes.
+/// The block size of a tar archive.
 pub(super) const BLOCK: usize = 512;
 
 pub(super) type Block = [u8; BLOCK];
@@ -11,12 +11,12 @@ pub(super) type Block = [u8; BLOCK];
 pub(super) struct Header {
     pub(super) kind: Kind,
     pub(super) name: Vec<u8>,
-    /// Where a link points.
+    /// The target of a link.
     pub(super) link: Vec<u8>,
     /// Bytes of the body.
     pub(super) size: u64,
     pub(super) executable: bool,
-    /// Seconds since 1970; 0 for a time before.
+    /// Seconds since 1970. An earlier time becomes 0.
     pub(super) modified: u64,
 }
 
@@ -29,21 +29,21 @@ pub(super) enum Kind {
     /// GNU: the body is the name, or the link's target, of the next entry.
     LongName,
     LongLink,
-    /// The body is records about the next entry, or all that follow.
+    /// The body has records for the next entry (`Pax`) or all following entries (`PaxGlobal`).
     Pax,
     PaxGlobal,
     Sparse,
-    /// What is refused, in words.
+    /// An unsupported type, with its name for the error.
     Other(&'static str),
 }
 
-/// The header in `block`, `None` for the block of zeros that ends an archive.
+/// Parses a header. Returns `None` for the zero block that ends an archive.
 pub(super) fn parse(block: &Block) -> Result<Option<Header>, &'static str> {
     if block.iter().all(|byte| *byte == 0) {
         return Ok(None);
     }
-    if !checksum_fits(block) {
-        return Err("a header's checksum does not fit");
+    if !checksum_matches(block) {
+        return Err("a header's checksum does not match");
     }
     let mut name = text(&block[..100])?;
     // GNU headers ("ustar  ") use these bytes for times.
@@ -64,9 +64,9 @@ pub(super) fn parse(block: &Block) -> Result<Option<Header>, &'static str> {
 }
 
 /// Whether a file that begins with `head` may be a tar archive.
-pub(super) fn looks_like_one(head: &[u8]) -> bool {
+pub(super) fn looks_like_tar(head: &[u8]) -> bool {
     head.try_into()
-        .is_ok_and(|block: &Block| block.iter().all(|byte| *byte == 0) || checksum_fits(block))
+        .is_ok_and(|block: &Block| block.iter().all(|byte| *byte == 0) || checksum_matches(block))
 }
 
 fn kind(flag: u8) -> Kind {
@@ -87,12 +87,12 @@ fn kind(flag: u8) -> Kind {
         b'D' => Kind::Other("directory of an incremental dump"),
         b'M' => Kind::Other("part of a file from another volume"),
         b'V' => Kind::Other("volume label"),
-        _ => Kind::Other("thing of unknown kind"),
+        _ => Kind::Other("file of unknown type"),
     }
 }
 
-/// The sum of all bytes, with those of the checksum itself as spaces.
-fn checksum_fits(block: &Block) -> bool {
+/// The checksum is the sum of all bytes, with the checksum field counted as spaces.
+fn checksum_matches(block: &Block) -> bool {
     let outside = block[..148].iter().chain(&block[156..]);
     let sum = outside.map(|byte| u64::from(*byte)).sum::<u64>() + 8 * u64::from(b' ');
     number(&block[148..156]) == Ok(Some(sum))
@@ -101,7 +101,7 @@ fn checksum_fits(block: &Block) -> bool {
 fn text(field: &[u8]) -> Result<Vec<u8>, &'static str> {
     let text = until_nul(field);
     if field[text.len()..].iter().any(|byte| *byte != 0) {
-        return Err("a name has bytes behind its end");
+        return Err("a name has bytes after its end");
     }
     Ok(text.to_vec())
 }
@@ -111,8 +111,8 @@ fn until_nul(field: &[u8]) -> &[u8] {
     &field[..end.unwrap_or(field.len())]
 }
 
-/// A number in octal digits, or as GNU writes large ones: a set high bit and big-endian bytes.
-/// `None` when negative.
+/// Parses an octal number, or a GNU base-256 number (high bit set, big-endian). Returns `None` if
+/// it is negative.
 fn number(field: &[u8]) -> Result<Option<u64>, &'static str> {
     match field[0] {
         0xff => Ok(None),

@@ -1,4 +1,4 @@
-//! Looks at an archive without unpacking it.
+//! Validates an archive and reads its manifest, without unpacking it.
 
 use std::{collections::BTreeMap, io::Read};
 
@@ -9,42 +9,42 @@ use super::{
     walk::{Mode, Sink, walk},
 };
 
-/// Names a manifest may have, the first one found in this order being the app's.
+/// The file names of a manifest, in order of precedence.
 pub const MANIFESTS: [&str; 2] = ["fleet.yml", "convox.yml"];
 
 /// Files at the root that define timers.
 const CRONTABS: [&str; 2] = [".crontab-admin", ".crontab-fe"];
 
-/// An archive that may be unpacked, and its manifest.
+/// A summary of a valid archive.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Inspection {
     pub totals: Totals,
     /// One of [`MANIFESTS`].
     pub manifest_name: String,
-    /// As written; [`fleet_manifest`] reads it.
+    /// The text of the manifest.
     pub manifest: String,
     /// Content by file name; `None` if it is not a regular file.
     pub crontabs: BTreeMap<&'static str, Option<Vec<u8>>>,
     pub listing: Listing,
 }
 
-/// Reads all of `reader` and refuses what [`super::unpack`] would refuse, and an archive without a
-/// manifest.
+/// Reads the whole archive. Refuses everything that [`super::unpack`] refuses, and also an archive
+/// without a manifest.
 pub fn inspect(reader: impl Read, limits: &Limits) -> Result<Inspection, Error> {
-    let mut look = Look {
+    let mut inspector = Inspector {
         limits: *limits,
         files: BTreeMap::new(),
-        top: Top::default(),
+        top: TopDirectory::default(),
         listing: Listing::default(),
     };
-    let totals = walk(reader, limits, &mut look)?;
+    let totals = walk(reader, limits, &mut inspector)?;
     let found = MANIFESTS
         .iter()
-        .find_map(|name| look.files.remove_entry(name));
-    look.files.retain(|name, _| CRONTABS.contains(name));
+        .find_map(|name| inspector.files.remove_entry(name));
+    inspector.files.retain(|name, _| CRONTABS.contains(name));
     let Some((name, Some(text))) = found else {
         return Err(Error::NoManifest {
-            below: look.top.manifest(),
+            below: inspector.top.manifest(),
         });
     };
     let name = name.to_owned();
@@ -53,32 +53,32 @@ pub fn inspect(reader: impl Read, limits: &Limits) -> Result<Inspection, Error> 
             totals,
             manifest_name: name,
             manifest,
-            crontabs: look.files,
-            listing: look.listing,
+            crontabs: inspector.files,
+            listing: inspector.listing,
         }),
         Err(_) => Err(Error::ManifestNotText { name }),
     }
 }
 
-struct Look {
+struct Inspector {
     limits: Limits,
     /// The manifests and crontabs at the root.
     files: BTreeMap<&'static str, Option<Vec<u8>>>,
-    top: Top,
+    top: TopDirectory,
     listing: Listing,
 }
 
-/// Which of [`MANIFESTS`] and [`CRONTABS`] `name` is.
+/// Returns the entry of [`MANIFESTS`] or [`CRONTABS`] that equals `name`.
 fn known(name: &[u8]) -> Option<&'static str> {
     let mut all = MANIFESTS.into_iter().chain(CRONTABS);
     all.find(|known| known.as_bytes() == name)
 }
 
-impl Look {
-    /// Anything but a regular file under a manifest's name is refused: it would be read now and
-    /// mean something else later.
-    fn not_a_manifest(&mut self, name: &Name) -> Result<(), Error> {
-        self.top.see(name);
+impl Inspector {
+    /// Handles an entry that is not a regular file. It must not have a manifest's name, because a
+    /// link could resolve to different content after unpacking.
+    fn non_regular_entry(&mut self, name: &Name) -> Result<(), Error> {
+        self.top.record(name);
         match known(name.bytes()) {
             Some(found) if CRONTABS.contains(&found) => {
                 self.files.insert(found, None);
@@ -92,14 +92,14 @@ impl Look {
     }
 }
 
-impl Sink for Look {
+impl Sink for Inspector {
     fn directory(&mut self, name: &Name) -> Result<(), Error> {
         self.listing.add_directory(name.bytes());
-        self.not_a_manifest(name)
+        self.non_regular_entry(name)
     }
 
     fn file(&mut self, name: &Name, _: Mode, body: &mut Body<'_, '_>) -> Result<(), Error> {
-        self.top.see(name);
+        self.top.record(name);
         self.listing.add_file(name.bytes());
         let Some(found) = known(name.bytes()) else {
             return Ok(());
@@ -125,25 +125,25 @@ impl Sink for Look {
 
     fn symlink(&mut self, name: &Name, target: &[u8]) -> Result<(), Error> {
         self.listing.add_link(name.bytes(), target);
-        self.not_a_manifest(name)
+        self.non_regular_entry(name)
     }
 
     fn hard_link(&mut self, name: &Name, _: &Name) -> Result<(), Error> {
         self.listing.add_file(name.bytes());
-        self.not_a_manifest(name)
+        self.non_regular_entry(name)
     }
 }
 
-/// Whether everything lies below one directory, for the advice when no manifest was found.
+/// Tracks whether all entries are in one top directory, for the hint when there is no manifest.
 #[derive(Default)]
-struct Top {
+struct TopDirectory {
     first: Option<Vec<u8>>,
     several: bool,
     manifest: Option<String>,
 }
 
-impl Top {
-    fn see(&mut self, name: &Name) {
+impl TopDirectory {
+    fn record(&mut self, name: &Name) {
         let bytes = name.bytes();
         let top = bytes.split(|byte| *byte == b'/').next().unwrap_or(bytes);
         self.several |= self.first.get_or_insert_with(|| top.to_vec()) != top;

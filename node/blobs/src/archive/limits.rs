@@ -1,25 +1,26 @@
-//! How much of an archive is too much.
+//! The resource limits for one archive.
 
-/// Bounds on what one archive may make a node read, write or remember.
+/// Limits on what one archive can make a node read, write or keep in memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
     /// Bytes of the tar stream after decompression, headers included.
     pub unpacked: u64,
     /// Entries, and directories that entries imply.
     pub entries: u64,
-    /// Bytes unpacked for one byte packed, once `ratio_floor` bytes came out.
+    /// The maximum compression ratio, which applies above `ratio_floor`.
     pub ratio: u64,
-    /// Up to here the ratio is not looked at: an honest small app may hold a file of blanks.
+    /// The unpacked size up to which the ratio is not checked. A small valid app may contain a
+    /// highly compressible file.
     pub ratio_floor: u64,
-    /// Bytes of all entry names together, which bounds the memory for telling duplicates.
+    /// Bytes of all entry names together. This bounds the memory for detecting duplicates.
     pub names: u64,
     /// Bytes of the manifest.
     pub manifest: u64,
 }
 
 impl Default for Limits {
-    /// reliability.md 5.3 rows 4 and 5; the floor is what a node may spend on one upload without
-    /// noticing, the bytes of names are 160 for each of 200,000 entries.
+    /// `ratio_floor` is an amount that a node handles easily. `names` allows about 160 bytes for
+    /// each of 200,000 entries.
     fn default() -> Self {
         Self {
             unpacked: 2 << 30,

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use fleet_model::image::{SourceTree, source_path};
 
 /// Symbolic links that are followed for one path, as in Linux.
-const MOST_LINKS: usize = 40;
+const MAX_LINKS: usize = 40;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Listing(BTreeMap<String, Entry>);
@@ -33,7 +33,7 @@ impl Listing {
     /// The same path without symbolic links.
     fn resolve(&self, path: &str) -> Option<String> {
         let mut path = path.to_owned();
-        for _ in 0..MOST_LINKS {
+        for _ in 0..MAX_LINKS {
             let mut ends = path
                 .match_indices('/')
                 .map(|(at, _)| at)

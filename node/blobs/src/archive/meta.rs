@@ -1,12 +1,12 @@
-//! What the records before an entry say about it: long names, and what `pax` headers extend.
+//! The records that extend the following entry: GNU long names and `pax` headers.
 
 use super::{
     Refusal,
     header::{Header, Kind},
 };
 
-/// Bytes of one record block: thousands of attributes, but nothing to fill memory with.
-pub(super) const LARGEST: u64 = 1 << 20;
+/// The maximum size of an extension. It allows thousands of attributes and still bounds memory.
+pub(super) const MAX_EXTENSION_BYTES: u64 = 1 << 20;
 
 /// Extensions waiting for the entry they belong to.
 #[derive(Default)]
@@ -20,7 +20,7 @@ pub(super) struct Meta {
 }
 
 impl Meta {
-    /// Takes the body of an entry of `kind` that only describes others.
+    /// Parses the body of an extension entry of type `kind`.
     pub(super) fn take(&mut self, kind: Kind, body: &[u8]) -> Result<(), &'static str> {
         match kind {
             Kind::LongName => set(&mut self.name, gnu_text(body)),
@@ -29,26 +29,29 @@ impl Meta {
                 set(&mut self.pax, ())?;
                 records(body, |key, value| self.record(key, value))
             }
-            // GNU tar extends the entry behind it, others forget what they were told.
+            // Parsers disagree here: GNU tar applies the pending extension to the next entry, and
+            // others discard it.
             Kind::PaxGlobal if !self.is_empty() => {
-                Err("a record for every entry parts one from what extends it")
+                Err("a global pax record separates an entry from its extension")
             }
-            // What holds for all entries can only be a remark, as git writes the commit there.
+            // A global record may only be a comment, such as the commit id that git writes.
             Kind::PaxGlobal => records(body, |key, _| match key {
-                b"path" | b"linkpath" | b"size" => Err("a record names or sizes every entry"),
-                _ if key.starts_with(b"GNU.sparse.") => Err("a record makes every entry sparse"),
+                b"path" | b"linkpath" | b"size" => Err("a global pax record sets a name or a size"),
+                _ if key.starts_with(b"GNU.sparse.") => {
+                    Err("a global pax record declares sparse files")
+                }
                 _ => Ok(()),
             }),
             _ => Ok(()),
         }
     }
 
-    /// Whether any record, even one that says nothing, waits for an entry.
+    /// Whether no extension is pending, not even an empty one.
     pub(super) fn is_empty(&self) -> bool {
         self.name.is_none() && self.link.is_none() && self.pax.is_none()
     }
 
-    /// Completes the header the extensions were written for.
+    /// Applies the extensions to their header.
     pub(super) fn complete(self, header: &mut Header) -> Result<(), Refusal> {
         if let Some(name) = self.name {
             header.name = name;
@@ -60,8 +63,8 @@ impl Meta {
             return Err(Refusal::Sparse);
         }
         match self.size {
-            // A body that needs the extension because it does not fit the header is far above any
-            // limit; a different size is there to make two readers see two archives.
+            // A size that does not fit in the header exceeds every limit. So a different size can
+            // only serve to make two parsers see different archives.
             Some(extended) if extended != header.size => Err(Refusal::TwoSizes {
                 header: header.size,
                 extended,
@@ -70,7 +73,7 @@ impl Meta {
         }
     }
 
-    /// Owners, times and extended attributes are left out on purpose.
+    /// Owners, times and extended attributes are ignored on purpose.
     fn record(&mut self, key: &[u8], value: &[u8]) -> Result<(), &'static str> {
         match key {
             b"path" => set(&mut self.name, value.to_vec()),
@@ -98,21 +101,28 @@ fn gnu_text(body: &[u8]) -> Vec<u8> {
     body.strip_suffix(b"\0").unwrap_or(body).to_vec()
 }
 
-/// Records of `length key=value\n`, the length counting itself.
+/// Parses records of the form `length key=value`, each ending with a newline. The length includes
+/// its own digits.
 fn records(
     mut body: &[u8],
     mut each: impl FnMut(&[u8], &[u8]) -> Result<(), &'static str>,
 ) -> Result<(), &'static str> {
-    const BROKEN: &str = "a pax record is broken";
+    const MALFORMED: &str = "a pax record is malformed";
     while !body.is_empty() {
-        let space = body.iter().position(|byte| *byte == b' ').ok_or(BROKEN)?;
+        let space = body
+            .iter()
+            .position(|byte| *byte == b' ')
+            .ok_or(MALFORMED)?;
         let length = decimal(&body[..space]).and_then(|length| usize::try_from(length).ok());
         let length = length
             .filter(|length| *length <= body.len())
-            .ok_or(BROKEN)?;
-        let record = body.get(space + 1..length).ok_or(BROKEN)?;
-        let record = record.strip_suffix(b"\n").ok_or(BROKEN)?;
-        let equals = record.iter().position(|byte| *byte == b'=').ok_or(BROKEN)?;
+            .ok_or(MALFORMED)?;
+        let record = body.get(space + 1..length).ok_or(MALFORMED)?;
+        let record = record.strip_suffix(b"\n").ok_or(MALFORMED)?;
+        let equals = record
+            .iter()
+            .position(|byte| *byte == b'=')
+            .ok_or(MALFORMED)?;
         each(&record[..equals], &record[equals + 1..])?;
         body = &body[length..];
     }

@@ -1,4 +1,4 @@
-//! Counts bytes on both sides of the decompressor and stops when too many come out.
+//! Counts the bytes before and after decompression, and enforces the size and ratio limits.
 
 use std::{
     cell::Cell,
@@ -8,30 +8,30 @@ use std::{
 
 use super::Limits;
 
-/// Bytes that passed, shared between a [`Counting`] and whoever compares.
+/// A byte count that a [`Counting`] shares with a [`Metered`].
 pub(super) type Counter = Rc<Cell<u64>>;
 
-/// Counts what is read through it.
+/// Counts the bytes that are read through it.
 pub(super) struct Counting<R> {
     inner: R,
-    passed: Counter,
+    count: Counter,
 }
 
 impl<R> Counting<R> {
-    pub(super) fn new(inner: R, passed: Counter) -> Self {
-        Self { inner, passed }
+    pub(super) fn new(inner: R, count: Counter) -> Self {
+        Self { inner, count }
     }
 }
 
 impl<R: Read> Read for Counting<R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let read = self.inner.read(buffer)?;
-        self.passed.set(self.passed.get() + read as u64);
+        self.count.set(self.count.get() + read as u64);
         Ok(read)
     }
 }
 
-/// The unpacked side. Reading beyond a limit fails with a [`Breach`] inside the error.
+/// The decompressed stream. Reading beyond a limit fails with an error that wraps a [`LimitExceeded`].
 pub(super) struct Metered<R> {
     inner: R,
     packed: Counter,
@@ -40,15 +40,15 @@ pub(super) struct Metered<R> {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub(super) enum Breach {
+pub(super) enum LimitExceeded {
     #[error("too many bytes unpacked")]
     Size,
-    #[error("too many bytes unpacked for those packed")]
+    #[error("the compression ratio is too high")]
     Ratio,
 }
 
-impl Breach {
-    /// The breach an error of a [`Metered`] stands for.
+impl LimitExceeded {
+    /// Extracts the exceeded limit from an error of a [`Metered`].
     pub(super) fn of(error: &io::Error) -> Option<Self> {
         error.get_ref()?.downcast_ref().copied()
     }
@@ -64,12 +64,12 @@ impl<R: Read> Metered<R> {
         }
     }
 
-    /// Bytes that came out so far.
+    /// Returns the number of decompressed bytes so far.
     pub(super) fn unpacked(&self) -> u64 {
         self.unpacked
     }
 
-    fn check(&self) -> Result<(), Breach> {
+    fn check(&self) -> Result<(), LimitExceeded> {
         let Limits {
             unpacked,
             ratio,
@@ -77,11 +77,11 @@ impl<R: Read> Metered<R> {
             ..
         } = self.limits;
         if self.unpacked > unpacked {
-            return Err(Breach::Size);
+            return Err(LimitExceeded::Size);
         }
         let allowed = self.packed.get().saturating_mul(ratio).max(ratio_floor);
         if self.unpacked > allowed {
-            Err(Breach::Ratio)
+            Err(LimitExceeded::Ratio)
         } else {
             Ok(())
         }

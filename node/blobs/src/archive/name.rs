@@ -1,12 +1,12 @@
-//! Names of entries and where links may point.
+//! Validates entry names and link targets.
 
 use super::{Refusal, error::printable};
 
-/// What Linux allows for one part of a path and for a whole one (NAME_MAX, PATH_MAX less its NUL).
-const LONGEST_COMPONENT: usize = 255;
-const LONGEST_NAME: usize = 4095;
-/// Directories in one another. Unpacking keeps one descriptor for each.
-const DEEPEST: usize = 64;
+/// The Linux limits NAME_MAX and PATH_MAX (without its NUL).
+const MAX_COMPONENT_BYTES: usize = 255;
+const MAX_NAME_BYTES: usize = 4095;
+/// The maximum nesting of directories. Unpacking keeps one descriptor open for each level.
+const MAX_DEPTH: usize = 64;
 
 /// A checked name: relative, parts separated by single slashes, no `.` and no `..`. Empty for the
 /// root itself. Bytes that are not UTF-8 are kept as they are.
@@ -24,9 +24,9 @@ impl Name {
         if raw.starts_with(b"/") {
             return Err(Refusal::Absolute);
         }
-        if raw.len() > LONGEST_NAME {
+        if raw.len() > MAX_NAME_BYTES {
             return Err(Refusal::LongName {
-                limit: LONGEST_NAME,
+                limit: MAX_NAME_BYTES,
             });
         }
         let mut parts = Vec::new();
@@ -34,16 +34,16 @@ impl Name {
             match part {
                 b"" | b"." => {}
                 b".." => return Err(Refusal::Parent),
-                _ if part.len() > LONGEST_COMPONENT => {
+                _ if part.len() > MAX_COMPONENT_BYTES => {
                     return Err(Refusal::LongComponent {
-                        limit: LONGEST_COMPONENT,
+                        limit: MAX_COMPONENT_BYTES,
                     });
                 }
                 _ => parts.push(part),
             }
         }
-        if parts.len() > DEEPEST {
-            return Err(Refusal::Deep { limit: DEEPEST });
+        if parts.len() > MAX_DEPTH {
+            return Err(Refusal::Deep { limit: MAX_DEPTH });
         }
         Ok(Self(parts.join(&b'/').into()))
     }
@@ -60,7 +60,7 @@ impl Name {
         printable(&self.0)
     }
 
-    /// The directory it lies in and its own last part.
+    /// Returns the parent directory and the last component.
     pub(super) fn split(&self) -> (&[u8], &[u8]) {
         match self.0.iter().rposition(|byte| *byte == b'/') {
             Some(slash) => (&self.0[..slash], &self.0[slash + 1..]),
@@ -74,16 +74,16 @@ impl Name {
         slashes.map(|(position, _)| &self.0[..position])
     }
 
-    /// How many directories lie between it and the root.
+    /// Returns the number of directories between the root and this entry.
     fn depth(&self) -> usize {
         self.0.iter().filter(|byte| **byte == b'/').count()
     }
 }
 
-/// Refuses a symbolic link called `name` unless its target stays below the root.
+/// Refuses a symbolic link unless its target stays below the root.
 ///
-/// `..` is allowed at the front only. There it climbs real directories, because an entry behind a
-/// link is refused; after a name it would climb from wherever that name, perhaps a link, leads.
+/// `..` is allowed only at the start. There it climbs real directories, because entries below a
+/// link are refused. After a name it could climb from the target of another link.
 pub(super) fn check_target(name: &Name, target: &[u8]) -> Result<(), Refusal> {
     let shown = || printable(target);
     if target.is_empty() || target.starts_with(b"/") {
@@ -92,16 +92,16 @@ pub(super) fn check_target(name: &Name, target: &[u8]) -> Result<(), Refusal> {
     if target.contains(&0) {
         return Err(Refusal::Nul);
     }
-    if target.len() > LONGEST_NAME {
+    if target.len() > MAX_NAME_BYTES {
         return Err(Refusal::LongName {
-            limit: LONGEST_NAME,
+            limit: MAX_NAME_BYTES,
         });
     }
     let (mut climbed, mut went_down) = (0, false);
     for part in target.split(|byte| *byte == b'/') {
         match part {
             b"" | b"." => {}
-            b".." if went_down => return Err(Refusal::LinkWinds { target: shown() }),
+            b".." if went_down => return Err(Refusal::LinkWithInnerParent { target: shown() }),
             b".." => climbed += 1,
             _ => went_down = true,
         }

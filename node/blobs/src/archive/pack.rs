@@ -1,8 +1,8 @@
-//! Makes an archive of a tree.
+//! Packs a directory tree into an archive.
 //!
-//! The same tree gives the same bytes wherever and whenever it is packed: entries are sorted, they
-//! have no owner, and all have one date. What the walker would refuse is not all refused here: who
-//! packs a tree that others have written looks at the archive afterwards.
+//! The output is reproducible: entries are sorted, have no owner, and share one date. This does not
+//! apply all checks of the walker, so the archive of an untrusted tree must be inspected
+//! afterwards.
 
 use std::{
     fs::{self, File, Metadata},
@@ -18,22 +18,22 @@ use tar::{Builder, EntryType, Header};
 #[derive(Debug, thiserror::Error)]
 #[error("{}: {source}", path.display())]
 pub struct PackError {
-    /// Inside the tree.
+    /// The path relative to the root of the tree.
     pub path: PathBuf,
     pub source: io::Error,
 }
 
-/// Writes the tree below `root` as a tar archive; every entry is dated `modified`, in seconds since
-/// 1970. Nobody may change the tree meanwhile.
+/// Writes the tree below `root` as a tar archive. Every entry gets the date `modified`, in seconds
+/// since 1970. The tree must not change meanwhile.
 ///
 /// # Errors
-/// When `out` takes no more, an entry cannot be read, or it is neither file, directory nor link.
+/// If writing fails, or an entry is unreadable or not a file, directory or link.
 pub fn pack(root: &Path, modified: u64, out: impl Write) -> Result<(), PackError> {
     let mut tar = Builder::new(out);
     let mut found = Vec::new();
     list(root, Path::new(""), &mut found)?;
-    for (path, about) in found {
-        let packed = append(&mut tar, root, &path, &about, modified);
+    for (path, metadata) in found {
+        let packed = append(&mut tar, root, &path, &metadata, modified);
         packed.map_err(|source| PackError { path, source })?;
     }
     let whole = |source| PackError {
@@ -45,7 +45,7 @@ pub fn pack(root: &Path, modified: u64, out: impl Write) -> Result<(), PackError
         .map_err(whole)
 }
 
-/// Everything below `path`, which lies in `root`; directories before what is in them.
+/// Lists everything below `path` in `root`, with each directory before its contents.
 fn list(root: &Path, path: &Path, found: &mut Vec<(PathBuf, Metadata)>) -> Result<(), PackError> {
     let failed = |source| PackError {
         path: path.to_owned(),
@@ -55,10 +55,10 @@ fn list(root: &Path, path: &Path, found: &mut Vec<(PathBuf, Metadata)>) -> Resul
     let mut entries = entries.map_err(failed)?;
     entries.sort_by_key(fs::DirEntry::file_name);
     for entry in entries {
-        let about = entry.metadata().map_err(failed)?;
+        let metadata = entry.metadata().map_err(failed)?;
         let path = path.join(entry.file_name());
-        let inside = about.is_dir().then(|| path.clone());
-        found.push((path, about));
+        let inside = metadata.is_dir().then(|| path.clone());
+        found.push((path, metadata));
         if let Some(inside) = inside {
             list(root, &inside, found)?;
         }
@@ -70,7 +70,7 @@ fn append(
     tar: &mut Builder<impl Write>,
     root: &Path,
     path: &Path,
-    about: &Metadata,
+    metadata: &Metadata,
     modified: u64,
 ) -> io::Result<()> {
     let mut header = Header::new_gnu();
@@ -79,31 +79,31 @@ fn append(
     header.set_mtime(modified);
     header.set_size(0);
     let from = root.join(path);
-    if about.is_dir() {
+    if metadata.is_dir() {
         header.set_entry_type(EntryType::Directory);
         header.set_mode(0o755);
         tar.append_data(&mut header, path, io::empty())
-    } else if about.is_symlink() {
+    } else if metadata.is_symlink() {
         header.set_entry_type(EntryType::Symlink);
         header.set_mode(0o777);
         tar.append_link(&mut header, path, fs::read_link(&from)?)
-    } else if about.is_file() {
-        let executable = about.permissions().mode() & 0o111 != 0;
+    } else if metadata.is_file() {
+        let executable = metadata.permissions().mode() & 0o111 != 0;
         header.set_entry_type(EntryType::Regular);
         header.set_mode(if executable { 0o755 } else { 0o644 });
-        header.set_size(about.len());
-        let mut content = open(&from)?.take(about.len());
+        header.set_size(metadata.len());
+        let mut content = open(&from)?.take(metadata.len());
         tar.append_data(&mut header, path, &mut content)?;
         match content.limit() {
             0 => Ok(()),
             _ => Err(io::Error::other("became shorter while it was read")),
         }
     } else {
-        Err(io::Error::other("is neither file, directory nor link"))
+        Err(io::Error::other("is not a file, directory or link"))
     }
 }
 
-/// Never through a link, whatever has become of the file.
+/// Opens a file without following links, even if it was replaced since it was listed.
 fn open(path: &Path) -> io::Result<File> {
     let flags = OFlags::NOFOLLOW | OFlags::NONBLOCK;
     File::options()
@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn equal_trees_give_equal_bytes_which_unpack_to_the_same() {
+    fn packing_is_reproducible_and_round_trips() {
         let (first, second) = (tree(), tree());
         let bytes = packed(first.path());
         assert_eq!(bytes, packed(second.path()));
@@ -159,11 +159,11 @@ mod tests {
         let dir = tree();
         let _socket = UnixListener::bind(dir.path().join("agent.sock")).unwrap();
         let refusal = pack(dir.path(), 1, io::sink()).unwrap_err().to_string();
-        assert_eq!(refusal, "agent.sock: is neither file, directory nor link");
+        assert_eq!(refusal, "agent.sock: is not a file, directory or link");
     }
 
     #[test]
-    fn links_that_leave_are_seen_by_who_looks_afterwards() {
+    fn inspection_refuses_a_packed_link_that_leaves_the_tree() {
         let dir = tree();
         symlink("/etc/passwd", dir.path().join("away")).unwrap();
         let bytes = packed(dir.path());

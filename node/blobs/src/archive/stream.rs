@@ -3,22 +3,22 @@
 use std::io::{self, Read};
 
 use super::{
-    Error, Format, Limits, format,
+    Error, Format, Limits, decompress,
     header::{BLOCK, Block},
-    meter::{Breach, Metered},
+    meter::{LimitExceeded, Metered},
 };
 
 pub(super) struct Stream<'a> {
     inner: Metered<Box<dyn Read + 'a>>,
     format: Format,
     limits: Limits,
-    /// The entry that errors are blamed on, ready to print.
+    /// The printable name of the current entry, for errors.
     entry: Option<String>,
 }
 
 impl<'a> Stream<'a> {
     pub(super) fn open(reader: impl Read + 'a, limits: &Limits) -> Result<Self, Error> {
-        let (format, inner) = format::open(reader, limits)?;
+        let (format, inner) = decompress::open(reader, limits)?;
         Ok(Self {
             inner,
             format,
@@ -27,12 +27,12 @@ impl<'a> Stream<'a> {
         })
     }
 
-    /// From here on errors are about `entry`.
+    /// Sets the entry that later errors name.
     pub(super) fn enter(&mut self, entry: String) {
         self.entry = Some(entry);
     }
 
-    /// Bytes that came out so far.
+    /// Returns the number of decompressed bytes so far.
     pub(super) fn unpacked(&self) -> u64 {
         self.inner.unpacked()
     }
@@ -47,7 +47,7 @@ impl<'a> Stream<'a> {
         }
     }
 
-    /// A whole body of `size` bytes with its padding, for bodies that are small by other rules.
+    /// Reads a whole body and its padding. The caller must have limited `size`.
     pub(super) fn small_body(&mut self, size: usize) -> Result<Vec<u8>, Error> {
         let mut body = vec![0; size.next_multiple_of(BLOCK)];
         if self.fill(&mut body)? < body.len() {
@@ -58,14 +58,14 @@ impl<'a> Stream<'a> {
     }
 
     /// Refuses a body that cannot fit the limit before any of it is read.
-    pub(super) fn announce(&self, size: u64) -> Result<(), Error> {
+    pub(super) fn check_size(&self, size: u64) -> Result<(), Error> {
         match self.unpacked().checked_add(size) {
             Some(end) if end <= self.limits.unpacked => Ok(()),
-            _ => Err(self.breach(Breach::Size)),
+            _ => Err(self.limit_error(LimitExceeded::Size)),
         }
     }
 
-    /// Reads until `buffer` is full or the stream ends; says how much it was.
+    /// Reads until `buffer` is full or the stream ends. Returns the number of bytes.
     pub(super) fn fill(&mut self, buffer: &mut [u8]) -> Result<usize, Error> {
         let mut filled = 0;
         while filled < buffer.len() {
@@ -93,8 +93,8 @@ impl<'a> Stream<'a> {
     }
 
     fn failed(&self, source: io::Error) -> Error {
-        if let Some(breach) = Breach::of(&source) {
-            return self.breach(breach);
+        if let Some(limit_error) = LimitExceeded::of(&source) {
+            return self.limit_error(limit_error);
         }
         match (source.kind(), self.format) {
             (io::ErrorKind::UnexpectedEof, _) => self.truncated(),
@@ -107,14 +107,14 @@ impl<'a> Stream<'a> {
         }
     }
 
-    fn breach(&self, breach: Breach) -> Error {
+    fn limit_error(&self, limit_error: LimitExceeded) -> Error {
         let entry = self.entry.clone();
-        match breach {
-            Breach::Size => Error::TooLarge {
+        match limit_error {
+            LimitExceeded::Size => Error::TooLarge {
                 entry,
                 limit: self.limits.unpacked,
             },
-            Breach::Ratio => Error::Bomb {
+            LimitExceeded::Ratio => Error::Bomb {
                 entry,
                 limit: self.limits.ratio,
             },
@@ -133,7 +133,7 @@ impl<'s, 'a> Body<'s, 'a> {
         Self { stream, left: size }
     }
 
-    /// The next bytes, as many as `buffer` takes; 0 after the last.
+    /// Reads the next bytes of the file. Returns 0 at its end.
     pub(super) fn read(&mut self, buffer: &mut [u8]) -> Result<usize, Error> {
         let wanted = usize::try_from(self.left).map_or(buffer.len(), |left| left.min(buffer.len()));
         if self.stream.fill(&mut buffer[..wanted])? < wanted {
@@ -143,7 +143,7 @@ impl<'s, 'a> Body<'s, 'a> {
         Ok(wanted)
     }
 
-    /// Reads past what is left.
+    /// Skips the rest of the file.
     pub(super) fn skip(&mut self) -> Result<(), Error> {
         let mut buffer = [0; 16 * BLOCK];
         while self.read(&mut buffer)? > 0 {}

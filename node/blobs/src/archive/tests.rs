@@ -13,15 +13,15 @@ use std::{
 
 use super::*;
 
-/// A directory to unpack into, with a file beside it that must stay as it is.
-struct Place {
+/// A directory to unpack into, next to a canary file that must not change.
+struct Sandbox {
     dir: tempfile::TempDir,
 }
 
-impl Place {
+impl Sandbox {
     fn new() -> Self {
         let dir = tempfile::tempdir().unwrap();
-        fs::write(dir.path().join("canary"), "sings").unwrap();
+        fs::write(dir.path().join("canary"), "intact").unwrap();
         fs::create_dir(dir.path().join("trees")).unwrap();
         Self { dir }
     }
@@ -41,7 +41,7 @@ impl Place {
 
     fn assert_untouched_outside(&self) {
         assert_eq!(names_in(self.dir.path()), ["canary", "trees"]);
-        assert_eq!(fs::read(self.dir.path().join("canary")).unwrap(), b"sings");
+        assert_eq!(fs::read(self.dir.path().join("canary")).unwrap(), b"intact");
     }
 }
 
@@ -54,18 +54,18 @@ fn names_in(dir: &Path) -> Vec<String> {
     names
 }
 
-/// What both sinks say of an archive; they must agree.
-fn verdict(archive: &[u8], limits: &Limits) -> Result<Totals, String> {
-    let looked = inspect(archive, limits)
+/// Inspects and unpacks an archive, and asserts that both give the same result.
+fn validate(archive: &[u8], limits: &Limits) -> Result<Totals, String> {
+    let inspected = inspect(archive, limits)
         .map(|found| found.totals)
-        .map_err(said);
-    let unpacked = Place::new().unpack(archive, limits).map_err(said);
-    assert_eq!(looked, unpacked, "looking and unpacking disagree");
-    looked
+        .map_err(message);
+    let unpacked = Sandbox::new().unpack(archive, limits).map_err(message);
+    assert_eq!(inspected, unpacked, "inspecting and unpacking disagree");
+    inspected
 }
 
-/// An error with its causes, as it is shown to people.
-fn said(error: Error) -> String {
+/// Formats an error with its causes.
+fn message(error: Error) -> String {
     let mut text = error.to_string();
     let mut cause = std::error::Error::source(&error);
     while let Some(error) = cause {

@@ -1,4 +1,5 @@
-//! What the archive has put where so far, so that no entry hides or passes through another.
+//! Tracks the entries seen so far, so that no entry replaces another or is placed below a
+//! non-directory.
 
 use std::collections::HashMap;
 
@@ -27,7 +28,7 @@ impl Tree {
         }
     }
 
-    /// Takes an entry in, with the directories it implies.
+    /// Adds an entry and its parent directories.
     pub(super) fn add(&mut self, name: &Name, node: Node) -> Result<(), Error> {
         let refuse = |refusal| Error::Refused {
             entry: name.printable(),
@@ -40,7 +41,7 @@ impl Tree {
                     Some(Node::Directory) => {}
                     Some(_) => {
                         let ancestor = printable(ancestor);
-                        return Err(refuse(Refusal::BehindNonDirectory { ancestor }));
+                        return Err(refuse(Refusal::BelowNonDirectory { ancestor }));
                     }
                     None => self.insert(ancestor, Node::Directory)?,
                 }
@@ -48,7 +49,7 @@ impl Tree {
         }
         match self.nodes.get(name.bytes()) {
             None => self.insert(name.bytes(), node),
-            // Archives name a directory more than once, and before or after what is in it.
+            // An archive may list a directory several times, before or after its contents.
             Some(Node::Directory) if node == Node::Directory => Ok(()),
             Some(_) => Err(refuse(Refusal::Duplicate)),
         }

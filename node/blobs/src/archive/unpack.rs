@@ -1,9 +1,8 @@
-//! Writes an archive's entries into a new directory, and nowhere else.
+//! Unpacks an archive into a new directory, and never writes outside it.
 //!
-//! The kernel is never given a path: every directory is opened from the one above it by a single
-//! name, refusing links (`O_NOFOLLOW`), so that even a mistake in the checks could not lead
-//! outside. The tree is built beside its place under a hidden name and renamed when it is complete
-//! and on disk: whoever finds the directory finds all of it.
+//! Each directory is opened relative to its parent, by a single name and with `O_NOFOLLOW`. So even
+//! a bug in the checks cannot lead outside. The tree is built under a hidden name and renamed when
+//! it is complete and durable, so the final directory is never partial.
 
 use std::{
     ffi::OsStr,
@@ -26,13 +25,13 @@ use super::{
     walk::{Mode, Sink, walk},
 };
 
-/// What unfinished trees are called, before a number that is free.
+/// The prefix of the name of an unfinished tree. A number follows.
 const UNFINISHED: &str = ".unpacking-";
 
-/// Unpacks `reader` as the directory `dir`, which must not exist while its parent must.
+/// Unpacks `reader` into the new directory `dir`. Its parent must exist.
 ///
-/// All files belong to the caller and are readable by everyone (0644, or 0755 when executable),
-/// directories are 0755. On any error nothing stays.
+/// All files belong to the caller. Files have mode 0644, and executables and directories 0755.
+/// After an error, nothing is left behind.
 pub fn unpack(reader: impl Read, dir: &Path, limits: &Limits) -> Result<Totals, Error> {
     if fs::symlink_metadata(dir).is_ok() {
         return Err(Error::Exists {
@@ -43,23 +42,23 @@ pub fn unpack(reader: impl Read, dir: &Path, limits: &Limits) -> Result<Totals, 
     let unfinished = Unfinished::create(dir).map_err(failed("create"))?;
     let mut writer = Writer::new(&unfinished.path).map_err(failed("open"))?;
     let totals = walk(reader, limits, &mut writer)?;
-    writer.seal().map_err(failed("sync"))?;
+    writer.sync().map_err(failed("sync"))?;
     match fs::rename(&unfinished.path, dir) {
         Ok(()) => {}
         Err(error) if fs::symlink_metadata(dir).is_ok() => {
-            tracing::debug!(%error, "unpacked by another at the same time");
+            tracing::debug!(%error, "another process unpacked the same archive");
             return Err(Error::Exists {
                 path: dir.to_owned(),
             });
         }
-        Err(error) => return Err(failed("name")(error)),
+        Err(error) => return Err(failed("rename")(error)),
     }
     unfinished.finished();
     sync_parent(dir).map_err(failed("sync"))?;
     Ok(totals)
 }
 
-/// Removes from `parent` what unpackings left there that were killed. Only while none is under way.
+/// Removes the unfinished trees of killed processes from `parent`. No unpack may be running.
 pub fn remove_leftovers(parent: &Path) -> io::Result<()> {
     for entry in fs::read_dir(parent)? {
         let entry = entry?;
@@ -74,7 +73,7 @@ pub fn remove_leftovers(parent: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// A tree that goes again unless it is [`Unfinished::finished`].
+/// A temporary tree that is removed on drop, unless [`Unfinished::finished`] was called.
 struct Unfinished {
     path: PathBuf,
     keep: bool,
@@ -85,7 +84,7 @@ impl Unfinished {
         let parent = parent(dir);
         for number in 0_u32.. {
             let path = parent.join(format!("{UNFINISHED}{number}"));
-            // Nobody else may look inside before it is complete.
+            // Other users must not access the tree before it is complete.
             match rustix::fs::mkdir(&path, Permissions::RWXU) {
                 Ok(()) => return Ok(Self { path, keep: false }),
                 Err(rustix::io::Errno::EXIST) => {}
@@ -107,7 +106,7 @@ impl Drop for Unfinished {
         }
         // `remove_dir_all` does not follow links.
         if let Err(error) = fs::remove_dir_all(&self.path) {
-            tracing::warn!(path = %self.path.display(), %error, "failed removing an unpacking");
+            tracing::warn!(path = %self.path.display(), %error, "cannot remove an unfinished tree");
         }
     }
 }
@@ -125,14 +124,14 @@ fn sync_parent(dir: &Path) -> io::Result<()> {
 
 const DIRECTORY: Permissions = Permissions::from_raw_mode(0o755);
 const FILE: Permissions = Permissions::from_raw_mode(0o644);
-const PROGRAM: Permissions = Permissions::from_raw_mode(0o755);
+const EXECUTABLE: Permissions = Permissions::from_raw_mode(0o755);
 
-/// The sink that writes.
+/// The sink that writes the entries to disk.
 struct Writer {
     root: OwnedFd,
     /// Where free space is measured.
     parent: PathBuf,
-    /// The directories open now, each inside the one before: where the last entry went.
+    /// The open directories on the path to the last entry, from the outermost to the innermost.
     open: Vec<(Vec<u8>, OwnedFd)>,
     buffer: Vec<u8>,
 }
@@ -153,7 +152,7 @@ impl Writer {
         space::ensure(&self.parent, bytes as u64).map_err(Error::Reserve)
     }
 
-    /// Opens the directory `path`, creating what is missing of it.
+    /// Opens the directory `path`, and creates its missing components.
     fn enter(&mut self, path: &[u8]) -> io::Result<BorrowedFd<'_>> {
         let parts = || {
             path.split(|byte| *byte == b'/')
@@ -179,20 +178,25 @@ impl Writer {
             .map_or(self.root.as_fd(), |(_, fd)| fd.as_fd())
     }
 
-    /// Makes all of it durable. One call for the whole file system instead of one for each of many
-    /// files; a rename that survives a power cut without the content would pass for complete.
-    fn seal(self) -> io::Result<()> {
+    /// Makes the tree durable, with one `syncfs` instead of one `fsync` per file. Otherwise the
+    /// rename could survive a power failure without the content.
+    fn sync(self) -> io::Result<()> {
         rustix::fs::fchmod(&self.root, DIRECTORY)?;
         Ok(rustix::fs::syncfs(&self.root)?)
     }
 
     fn create(&mut self, name: &Name, mode: Mode) -> io::Result<OwnedFd> {
-        let (parent, own) = name.split();
+        let (parent, file_name) = name.split();
         let flags =
             OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::NOFOLLOW | OFlags::CLOEXEC;
         let parent = self.enter(parent)?;
-        let file = rustix::fs::openat(parent, OsStr::from_bytes(own), flags, Permissions::RUSR)?;
-        rustix::fs::fchmod(&file, if mode.executable { PROGRAM } else { FILE })?;
+        let file = rustix::fs::openat(
+            parent,
+            OsStr::from_bytes(file_name),
+            flags,
+            Permissions::RUSR,
+        )?;
+        rustix::fs::fchmod(&file, if mode.executable { EXECUTABLE } else { FILE })?;
         Ok(file)
     }
 }
@@ -210,7 +214,7 @@ fn open_or_create(parent: BorrowedFd<'_>, name: &OsStr) -> io::Result<OwnedFd> {
     };
     let dir = rustix::fs::openat(parent, name, OPEN_DIRECTORY, Permissions::empty())?;
     if made {
-        // Set here, since the umask cuts what `mkdir` is given.
+        // Set the mode explicitly, because the umask applies to `mkdir`.
         rustix::fs::fchmod(&dir, DIRECTORY)?;
     }
     Ok(dir)
@@ -237,16 +241,16 @@ impl Sink for Writer {
             }
             io::Write::write_all(&mut file, &self.buffer[..read]).map_err(failed("write"))?;
         }
-        set_modified(&file, mode.modified).map_err(failed("date"))
+        set_modified(&file, mode.modified).map_err(failed("set the time of"))
     }
 
     fn symlink(&mut self, name: &Name, target: &[u8]) -> Result<(), Error> {
         self.ensure_space(target.len())?;
-        let (parent, own) = name.split();
+        let (parent, file_name) = name.split();
         self.enter(parent)
             .and_then(|parent| {
-                let (target, own) = (OsStr::from_bytes(target), OsStr::from_bytes(own));
-                Ok(rustix::fs::symlinkat(target, parent, own)?)
+                let (target, file_name) = (OsStr::from_bytes(target), OsStr::from_bytes(file_name));
+                Ok(rustix::fs::symlinkat(target, parent, file_name)?)
             })
             .map_err(|error| write_error("link", &name.printable(), error))
     }
@@ -259,23 +263,24 @@ impl Sink for Writer {
 
 impl Writer {
     fn link(&mut self, name: &Name, target: &Name) -> io::Result<()> {
-        let (target_parent, target_own) = target.split();
+        let (target_parent, target_name) = target.split();
         let from = self.enter(target_parent)?.try_clone_to_owned()?;
-        let (parent, own) = name.split();
+        let (parent, file_name) = name.split();
         let to = self.enter(parent)?;
-        let (target_own, own) = (OsStr::from_bytes(target_own), OsStr::from_bytes(own));
+        let (target_name, file_name) =
+            (OsStr::from_bytes(target_name), OsStr::from_bytes(file_name));
         Ok(rustix::fs::linkat(
             &from,
-            target_own,
+            target_name,
             to,
-            own,
+            file_name,
             AtFlags::empty(),
         )?)
     }
 }
 
-/// Dates survive, because web servers and interpreters compare them; an odd one is no reason to
-/// refuse a file, so it is bent to what every file system stores (until 2106).
+/// Sets the modification time, which web servers and interpreters compare. An extreme value is
+/// clamped to the range that all file systems support (until 2106).
 fn set_modified(file: &fs::File, seconds: u64) -> io::Result<()> {
     let tv_sec = i64::from(u32::try_from(seconds).unwrap_or(u32::MAX));
     let stamp = Timespec { tv_sec, tv_nsec: 0 };

@@ -1,4 +1,4 @@
-//! The one reader of archives: checks every entry, then hands it to a sink.
+//! Reads an archive, validates every entry and passes it to a sink.
 
 use std::io::Read;
 
@@ -12,16 +12,16 @@ use super::{
     tree::{Node, Tree},
 };
 
-/// What becomes of the entries. Each call comes after all checks, parents before children.
+/// Receives the entries after validation, parents before children.
 pub(super) trait Sink {
     fn directory(&mut self, name: &Name) -> Result<(), Error>;
     fn file(&mut self, name: &Name, mode: Mode, body: &mut Body<'_, '_>) -> Result<(), Error>;
     fn symlink(&mut self, name: &Name, target: &[u8]) -> Result<(), Error>;
-    /// `target` is a regular file the sink was given before.
+    /// `target` is a regular file that the sink has already received.
     fn hard_link(&mut self, name: &Name, target: &Name) -> Result<(), Error>;
 }
 
-/// What is kept of a file's metadata.
+/// The metadata that is kept for a file.
 #[derive(Clone, Copy)]
 pub(super) struct Mode {
     pub(super) executable: bool,
@@ -29,7 +29,7 @@ pub(super) struct Mode {
     pub(super) modified: u64,
 }
 
-/// How much there was.
+/// The size of an archive.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Totals {
     /// Entries, not counting the root and records about other entries.
@@ -59,7 +59,7 @@ pub(super) fn walk(
         if let Kind::LongName | Kind::LongLink | Kind::Pax | Kind::PaxGlobal = header.kind {
             let size = usize::try_from(header.size)
                 .ok()
-                .filter(|_| header.size <= meta::LARGEST);
+                .filter(|_| header.size <= meta::MAX_EXTENSION_BYTES);
             let size = size.ok_or_else(|| stream.malformed("a record is too large"))?;
             let body = stream.small_body(size)?;
             meta.take(header.kind, &body)
@@ -93,8 +93,8 @@ pub(super) fn walk(
     })
 }
 
-/// The next entry's header, `None` at the mark that ends the archive. An archive without the mark
-/// was cut off between two entries.
+/// Returns the next header, or `None` at the end marker. An archive without the marker is
+/// truncated.
 fn next_header(stream: &mut Stream<'_>) -> Result<Option<Header>, Error> {
     let Some(block) = stream.block()? else {
         return Err(stream.truncated());
@@ -102,11 +102,12 @@ fn next_header(stream: &mut Stream<'_>) -> Result<Option<Header>, Error> {
     header::parse(&block).map_err(|problem| stream.malformed(problem))
 }
 
-/// Zeros allowed behind the end: writers fill up to a record, by default 10 KiB.
+/// The number of zero bytes allowed after the end marker. Writers pad to a full record, by default
+/// 10 KiB.
 const PADDING: usize = 1 << 20;
 
-/// Reads to the end of the stream, so that a checksum of the compression behind it is checked.
-/// What is not zero there would be a second archive to a reader that does not stop at the mark.
+/// Reads the rest of the stream, so that the checksum of the compression format is verified.
+/// Refuses non-zero data, which a parser that ignores the end marker would read as more entries.
 fn drain(stream: &mut Stream<'_>) -> Result<(), Error> {
     let mut buffer = [0; 16 * BLOCK];
     let mut seen = 0;
@@ -114,17 +115,17 @@ fn drain(stream: &mut Stream<'_>) -> Result<(), Error> {
         match stream.fill(&mut buffer)? {
             0 => return Ok(()),
             read if buffer[..read].iter().any(|byte| *byte != 0) => {
-                return Err(stream.malformed("something lies behind the archive's end"));
+                return Err(stream.malformed("there is data after the end of the archive"));
             }
             read => seen += read,
         }
         if seen > PADDING {
-            return Err(stream.malformed("there are too many zeros behind the archive's end"));
+            return Err(stream.malformed("there are too many zeros after the end of the archive"));
         }
     }
 }
 
-/// An entry whose own header is in order.
+/// An entry with a valid header.
 enum Entry {
     Root,
     Directory(Name),
@@ -175,7 +176,7 @@ impl Entry {
         }
         if name.is_root() || raw.ends_with(b"/") {
             return Err(Refusal::Kind {
-                kind: "thing named like a directory that is none",
+                kind: "non-directory with the name of a directory",
             });
         }
         match kind {
@@ -221,7 +222,7 @@ impl Entry {
                 sink.directory(&name)
             }
             Self::File { name, mode, size } => {
-                stream.announce(size)?;
+                stream.check_size(size)?;
                 tree.add(&name, Node::File)?;
                 let mut body = Body::new(stream, size);
                 sink.file(&name, mode, &mut body)?;
@@ -238,7 +239,7 @@ impl Entry {
                 shown,
             } => {
                 if tree.get(&target) != Some(Node::File) {
-                    let refusal = Refusal::LinkToNothing { target: shown };
+                    let refusal = Refusal::MissingLinkTarget { target: shown };
                     return Err(Error::Refused {
                         entry: name.printable(),
                         refusal,
@@ -251,9 +252,9 @@ impl Entry {
     }
 }
 
-/// Bodies end at a block's edge.
+/// Skips the padding up to the next block boundary.
 fn skip_padding(stream: &mut Stream<'_>, size: u64) -> Result<(), Error> {
-    // Below the size of a block.
+    // Less than one block, so the cast is safe.
     let padding = (size.next_multiple_of(BLOCK as u64) - size) as usize;
     if stream.fill(&mut [0; BLOCK][..padding])? < padding {
         return Err(stream.truncated());

@@ -23,30 +23,30 @@ use fleet_local::trust::testing::TestAuthority;
 /// One authority for all tests of this file.
 static AUTHORITY: LazyLock<TestAuthority> = LazyLock::new(|| TestAuthority::new("c1"));
 
-/// What a test's holder does with a `Fetch`.
+/// How a fake replica responds to `Fetch`.
 #[derive(Clone, Copy)]
-enum Manner {
-    Honest,
-    /// Breaks off after so many bytes of the object.
-    BreaksOffAt(u64),
-    /// Sends the first byte wrong, and a whole object.
-    Lies,
-    /// Claims another size.
-    Resizes,
-    /// Takes the call and says nothing more.
-    Silent,
+enum Behaviour {
+    Correct,
+    /// Fails after this many bytes of the object.
+    FailsAt(u64),
+    /// Sends the whole object with a wrong first byte.
+    Corrupts,
+    /// Reports a wrong size.
+    WrongSize,
+    /// Accepts the call and sends nothing.
+    Stalls,
 }
 
 #[derive(Clone)]
-struct Holder {
+struct Replica {
     content: Arc<Vec<u8>>,
-    manner: Manner,
-    /// Offsets it was asked for.
-    asked: Arc<Mutex<Vec<u64>>>,
+    behaviour: Behaviour,
+    /// The requested offsets.
+    offsets: Arc<Mutex<Vec<u64>>>,
 }
 
 #[tonic::async_trait]
-impl Blobs for Holder {
+impl Blobs for Replica {
     async fn has(&self, _: Request<HasRequest>) -> Result<Response<HasResponse>, Status> {
         Err(Status::unimplemented("not asked in these tests"))
     }
@@ -58,16 +58,16 @@ impl Blobs for Holder {
         request: Request<FetchRequest>,
     ) -> Result<Response<Self::FetchStream>, Status> {
         let offset = request.into_inner().offset;
-        self.asked.lock().unwrap().push(offset);
+        self.offsets.lock().unwrap().push(offset);
         let mut content = self.content.to_vec();
         let mut total = content.len() as u64;
         let mut end = content.len();
-        match self.manner {
-            Manner::Honest => {}
-            Manner::BreaksOffAt(at) => end = (at as usize).max(offset as usize),
-            Manner::Lies => content[offset as usize] ^= 1,
-            Manner::Resizes => total += 1,
-            Manner::Silent => return Ok(Response::new(Box::pin(stream::pending()))),
+        match self.behaviour {
+            Behaviour::Correct => {}
+            Behaviour::FailsAt(at) => end = (at as usize).max(offset as usize),
+            Behaviour::Corrupts => content[offset as usize] ^= 1,
+            Behaviour::WrongSize => total += 1,
+            Behaviour::Stalls => return Ok(Response::new(Box::pin(stream::pending()))),
         }
         let mut steps = vec![Ok(Chunk {
             data: Bytes::new(),
@@ -91,7 +91,7 @@ fn worker() -> Trust {
     AUTHORITY.node(4, &["worker"])
 }
 
-/// Serves on a port of its own until the runtime of the test ends.
+/// Serves on a free port until the test's runtime ends.
 async fn serve(service: impl Blobs) -> String {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
@@ -104,14 +104,14 @@ async fn serve(service: impl Blobs) -> String {
     address
 }
 
-struct World {
+struct Fixture {
     content: Arc<Vec<u8>>,
     object: Object,
     store: Store,
     dir: tempfile::TempDir,
 }
 
-impl World {
+impl Fixture {
     fn new() -> Self {
         let content: Vec<u8> = (0..600_000_u32).flat_map(u32::to_le_bytes).collect();
         let object = Object {
@@ -128,24 +128,24 @@ impl World {
         }
     }
 
-    async fn holder(&self, manner: Manner) -> (String, Arc<Mutex<Vec<u64>>>) {
-        let asked = Arc::default();
+    async fn replica(&self, behaviour: Behaviour) -> (String, Arc<Mutex<Vec<u64>>>) {
+        let offsets = Arc::default();
         let content = Arc::clone(&self.content);
-        let holder = Holder {
+        let replica = Replica {
             content,
-            manner,
-            asked: Arc::clone(&asked),
+            behaviour,
+            offsets: Arc::clone(&offsets),
         };
-        (serve(holder).await, asked)
+        (serve(replica).await, offsets)
     }
 
-    async fn fetch(&self, holders: &[String]) -> Result<(), Error> {
+    async fn fetch(&self, replicas: &[String]) -> Result<(), Error> {
         let deadlines = Deadlines {
             connect: Duration::from_secs(10),
             stall: Duration::from_secs(10),
         };
         Client::with_deadlines(worker(), deadlines)
-            .fetch(&self.object, holders, &self.store)
+            .fetch(&self.object, replicas, &self.store)
             .await
     }
 
@@ -163,112 +163,120 @@ fn failures(result: Result<(), Error>) -> Vec<Failure> {
             .into_iter()
             .map(|attempt| attempt.failure)
             .collect(),
-        other => panic!("expected that no holder gave it, got {other:?}"),
+        other => panic!("expected that all replicas fail, got {other:?}"),
     }
 }
 
 #[tokio::test]
-async fn an_object_travels_from_store_to_store() {
-    let world = World::new();
+async fn an_object_is_copied_between_stores() {
+    let fixture = Fixture::new();
     let dir = tempfile::tempdir().unwrap();
     let source = Store::open(dir.path(), 1 << 30).unwrap();
-    let holder = serve(Service::new(source.clone())).await;
-    let refused = failures(world.fetch(std::slice::from_ref(&holder)).await);
+    let replica = serve(Service::new(source.clone())).await;
+    let refused = failures(fixture.fetch(std::slice::from_ref(&replica)).await);
     assert!(
         matches!(&refused[..], [Failure::Refused { status }] if status.code() == Code::NotFound)
     );
 
-    source.put(&world.content[..]).unwrap();
-    world.fetch(std::slice::from_ref(&holder)).await.unwrap();
-    assert!(world.arrived());
-    // Now it is here: nobody has to be asked, unless it is damaged meanwhile.
-    world.fetch(&[]).await.unwrap();
-    let object = world
+    source.put(&fixture.content[..]).unwrap();
+    fixture.fetch(std::slice::from_ref(&replica)).await.unwrap();
+    assert!(fixture.arrived());
+    // An intact local copy needs no replica, but a damaged one is fetched again.
+    fixture.fetch(&[]).await.unwrap();
+    let object = fixture
         .dir
         .path()
         .join("objects")
-        .join(world.object.digest.as_str());
+        .join(fixture.object.digest.as_str());
     std::fs::write(object, b"damaged").unwrap();
-    assert!(failures(world.fetch(&[]).await).is_empty());
-    world.fetch(&[holder]).await.unwrap();
-    assert!(world.arrived());
+    assert!(failures(fixture.fetch(&[]).await).is_empty());
+    fixture.fetch(&[replica]).await.unwrap();
+    assert!(fixture.arrived());
 }
 
 #[tokio::test]
-async fn the_next_holder_goes_on_where_the_last_stopped() {
-    let world = World::new();
-    let (first, _) = world.holder(Manner::BreaksOffAt(500_000)).await;
-    let (silent, _) = world.holder(Manner::Silent).await;
-    let (last, asked) = world.holder(Manner::Honest).await;
-    world.fetch(&[first, silent, last]).await.unwrap();
-    assert_eq!(*asked.lock().unwrap(), [500_000]);
-    assert!(world.arrived());
+async fn the_next_replica_resumes_at_the_same_offset() {
+    let fixture = Fixture::new();
+    let (first, _) = fixture.replica(Behaviour::FailsAt(500_000)).await;
+    let (stalling, _) = fixture.replica(Behaviour::Stalls).await;
+    let (last, offsets) = fixture.replica(Behaviour::Correct).await;
+    fixture.fetch(&[first, stalling, last]).await.unwrap();
+    assert_eq!(*offsets.lock().unwrap(), [500_000]);
+    assert!(fixture.arrived());
 }
 
 #[tokio::test]
 async fn a_real_server_resumes_at_any_offset() {
-    let world = World::new();
+    let fixture = Fixture::new();
     let dir = tempfile::tempdir().unwrap();
     let source = Store::open(dir.path(), 1 << 30).unwrap();
-    source.put(&world.content[..]).unwrap();
-    let (first, _) = world.holder(Manner::BreaksOffAt(262_145)).await;
-    world
+    source.put(&fixture.content[..]).unwrap();
+    let (first, _) = fixture.replica(Behaviour::FailsAt(262_145)).await;
+    fixture
         .fetch(&[first, serve(Service::new(source)).await])
         .await
         .unwrap();
-    assert!(world.arrived());
+    assert!(fixture.arrived());
 }
 
 #[tokio::test]
-async fn a_lie_among_the_pieces_is_found_and_an_honest_holder_asked_for_all() {
-    let world = World::new();
-    let (honest, asked) = world.holder(Manner::Honest).await;
-    let (half, _) = world.holder(Manner::BreaksOffAt(1_000_000)).await;
-    let (liar, _) = world.holder(Manner::Lies).await;
-    world.fetch(&[half, liar, honest]).await.unwrap();
-    assert_eq!(*asked.lock().unwrap(), [0]);
-    assert!(world.arrived());
+async fn after_damage_each_replica_is_asked_for_the_whole_object() {
+    let fixture = Fixture::new();
+    let (correct, offsets) = fixture.replica(Behaviour::Correct).await;
+    let (half, _) = fixture.replica(Behaviour::FailsAt(1_000_000)).await;
+    let (corrupting, _) = fixture.replica(Behaviour::Corrupts).await;
+    fixture.fetch(&[half, corrupting, correct]).await.unwrap();
+    assert_eq!(*offsets.lock().unwrap(), [0]);
+    assert!(fixture.arrived());
 }
 
 #[tokio::test]
 async fn a_server_that_finds_its_copy_damaged_stops_offering_it() {
-    let world = World::new();
+    let fixture = Fixture::new();
     let dir = tempfile::tempdir().unwrap();
     let source = Store::open(dir.path(), 1 << 30).unwrap();
-    source.put(&world.content[..]).unwrap();
-    let mut damaged = world.content.to_vec();
+    source.put(&fixture.content[..]).unwrap();
+    let mut damaged = fixture.content.to_vec();
     damaged[7] ^= 1;
     let path = dir
         .path()
         .join("objects")
-        .join(world.object.digest.as_str());
+        .join(fixture.object.digest.as_str());
     std::fs::write(path, damaged).unwrap();
 
-    let (honest, _) = world.holder(Manner::Honest).await;
-    world
-        .fetch(&[serve(Service::new(source.clone())).await, honest])
+    let (correct, _) = fixture.replica(Behaviour::Correct).await;
+    fixture
+        .fetch(&[serve(Service::new(source.clone())).await, correct])
         .await
         .unwrap();
-    assert!(world.arrived());
-    assert!(!source.has(&world.object.digest));
+    assert!(fixture.arrived());
+    assert!(!source.has(&fixture.object.digest));
 }
 
 #[tokio::test]
-async fn every_holder_that_failed_is_named_with_its_reason() {
-    let world = World::new();
-    let (resizes, _) = world.holder(Manner::Resizes).await;
-    let (silent, _) = world.holder(Manner::Silent).await;
-    // A port that was free a moment ago and is nobody's now.
+async fn the_error_names_every_replica_and_its_failure() {
+    let fixture = Fixture::new();
+    let (wrong_size, _) = fixture.replica(Behaviour::WrongSize).await;
+    let (stalling, _) = fixture.replica(Behaviour::Stalls).await;
+    // A port on which nothing listens.
     let gone = tokio::net::TcpListener::bind("127.0.0.1:0")
         .await
         .unwrap()
         .local_addr()
         .unwrap();
-    let result = world
-        .fetch(&[resizes, silent, gone.to_string(), "not an address".into()])
+    let result = fixture
+        .fetch(&[
+            wrong_size,
+            stalling,
+            gone.to_string(),
+            "not an address".into(),
+        ])
         .await;
-    let said = result.as_ref().unwrap_err().to_string();
-    assert!(said.contains(&format!("{gone}: unreachable")), "{said}");
+    let message = result.as_ref().unwrap_err().to_string();
+    assert!(
+        message.contains(&format!("{gone}: unreachable")),
+        "{message}"
+    );
     assert!(matches!(
         failures(result)[..],
         [
@@ -278,54 +286,58 @@ async fn every_holder_that_failed_is_named_with_its_reason() {
             Failure::Address { .. }
         ]
     ));
-    assert_eq!(world.store.list().unwrap(), []);
+    assert_eq!(fixture.store.list().unwrap(), []);
 }
 
 #[tokio::test]
-async fn a_stranger_is_refused() {
-    let world = World::new();
-    let (holder, asked) = world.holder(Manner::Honest).await;
+async fn a_node_of_another_authority_is_refused() {
+    let fixture = Fixture::new();
+    let (replica, offsets) = fixture.replica(Behaviour::Correct).await;
     let elsewhere = TestAuthority::new("c1");
-    let stranger = Client::new(elsewhere.node(4, &["worker"]));
-    let refused = failures(stranger.fetch(&world.object, &[holder], &world.store).await);
+    let foreign = Client::new(elsewhere.node(4, &["worker"]));
+    let refused = failures(
+        foreign
+            .fetch(&fixture.object, &[replica], &fixture.store)
+            .await,
+    );
     assert!(matches!(&refused[..], [Failure::Connect { .. }]));
-    assert!(asked.lock().unwrap().is_empty());
+    assert!(offsets.lock().unwrap().is_empty());
 }
 
 #[tokio::test]
-async fn callers_that_want_the_same_fetch_it_once() {
-    let world = World::new();
-    let (holder, asked) = world.holder(Manner::Honest).await;
+async fn concurrent_fetches_transfer_an_object_once() {
+    let fixture = Fixture::new();
+    let (replica, offsets) = fixture.replica(Behaviour::Correct).await;
     let client = Client::new(worker());
     let done = AtomicUsize::new(0);
-    let holders = [holder];
+    let replicas = [replica];
     let fetches = (0..8).map(|_| async {
         client
-            .fetch(&world.object, &holders, &world.store)
+            .fetch(&fixture.object, &replicas, &fixture.store)
             .await
             .unwrap();
         done.fetch_add(1, Ordering::Relaxed);
     });
     futures::future::join_all(fetches).await;
     assert_eq!(done.into_inner(), 8);
-    assert_eq!(asked.lock().unwrap().len(), 1);
-    assert!(client.turns.is_empty());
+    assert_eq!(offsets.lock().unwrap().len(), 1);
+    assert!(client.locks.is_empty());
 }
 
 #[tokio::test]
 async fn a_layer_is_fetched_whatever_its_compressed_size() {
-    let (holder, world) = (World::new(), World::new());
+    let (replica, fixture) = (Fixture::new(), Fixture::new());
     let mut blob = Vec::new();
-    layer::encode(&world.content[..], &world.object.digest, &mut blob).unwrap();
-    let stored = holder.store.put(&blob[..]).unwrap();
-    assert_ne!(stored.size, world.object.size);
-    let address = serve(Service::new(holder.store.clone())).await;
+    layer::encode(&fixture.content[..], &fixture.object.digest, &mut blob).unwrap();
+    let stored = replica.store.put(&blob[..]).unwrap();
+    assert_ne!(stored.size, fixture.object.size);
+    let address = serve(Service::new(replica.store.clone())).await;
     Client::new(worker())
-        .fetch(&world.object, &[address], &world.store)
+        .fetch(&fixture.object, &[address], &fixture.store)
         .await
         .unwrap();
     assert_eq!(
-        world.store.size(&world.object.digest).unwrap(),
+        fixture.store.size(&fixture.object.digest).unwrap(),
         Some(stored.size)
     );
 }

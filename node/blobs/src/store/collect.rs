@@ -1,4 +1,4 @@
-//! Removal of what nothing refers to.
+//! Garbage collection of unreferenced objects.
 
 use std::{
     collections::BTreeSet,
@@ -10,14 +10,14 @@ use std::{
 
 use super::{Digest, Error, Object, Store, entries, touch};
 
-/// How long damaged bytes are kept for inspection: a long weekend and the days around it.
+/// How long a damaged object is kept for inspection.
 pub const QUARANTINE_KEPT: Duration = Duration::from_secs(7 * 24 * 3600);
 
 /// What a collection removed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Collected {
     pub removed: Vec<Object>,
-    /// Of them, bytes.
+    /// Their total size in bytes.
     pub freed: u64,
 }
 
@@ -28,11 +28,11 @@ impl Store {
         self.inner.pauses.clone()
     }
 
-    /// Removes every object that is not in `referenced` and older than `grace`. An upload is
-    /// younger than the command that will refer to it; the grace is what lets that command arrive.
+    /// Removes every object that is not in `referenced` and is older than `grace`. An object is
+    /// uploaded before the command that refers to it, and `grace` leaves time for that command.
     ///
-    /// `now` is compared with file times. An object from the future is kept: a clock that was
-    /// wrong must not cost an artefact.
+    /// `now` is compared with file times. An object with a future time is kept, so that a wrong
+    /// clock does not cause data loss.
     pub fn collect(
         &self,
         referenced: &BTreeSet<Digest>,
@@ -59,8 +59,8 @@ impl Store {
 
     /// Removes an object that is older than `grace`, and returns whether it did.
     ///
-    /// Looks at the age and removes under one lock, so that an upload of the same content comes
-    /// either before (and makes it young) or after (and stores it again).
+    /// The check and the removal happen under one lock. So a concurrent upload of the same content
+    /// either resets the age first, or stores the object again afterwards.
     pub fn remove_aged(
         &self,
         digest: &Digest,
@@ -70,11 +70,11 @@ impl Store {
         let _names = self.names();
         let path = self.path(digest);
         let paused = Arc::strong_count(&self.inner.pauses) > 1;
-        let goes = !paused && aged(&path, grace, now)?;
-        if goes {
+        let expired = !paused && aged(&path, grace, now)?;
+        if expired {
             fs::remove_file(&path).map_err(Error::io("remove", &path))?;
         }
-        Ok(goes)
+        Ok(expired)
     }
 }
 
@@ -85,6 +85,6 @@ pub(super) fn aged(path: &Path, age: Duration, now: SystemTime) -> Result<bool, 
         Ok(touched) if touched > now + age => touch(path).map(|()| false),
         Ok(touched) => Ok(now.duration_since(touched).is_ok_and(|since| since > age)),
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(false),
-        Err(error) => Err(Error::io("look at", path)(error)),
+        Err(error) => Err(Error::io("stat", path)(error)),
     }
 }

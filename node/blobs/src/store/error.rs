@@ -1,4 +1,4 @@
-//! What can go wrong with a directory of artefacts.
+//! The errors of the artefact store.
 
 use std::{
     io,
@@ -11,7 +11,7 @@ use super::Digest;
 pub enum Error {
     #[error("the artefact store {} is open in another process", dir.display())]
     InUse { dir: PathBuf },
-    /// The disk or the quota is full. Nothing was stored; what is there stays readable.
+    /// The disk or the quota is full. Nothing was stored, and existing objects stay readable.
     #[error("disk is full: no space left for artefacts in {}", path.display())]
     NoSpace { path: PathBuf, source: io::Error },
     /// The object would use the space that is kept free.
@@ -21,14 +21,14 @@ pub enum Error {
     TooLarge { largest: u64 },
     #[error("artefact hashes to {found}, not to {expected}")]
     Mismatch { expected: Digest, found: Digest },
-    /// Bytes between what is here and what was sent are missing.
-    #[error("only {received} bytes of the artefact are here")]
+    /// The upload resumes at an offset beyond the stored bytes.
+    #[error("only {received} bytes of the artefact were received")]
     Gap { received: u64 },
     #[error("another upload of the artefact took over")]
     TakenOver,
-    #[error("storing the artefact was given up after an earlier error")]
+    #[error("storing the artefact was aborted after an earlier error")]
     Abandoned,
-    #[error("failed reading the artefact that was to be stored")]
+    #[error("cannot read the artefact to store")]
     Source { source: io::Error },
     #[error("failed to {action} {}", path.display())]
     Io {
@@ -44,7 +44,7 @@ impl Error {
         matches!(self, Self::NoSpace { .. } | Self::Reserve(_))
     }
 
-    /// For `map_err`: says what was being done to which path, and tells a full disk apart.
+    /// For `map_err`: adds the action and the path, and recognises a full disk.
     pub(super) fn io(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Self {
         let path = path.to_owned();
         move |source| match source.kind() {

@@ -26,12 +26,12 @@ fn content(store: &Store, digest: &Digest) -> Option<Vec<u8>> {
 }
 
 #[test]
-fn what_was_put_is_found_under_its_digest_also_after_reopening() {
+fn a_stored_object_is_found_by_its_digest_after_reopening() {
     let (dir, store) = store();
     let stored = store.put(&b"hello"[..]).unwrap();
     assert_eq!(stored.digest, digest::of(b"hello"));
-    assert!(!stored.was_here);
-    assert!(store.put(&b"hello"[..]).unwrap().was_here);
+    assert!(!stored.already_stored);
+    assert!(store.put(&b"hello"[..]).unwrap().already_stored);
     assert_eq!(
         store.list().unwrap(),
         [Object {
@@ -68,7 +68,7 @@ fn an_upload_leaves_nothing_when_dropped_and_nothing_after_a_crash() {
     upload.write(b"half").unwrap();
     let _upload = ManuallyDrop::new(upload);
     assert_eq!(incoming(), 1);
-    // The upload keeps the store alive and with it the lock, as a dead process would not.
+    // Unlike a dead process, the leaked upload still holds the lock.
     std::fs::remove_file(dir.path().join("lock")).unwrap();
     let reopened = Store::open(dir.path(), 1 << 20).unwrap();
     assert_eq!(incoming(), 0);
@@ -76,7 +76,7 @@ fn an_upload_leaves_nothing_when_dropped_and_nothing_after_a_crash() {
 }
 
 #[test]
-fn a_directory_is_open_once() {
+fn a_store_cannot_be_opened_twice() {
     let (dir, store) = store();
     assert!(matches!(
         Store::open(dir.path(), 1),
@@ -101,7 +101,7 @@ fn one_flipped_bit_makes_an_object_missing_and_a_new_copy_heals_it() {
     store.put(&b"hello"[..]).unwrap();
     assert_eq!(content(&store, &digest).unwrap(), b"hello");
 
-    // Damage nobody has noticed yet is healed by an upload of the same content, too.
+    // An upload of the same content also repairs undetected damage.
     std::fs::write(&object, b"hellp").unwrap();
     store.put(&b"hello"[..]).unwrap();
     assert_eq!(content(&store, &digest).unwrap(), b"hello");
@@ -119,10 +119,10 @@ fn the_limit_is_exact() {
 }
 
 #[test]
-fn collection_spares_the_referenced_the_young_and_the_confirmed() {
+fn collection_keeps_referenced_recent_and_confirmed_objects() {
     let (dir, store) = store();
     let digests = [&b"a"[..], b"b", b"c"].map(|bytes| store.put(bytes).unwrap().digest);
-    let [referenced, confirmed, forgotten] = &digests;
+    let [referenced, confirmed, unreferenced] = &digests;
     let referenced = BTreeSet::from([referenced.clone()]);
     let now = SystemTime::now();
     let collect = |now| store.collect(&referenced, HOUR, now).unwrap();
@@ -141,7 +141,7 @@ fn collection_spares_the_referenced_the_young_and_the_confirmed() {
     }
     assert!(store.confirm(confirmed).unwrap());
     let removed = vec![Object {
-        digest: forgotten.clone(),
+        digest: unreferenced.clone(),
         size: 1,
     }];
     assert_eq!(collect(now), Collected { removed, freed: 1 });
@@ -149,7 +149,7 @@ fn collection_spares_the_referenced_the_young_and_the_confirmed() {
 }
 
 #[test]
-fn quarantined_bytes_go_after_a_while() {
+fn quarantined_objects_expire() {
     let (dir, store) = store();
     let digest = store.put(&b"a"[..]).unwrap().digest;
     store.quarantine(&digest).unwrap();
@@ -169,12 +169,12 @@ fn quarantined_bytes_go_after_a_while() {
     assert_eq!(kept(), 0);
 }
 
-/// Names the directory of [`a_full_disk_refuses_and_stays_readable`] in the process that has a
-/// small file system mounted there.
+/// Passes the mount point of the small file system to the child process of
+/// [`a_full_disk_refuses_and_stays_readable`].
 const SMALL_DISK: &str = "FLEET_TEST_SMALL_DISK";
 
-/// A real full disk: the test runs itself again inside a mount namespace of its own, on a tmpfs of
-/// 1 MiB that goes when the process does. Needs root, as the suite has on CI; says so otherwise.
+/// Uses a real full disk: the test runs itself again in a mount namespace with a tmpfs of 1 MiB. It
+/// needs root, as in CI, and is skipped otherwise.
 #[test]
 fn a_full_disk_refuses_and_stays_readable() {
     if let Some(dir) = std::env::var_os(SMALL_DISK) {
@@ -182,20 +182,20 @@ fn a_full_disk_refuses_and_stays_readable() {
     }
     let dir = tempfile::tempdir().unwrap();
     let script = r#"mount -t tmpfs -o size=1m none "$FLEET_TEST_SMALL_DISK" || exit 77
-        exec "$0" --exact blobs::store::tests::a_full_disk_refuses_and_stays_readable"#;
+        exec "$0" --exact store::tests::a_full_disk_refuses_and_stays_readable"#;
     let outcome = Command::new("unshare")
         .args(["--mount", "sh", "-c", script])
         .arg(std::env::current_exe().unwrap())
         .env(SMALL_DISK, dir.path())
         .output()
         .unwrap();
-    let said = String::from_utf8_lossy(&outcome.stdout).into_owned();
+    let stdout = String::from_utf8_lossy(&outcome.stdout).into_owned();
     if matches!(outcome.status.code(), Some(77)) || !rustix::process::geteuid().is_root() {
         return;
     }
     assert!(
-        outcome.status.success() && said.contains("1 passed"),
-        "{said}"
+        outcome.status.success() && stdout.contains("1 passed"),
+        "{stdout}"
     );
 }
 
@@ -213,7 +213,7 @@ fn fill(dir: &Path) {
         archive::unpack(&tar[..], &dir.join("tree"), &archive::Limits::default()).unwrap_err();
     assert!(matches!(error, archive::Error::Reserve(_)), "{error:?}");
     assert_eq!(content(&store, &small).unwrap(), b"small");
-    // What the refused upload had taken is free again.
+    // The space of the refused upload is free again.
     store.put(io::repeat(7).take(512 << 10)).unwrap();
 }
 

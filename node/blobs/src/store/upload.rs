@@ -1,4 +1,4 @@
-//! One object on its way in.
+//! Writes one object into the store.
 
 use std::{
     fs::{self, File},
@@ -6,30 +6,29 @@ use std::{
     path::PathBuf,
 };
 
-use super::{Digest, Error, Hasher, Store, partial::Claim, sync_directory};
+use super::{Digest, Error, Hasher, Store, claims::Claim, sync_directory};
 
-/// An object being written. It gets its name only when complete and on disk; dropped before that,
-/// it is gone, unless it was begun with [`Store::resume`].
+/// An object that is being written. It gets its final name only when it is complete and durable.
+/// Dropping it earlier removes it, unless it was started with [`Store::resume`].
 pub struct Upload {
     store: Store,
     file: File,
     path: PathBuf,
     hasher: Hasher,
     written: u64,
-    /// Of one that may be gone on with later.
+    /// Set for a resumable upload.
     claim: Option<Claim>,
-    /// After an error other than a takeover: what was written is of no use to anybody.
-    spoilt: bool,
+    /// Set after an error other than a takeover. The partial file must then be removed.
+    failed: bool,
 }
 
-/// What became of an upload.
+/// The result of an upload.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Stored {
     pub digest: Digest,
-    /// Bytes.
     pub size: u64,
-    /// The same content was here before.
-    pub was_here: bool,
+    /// Whether the store already had this object.
+    pub already_stored: bool,
 }
 
 impl Upload {
@@ -46,11 +45,12 @@ impl Upload {
             hasher: Hasher::default(),
             written: 0,
             claim: None,
-            spoilt: false,
+            failed: false,
         })
     }
 
-    /// One whose first `written` bytes, which `hasher` has seen, are in `file`.
+    /// Continues an upload. `file` contains its first `written` bytes, which `hasher` has
+    /// processed.
     pub(super) fn resumed(
         store: Store,
         file: File,
@@ -66,19 +66,19 @@ impl Upload {
             hasher,
             written,
             claim: Some(claim),
-            spoilt: false,
+            failed: false,
         }
     }
 
-    /// Appends `bytes`.
+    /// Appends `bytes`. After an error, the upload is unusable.
     ///
     /// # Errors
-    /// [`Error::TooLarge`] as soon as the object would exceed the store's limit, [`Error::Reserve`]
-    /// on a full disk, [`Error::TakenOver`]. The upload is of no use afterwards.
+    /// [`Error::TooLarge`] above the store's limit, [`Error::Reserve`] on a full disk, and
+    /// [`Error::TakenOver`].
     pub fn write(&mut self, bytes: &[u8]) -> Result<(), Error> {
-        let _mine = self.claim.as_ref().map(Claim::hold).transpose()?;
-        // Until it has gone well.
-        self.spoilt = true;
+        let _claim = self.claim.as_ref().map(Claim::hold).transpose()?;
+        // Cleared on success.
+        self.failed = true;
         let written = self.written + bytes.len() as u64;
         self.hasher.update(bytes);
         let largest = self.store.largest(self.hasher.is_layer());
@@ -90,7 +90,7 @@ impl Upload {
             .write_all(bytes)
             .map_err(Error::io("write", &self.path))?;
         self.written = written;
-        self.spoilt = false;
+        self.failed = false;
         Ok(())
     }
 
@@ -100,18 +100,19 @@ impl Upload {
         self.hasher.is_layer()
     }
 
-    /// Bytes taken so far: where another source would have to go on.
+    /// Returns the number of bytes written, which is the offset for resuming.
     #[must_use]
     pub fn written(&self) -> u64 {
         self.written
     }
 
-    /// Makes the object durable and gives it its name. With `expected`, only under that name.
+    /// Makes the object durable and gives it its final name. If `expected` is set, the digest must
+    /// match it.
     pub fn finish(mut self, expected: Option<&Digest>) -> Result<Stored, Error> {
         let claim = self.claim.clone();
-        let _mine = claim.as_ref().map(Claim::hold).transpose()?;
-        // Until it has gone well.
-        self.spoilt = true;
+        let _claim = claim.as_ref().map(Claim::hold).transpose()?;
+        // Cleared on success.
+        self.failed = true;
         let digest = std::mem::take(&mut self.hasher).finish();
         if let Some(expected) = expected.filter(|expected| **expected != digest) {
             return Err(Error::Mismatch {
@@ -120,42 +121,42 @@ impl Upload {
             });
         }
         let size = self.written;
-        // Before the rename: a name must never stand for bytes that a power cut can take away.
-        // A failed sync is not repeated, the kernel may have dropped the pages it could not write.
+        // Sync before the rename, so that a power failure cannot leave a named but incomplete
+        // object. A failed sync is not retried, because the kernel may have dropped the pages.
         self.file
             .sync_all()
             .map_err(Error::io("sync", &self.path))?;
-        let was_here = self.publish(&digest)?;
-        self.spoilt = false;
+        let already_stored = self.publish(&digest)?;
+        self.failed = false;
         Ok(Stored {
             digest,
             size,
-            was_here,
+            already_stored,
         })
     }
 
-    /// An object that is here already is replaced by the same bytes: that heals a copy damaged on
-    /// disk, and makes it young, so that it is not collected before anything refers to it.
+    /// Replaces an existing object with the same bytes. This repairs a damaged copy and resets its
+    /// age, so that it is not collected before anything refers to it.
     fn publish(&self, digest: &Digest) -> Result<bool, Error> {
         let _names = self.store.names();
-        let was_here = self.store.has(digest);
+        let already_stored = self.store.has(digest);
         let path = self.store.path(digest);
-        fs::rename(&self.path, &path).map_err(Error::io("name", &path))?;
+        fs::rename(&self.path, &path).map_err(Error::io("rename", &path))?;
         sync_directory(&self.store.inner.objects)?;
-        Ok(was_here)
+        Ok(already_stored)
     }
 }
 
 impl Drop for Upload {
     fn drop(&mut self) {
-        if self.claim.is_some() && !self.spoilt {
+        if self.claim.is_some() && !self.failed {
             return;
         }
         match fs::remove_file(&self.path) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                tracing::warn!(path = %self.path.display(), %error, "failed removing an upload");
+                tracing::warn!(path = %self.path.display(), %error, "cannot remove an upload");
             }
-            // After a successful finish it lives under its name.
+            // After a successful finish, the file was renamed.
             _ => {}
         }
     }

@@ -2,85 +2,86 @@
 
 use super::{HOUR, Key, Kind, key};
 
-const SECONDS: Kind = Kind::Whole(1, HOUR);
-const PORT: Kind = Kind::Or(&Kind::Port, super::service::PORT);
+const SECONDS: Kind = Kind::Integer(1, HOUR);
+const PORT: Kind = Kind::Or(&Kind::Port, super::port::PORT);
 
 pub(super) const HEALTH: &[Key] = &[
     key(
         "disable",
         Kind::Flag,
         "true",
-        "a TCP connection to the port is enough",
+        "only check that the port accepts a TCP connection",
     )
-    .or("false"),
+    .defaults_to("false"),
     key(
         "grace",
         SECONDS,
         "20",
-        "seconds from start to the first healthy answer; after that the frontend counts as failed",
+        "seconds in which a new frontend must become healthy; otherwise it counts as failed",
     )
-    .or("60"),
-    key("interval", SECONDS, "2", "seconds between checks").or("5"),
+    .defaults_to("60"),
+    key("interval", SECONDS, "2", "seconds between checks").defaults_to("5"),
     key(
         "path",
         Kind::Path,
         "/health",
-        "what is asked for; an answer from 200 to 399 is healthy",
+        "the path to request; a status from 200 to 399 is healthy",
     )
-    .or("/"),
+    .defaults_to("/"),
     key(
         "port",
         PORT,
         "3000",
-        "the port that is asked; any but the service's own is refused when the release is loaded",
+        "the port to check; loading the release fails unless it is the service's port",
     )
-    .or("the service's"),
-    key("timeout", SECONDS, "1", "seconds to wait for an answer").or("interval − 1, at least 1"),
+    .defaults_to("the service's port"),
+    key("timeout", SECONDS, "1", "seconds to wait for a response")
+        .defaults_to("interval − 1, at least 1"),
 ];
 
-const TIMES: Kind = Kind::Whole(1, 1000);
-const GRACE: Kind = Kind::Whole(0, HOUR);
+const THRESHOLD: Kind = Kind::Integer(1, 1000);
+const GRACE: Kind = Kind::Integer(0, HOUR);
 
 pub(super) const LIVENESS: &[Key] = &[
     key(
         "failureThreshold",
-        TIMES,
+        THRESHOLD,
         "5",
-        "failures in a row after which the frontend is ended and replaced; `failure` means the same",
+        "consecutive failures after which the frontend is stopped and replaced",
     )
-    .or("3"),
-    key("failure", TIMES, "5", "the same as `failureThreshold`"),
+    .defaults_to("3"),
+    key("failure", THRESHOLD, "5", "alias of `failureThreshold`"),
     key(
         "grace",
         GRACE,
         "30",
-        "seconds from start, or from the passing of the startup check, to the first question",
+        "seconds from the start, or from a successful startup check, to the first check",
     )
-    .or("10"),
-    key("interval", SECONDS, "10", "seconds between checks").or("5"),
+    .defaults_to("10"),
+    key("interval", SECONDS, "10", "seconds between checks").defaults_to("5"),
     key(
         "path",
         Kind::Path,
         "/alive",
-        "what is asked for; an answer from 200 to 399 is a success",
+        "the path to request; a status from 200 to 399 is a success",
     )
     .required(),
     key(
         "port",
         PORT,
         "3000",
-        "the port that is asked; any but the service's own is refused when the release is loaded",
+        "the port to check; loading the release fails unless it is the service's port",
     )
-    .or("the service's"),
+    .defaults_to("the service's port"),
     key(
         "successThreshold",
-        TIMES,
+        THRESHOLD,
         "1",
-        "successes in a row that count as one; `success` means the same",
+        "consecutive successes after which the check passes",
     )
-    .or("1"),
-    key("success", TIMES, "1", "the same as `successThreshold`"),
-    key("timeout", SECONDS, "3", "seconds to wait for an answer").or("5"),
+    .defaults_to("1"),
+    key("success", THRESHOLD, "1", "alias of `successThreshold`"),
+    key("timeout", SECONDS, "3", "seconds to wait for a response").defaults_to("5"),
 ];
 
 const AS_LIVENESS: &str = "as `liveness`";
@@ -88,48 +89,48 @@ const AS_LIVENESS: &str = "as `liveness`";
 pub(super) const STARTUP: &[Key] = &[
     key(
         "failureThreshold",
-        TIMES,
+        THRESHOLD,
         "30",
-        "failures in a row after which the frontend counts as failed; `failure` means the same",
+        "consecutive failures after which the frontend counts as failed",
     )
-    .or(AS_LIVENESS),
-    key("failure", TIMES, "30", "the same as `failureThreshold`"),
+    .defaults_to(AS_LIVENESS),
+    key("failure", THRESHOLD, "30", "alias of `failureThreshold`"),
     key(
         "grace",
         GRACE,
         "2",
-        "seconds from start to the first question",
+        "seconds from the start to the first check",
     )
-    .or(AS_LIVENESS),
-    key("interval", SECONDS, "1", "seconds between checks").or(AS_LIVENESS),
+    .defaults_to(AS_LIVENESS),
+    key("interval", SECONDS, "1", "seconds between checks").defaults_to(AS_LIVENESS),
     key(
         "path",
         Kind::Path,
         "/started",
-        "what is asked for; an answer from 200 to 399 is a success",
+        "the path to request; a status from 200 to 399 is a success",
     )
-    .or("a TCP connection to the port"),
+    .defaults_to("a TCP connection to the port"),
     key(
         "port",
         PORT,
         "3000",
-        "the port that is asked; any but the service's own is refused when the release is loaded",
+        "the port to check; loading the release fails unless it is the service's port",
     )
-    .or("the service's"),
+    .defaults_to("the service's port"),
     key(
         "successThreshold",
-        TIMES,
+        THRESHOLD,
         "1",
-        "successes in a row that mean it has come up; `success` means the same",
+        "consecutive successes after which the frontend counts as started",
     )
-    .or(AS_LIVENESS),
-    key("success", TIMES, "1", "the same as `successThreshold`"),
+    .defaults_to(AS_LIVENESS),
+    key("success", THRESHOLD, "1", "alias of `successThreshold`"),
     key(
         "tcpSocketPort",
         PORT,
         "3000",
-        "the port to connect to instead of asking for a path; any but the service's own is refused \
-         when the release is loaded",
+        "the port to connect to instead of requesting a path; loading the release fails \
+         unless it is the service's port",
     ),
-    key("timeout", SECONDS, "3", "seconds to wait for an answer").or(AS_LIVENESS),
+    key("timeout", SECONDS, "3", "seconds to wait for a response").defaults_to(AS_LIVENESS),
 ];

@@ -2,91 +2,85 @@
 
 use super::{COUNT, HOUR, Key, Kind, key};
 
-/// A hundred thousand cores and ten tebibytes: more than any machine has.
-const MILLICORES: Kind = Kind::Whole(1, 100_000_000);
-const MEBIBYTES: Kind = Kind::Whole(1, 10 << 20);
-const FRONTENDS: Kind = Kind::Whole(*COUNT.start(), *COUNT.end());
+/// 100,000 cores and 10 TiB are more than any machine has.
+const MILLICORES: Kind = Kind::Integer(1, 100_000_000);
+const MEBIBYTES: Kind = Kind::Integer(1, 10 << 20);
+const FRONTENDS: Kind = Kind::Integer(*COUNT.start(), *COUNT.end());
 
 pub(super) const SCALE: &[Key] = &[
     key(
         "autoscale",
         Kind::Section(AUTOSCALE),
         "{cpu: {threshold: 70}}",
-        "the same as `targets`, in other words",
+        "an alternative syntax for `targets`",
     ),
     key(
         "count",
         Kind::Count,
         "2-5",
-        "frontends when the service is first deployed, or the bounds of their number",
+        "the initial number of frontends, or a range for their number",
     )
-    .or("`min`, else 1"),
+    .defaults_to("`min`, else 1"),
     key(
         "cpu",
         MILLICORES,
         "250",
-        "thousandths of a core a frontend is reckoned to need; bounds nothing",
+        "the CPU request of a frontend in millicores; it is not a limit",
     ),
-    key(
-        "gpu",
-        Kind::Anything,
-        "1",
-        "graphics processors of a frontend",
-    )
-    .refused(),
+    key("gpu", Kind::Anything, "1", "the GPUs of a frontend").refused(),
     key(
         "keda",
         Kind::Anything,
         "{triggers: []}",
-        "scaling by outside events",
+        "scaling by external events",
     )
     .ignored(),
     key(
         "limit",
         Kind::Section(LIMIT),
         "{cpu: 500, memory: 1024}",
-        "what a frontend cannot exceed",
+        "the resource limits of a frontend",
     ),
-    key("max", FRONTENDS, "10", "frontends at most").or("`count`"),
+    key("max", FRONTENDS, "10", "the maximum number of frontends").defaults_to("`count`"),
     key(
         "memory",
         MEBIBYTES,
         "512",
-        "MiB a frontend is reckoned to need, and its limit where `limit.memory` is not said",
+        "the memory request of a frontend in MiB; also its limit unless `limit.memory` is set",
     ),
-    key("min", FRONTENDS, "2", "frontends at least").or("`count`"),
+    key("min", FRONTENDS, "2", "the minimum number of frontends").defaults_to("`count`"),
     key(
         "targets",
         Kind::Section(TARGETS),
         "{cpu: 70}",
-        "what each frontend should have to do; the count follows, whatever policy the environment has",
+        "the target load per frontend; autoscaling follows it instead of the environment's policy",
     ),
     key(
         "vpa",
         Kind::Anything,
         "{updateMode: Initial}",
-        "scaling of a frontend's size",
+        "vertical autoscaling",
     )
     .ignored(),
 ];
 
 const LIMIT: &[Key] = &[
-    key("cpu", MILLICORES, "500", "thousandths of a core").or("unlimited"),
+    key("cpu", MILLICORES, "500", "the CPU limit in millicores").defaults_to("unlimited"),
     key(
         "memory",
         MEBIBYTES,
         "1024",
-        "MiB; beyond it the frontend is killed",
+        "the memory limit in MiB; a frontend that exceeds it is killed",
     )
-    .or("`scale.memory`"),
+    .defaults_to("`scale.memory`"),
 ];
 
-const PERCENT: Kind = Kind::Whole(1, 1000);
+const PERCENT: Kind = Kind::Integer(1, 1000);
 
 const TARGETS: &[Key] = &[
     key(
         "concurrency",
-        Kind::Whole(1, 1_000_000),
+        Kind::Integer(1, 1_000_000),
         "20",
         "requests in flight",
     ),
@@ -96,8 +90,8 @@ const TARGETS: &[Key] = &[
         "70",
         "percent of `scale.cpu`, or of one core",
     ),
-    key("custom", Kind::Anything, "[]", "measures of a provider").refused(),
-    key("external", Kind::Anything, "[]", "measures from outside").refused(),
+    key("custom", Kind::Anything, "[]", "metrics of a provider").refused(),
+    key("external", Kind::Anything, "[]", "external metrics").refused(),
     key(
         "memory",
         PERCENT,
@@ -106,45 +100,50 @@ const TARGETS: &[Key] = &[
     ),
     key(
         "requests",
-        Kind::Whole(60, 60_000_000),
+        Kind::Integer(60, 60_000_000),
         "3000",
-        "requests a minute, as 60 times `rps`",
+        "requests per minute; an alternative to `rps`",
     ),
-    key("rps", Kind::Whole(1, 1_000_000), "50", "requests a second"),
+    key(
+        "rps",
+        Kind::Integer(1, 1_000_000),
+        "50",
+        "requests per second",
+    ),
 ];
 
 const AUTOSCALE: &[Key] = &[
     key(
         "cooldownPeriod",
-        Kind::Whole(0, HOUR),
+        Kind::Integer(0, HOUR),
         "300",
-        "seconds over which the most that was wanted counts when the number shrinks",
+        "scaling down uses the highest desired count of this many past seconds",
     )
-    .or("the environment's"),
+    .defaults_to("the environment's setting"),
     key(
         "cpu",
         Kind::Or(&PERCENT, THRESHOLD),
         "{threshold: 70}",
-        "as `targets.cpu`",
+        "the same as `targets.cpu`",
     ),
     key(
         "gpuUtilization",
         Kind::Anything,
         "{threshold: 80}",
-        "how busy graphics processors are",
+        "the target GPU utilisation",
     )
     .refused(),
     key(
         "memory",
         Kind::Or(&PERCENT, THRESHOLD),
         "{threshold: 80}",
-        "as `targets.memory`",
+        "the same as `targets.memory`",
     ),
     key(
         "pollingInterval",
-        Kind::Whole(1, HOUR),
+        Kind::Integer(1, HOUR),
         "30",
-        "seconds between two looks; fleet looks whenever there is news",
+        "seconds between evaluations; fleet evaluates whenever the load changes",
     )
     .ignored(),
     key(
@@ -161,16 +160,16 @@ const THRESHOLD: &[Key] = &[key("threshold", PERCENT, "70", "percent")];
 pub(super) const DEPLOYMENT: &[Key] = &[
     key(
         "maximum",
-        Kind::Whole(100, 200),
+        Kind::Integer(100, 200),
         "150",
-        "percent of the count that old and new frontends together never exceed",
+        "the maximum for old and new frontends together, in percent of the count",
     )
-    .or("200; of agents and singletons 100"),
+    .defaults_to("200; for agents and singletons 100"),
     key(
         "minimum",
-        Kind::Whole(0, 100),
+        Kind::Integer(0, 100),
         "100",
-        "percent of the count that are always healthy",
+        "the minimum of healthy frontends, in percent of the count",
     )
-    .or("50; of agents and singletons 0"),
+    .defaults_to("50; for agents and singletons 0"),
 ];

@@ -4,7 +4,7 @@
 use super::{Key, Kind, key};
 
 /// The user namespace of a container has 65,536 ids.
-const ID: Kind = Kind::Whole(0, 65_535);
+const ID: Kind = Kind::Integer(0, 65_535);
 const PROFILE: Kind = Kind::Choice(&["RuntimeDefault", "Unconfined"]);
 
 pub(crate) const SECURITY: &[Key] = &[
@@ -12,7 +12,7 @@ pub(crate) const SECURITY: &[Key] = &[
         "allowPrivilegeEscalation",
         Kind::Flag,
         "false",
-        "set-user-id programs work",
+        "whether set-user-id programs gain privileges",
     ),
     key(
         "capabilities",
@@ -27,7 +27,7 @@ pub(crate) const SECURITY: &[Key] = &[
         "the root is read-only",
     ),
     key("runAsGroup", ID, "1000", "overrides the group of USER"),
-    key("runAsNonRoot", Kind::Flag, "true", "root is refused"),
+    key("runAsNonRoot", Kind::Flag, "true", "refuse to run as root"),
     key("runAsUser", ID, "1000", "overrides USER"),
     key(
         "seccompProfile",

@@ -1,211 +1,212 @@
 //! The keys of a service.
 
-use fleet_model::manifest::Scheme;
-
 use super::{
     HOUR, Key, Kind,
     checks::{HEALTH, LIVENESS, STARTUP},
     key,
+    port::PORT,
     scale::{DEPLOYMENT, SCALE},
 };
 
-/// The names of [`Scheme::ALL`], which a test compares.
-pub(crate) const SCHEMES: &[&str] = &["http", "https", "grpc", "secure-grpc"];
-const _: () = assert!(SCHEMES.len() == Scheme::ALL.len());
-
 pub(super) const SERVICE: &[Key] = &[
-    key("accessControl", Kind::Anything, "{}", "rights with a cloud provider").ignored(),
+    key("accessControl", Kind::Anything, "{}", "permissions at a cloud provider").ignored(),
     key(
         "agent",
         Kind::Or(&Kind::Flag, AGENT),
         "true",
-        "one frontend on each node instead of a count; each is told its node's address in \
+        "run one frontend on each node; each gets its node's address in \
          `INSTANCE_IP`",
     )
-    .or("false"),
-    key("annotations", Kind::Anything, "[a=b]", "notes for the platform").ignored(),
+    .defaults_to("false"),
+    key("annotations", Kind::Anything, "[a=b]", "annotations for a provider").ignored(),
     key(
         "bufferRequests",
         Kind::Flag,
         "false",
         "the ingress reads a request's body before it chooses a frontend (docs/ingress.md); `false` passes it on as it arrives",
     )
-    .or("true"),
+    .defaults_to("true"),
     key(
         "build",
         Kind::Or(&Kind::Text, BUILD),
         "{command: make}",
-        "the directory of the source, with its Dockerfile if it has one, or how it is built (docs/builds.md)",
+        "the source directory, with its Dockerfile if it has one, or the build options (docs/deploying.md)",
     )
-    .or("`.`"),
+    .defaults_to("`.`"),
     key("certificate", Kind::Anything, "{duration: 2160h}", "the certificate of `domain`").ignored(),
     key(
         "command",
         Kind::Run,
         "[./serve, --quiet]",
-        "how a frontend is started: a text is a line for `/bin/sh -c`, a list is executed as it is; \
-         in a container it replaces CMD, and a text is split into words without a shell",
+        "the command of a frontend: a string runs with `/bin/sh -c`, and a list runs directly; \
+         in a container it replaces CMD, and a string is split into words without a shell",
     ),
-    key("configMounts", Kind::Anything, "[{id: app-config}]", "files put in place").refused(),
+    key("configMounts", Kind::Anything, "[{id: app-config}]", "configuration files to mount").refused(),
     key(
         "deployment",
         Kind::Section(DEPLOYMENT),
         "{minimum: 100, maximum: 150}",
-        "bounds of a rolling update",
+        "the limits of a rolling update",
     ),
     key("disableHostUsers", Kind::Anything, "true", "user namespaces of a provider").ignored(),
-    key("dnsConfig", Kind::Anything, "{ndots: 5}", "how names are looked up").ignored(),
+    key("dnsConfig", Kind::Anything, "{ndots: 5}", "DNS resolver options").ignored(),
     key(
         "domain",
         Kind::Domains,
         "'shop.example.org, www.example.org'",
-        "host names of its own, as a list or comma-separated; a first label may be `*`; they lead \
+        "custom host names, as a list or comma-separated; the first label may be `*`; they route \
          to the active release",
     ),
     key(
         "drain",
-        Kind::Whole(0, HOUR),
+        Kind::Integer(0, HOUR),
         "30",
-        "seconds from leaving the routes to SIGTERM, for requests under way",
+        "seconds between removal from the routes and SIGTERM, so that requests can finish",
     ),
     key(
         "environment",
         Kind::Environment,
         "[QUEUE, WORKERS=2]",
-        "variables for this service alone, as at the top",
+        "variables for this service only, in the same form as the top-level key",
     )
-    .or("see [Variables](#variables)"),
+    .defaults_to("see [Variables](#variables)"),
     key(
         "grpcHealthEnabled",
         Kind::Flag,
         "true",
-        "health is asked by gRPC (`grpc.health.v1.Health`) instead of by `health.path`",
+        "check health with gRPC (`grpc.health.v1.Health`) instead of `health.path`",
     )
-    .or("false"),
+    .defaults_to("false"),
     key(
         "health",
         Kind::Or(&Kind::Path, HEALTH),
         "/health",
-        "whether a frontend is ready for requests",
+        "the check that decides whether a frontend gets requests",
     )
-    .or("a TCP connection to the port, and HEALTHCHECK of the image"),
+    .defaults_to("a TCP connection to the port, and HEALTHCHECK of the image"),
     key("image", Kind::Text, "nginx:1.27", "an image to pull and run; it overrides `build`"),
     key("imagePullSecrets", Kind::Anything, "[]", "logins for registries; use `fleet registries add`").ignored(),
-    key("ingressAnnotations", Kind::Anything, "[a=b]", "notes for the platform's ingress").ignored(),
+    key("ingressAnnotations", Kind::Anything, "[a=b]", "annotations for a provider's ingress").ignored(),
     key(
         "init",
         Kind::Flag,
         "true",
         "PID 1 of a container is an init process; with `false` it is the program",
     )
-    .or("true"),
+    .defaults_to("true"),
     key(
         "initContainer",
         Kind::Section(INIT),
         "{command: ./migrate}",
-        "a step that must end well before the command starts",
+        "a step that must succeed before the command starts",
     ),
-    key("internal", Kind::Flag, "true", "no route leads to it from outside").or("false"),
+    key("internal", Kind::Flag, "true", "the service has no public route").defaults_to("false"),
     key(
         "internalRouter",
         Kind::Flag,
         "true",
-        "the same as `internal`; not both",
+        "alias of `internal`; set only one of them",
     )
-    .or("false"),
+    .defaults_to("false"),
     key("labels", Kind::Anything, "{tier: web}", "labels of the service").ignored(),
     key(
         "lifecycle",
         Kind::Section(LIFECYCLE),
         "{preStop: ./deregister}",
-        "commands beside the life of a frontend",
+        "hooks that run when a frontend starts and stops",
     ),
     key(
         "liveness",
         Kind::Section(LIVENESS),
         "{path: /alive}",
-        "whether a frontend still works; one that does not is ended and replaced",
+        "the check that decides whether a frontend is stopped and replaced",
     ),
     key(
         "nodeAffinityLabels",
         Kind::Items(AFFINITY),
         "[{weight: 10, label: disk, value: ssd}]",
-        "labels a node should carry; weights of those it does are summed",
+        "preferred node labels; the weights of a node's matching labels are added",
     ),
     key(
         "nodeSelectorLabels",
         Kind::Labels,
         "{disk: ssd}",
-        "labels a node must carry",
+        "required node labels",
     ),
     key(
         "port",
         Kind::Or(&Kind::Port, PORT),
         "https:3000",
-        "number, or scheme and number, that the app listens on; it may listen on `$PORT` instead; \
-         with `grpc` it is spoken to in HTTP/2",
+        "the port of the app, optionally with a scheme; the app may listen on `$PORT` instead; \
+         with `grpc`, the ingress connects with HTTP/2",
     )
-    .or("none: no endpoint, healthy while it runs"),
-    key("ports", Kind::Anything, "[5000, 5001/udp]", "further ports").refused(),
-    key("privileged", Kind::Flag, "true", "all rights on the node").or("false").refused(),
-    key("resources", Kind::Texts, "[main]", "resources whose addresses it is told"),
+    .defaults_to("none: no endpoint, healthy while it runs"),
+    key("ports", Kind::Anything, "[5000, 5001/udp]", "additional ports").refused(),
+    key("privileged", Kind::Flag, "true", "full privileges on the node").defaults_to("false").refused(),
+    key("resources", Kind::Texts, "[main]", "the resources whose addresses the service receives"),
     key(
         "scale",
         Kind::Or(&Kind::Count, SCALE),
         "2-5",
-        "how many frontends, and how large; a mapping without `count`, `min` and `max` leaves their \
+        "the number and size of the frontends; a mapping without `count`, `min` and `max` leaves their \
          number to the environment",
     )
-    .or("the environment's autoscaling limits decide"),
+    .defaults_to("the environment's autoscaling limits decide"),
     key("securityContext", Kind::Anything, "{runAsNonRoot: true}", "user, capabilities and other restrictions of a container (docs/containers.md); plain processes ignore it"),
     key(
         "singleton",
         Kind::Flag,
         "true",
-        "never two at once: the old frontend stops before the new one starts, and ends by itself 10 s after control was last heard",
+        "run at most one frontend: the old one stops before the new one starts, and also stops 10 s after its node loses contact with the control plane",
     )
-    .or("false"),
+    .defaults_to("false"),
     key(
         "startupProbe",
         Kind::Section(STARTUP),
         "{path: /started, failureThreshold: 30}",
-        "whether a frontend has come up; nothing else is asked before",
+        "the check that decides whether a frontend has started; other checks wait for it",
     ),
     key(
         "sticky",
         Kind::Flag,
         "true",
-        "a client keeps its frontend, by a cookie, for as long as that is healthy",
+        "a cookie keeps a client on the same frontend while that is healthy",
     )
-    .or("false"),
+    .defaults_to("false"),
     key(
         "termination",
         Kind::Section(TERMINATION),
         "{grace: 60}",
-        "how a frontend ends",
+        "how a frontend is stopped",
     ),
-    key("test", Kind::Anything, "make test", "how it is tested").ignored(),
+    key("test", Kind::Anything, "make test", "the test command").ignored(),
     key(
         "timeout",
-        Kind::Whole(1, 24 * HOUR),
+        Kind::Integer(1, 24 * HOUR),
         "120",
-        "seconds the ingress waits for an answer to begin; of an upload, since its last byte",
+        "seconds that the ingress waits for the start of a response; for an upload, counted from its last byte",
     )
-    .or("60"),
-    key("tls", Kind::Anything, "{redirect: true}", "whether plain requests are sent to TLS").ignored(),
-    key("volumeOptions", Kind::Anything, "[]", "directories that are kept or shared").refused(),
-    key("volumes", Kind::Anything, "[/data]", "directories that are kept").refused(),
+    .defaults_to("60"),
+    key("tls", Kind::Anything, "{redirect: true}", "whether HTTP is redirected to HTTPS").ignored(),
+    key("volumeOptions", Kind::Anything, "[]", "persistent or shared directories").refused(),
+    key("volumes", Kind::Anything, "[/data]", "persistent directories").refused(),
     key(
         "whitelist",
         Kind::Networks,
         "'10.0.0.0/8, 192.0.2.7'",
-        "networks of the clients that are let in, as a list or comma-separated; the environment's whitelist must let them in too",
+        "the allowed client networks, as a list or comma-separated; the environment's whitelist must allow them too",
     ),
 ];
 
 const AGENT: &[Key] = &[
-    key("enabled", Kind::Flag, "true", "whether it is one").or("true"),
-    key("ports", Kind::Anything, "[8125/udp]", "further ports").refused(),
+    key(
+        "enabled",
+        Kind::Flag,
+        "true",
+        "whether the service is an agent",
+    )
+    .defaults_to("true"),
+    key("ports", Kind::Anything, "[8125/udp]", "additional ports").refused(),
 ];
 
 const BUILD: &[Key] = &[
@@ -213,20 +214,20 @@ const BUILD: &[Key] = &[
         "args",
         Kind::Texts,
         "[VERSION=2]",
-        "arguments of the Dockerfile, and what a build step is told in its environment",
+        "arguments of the Dockerfile, and environment variables of a build command",
     ),
     key(
         "command",
         Kind::Run,
         "make",
-        "a step run in the source by a worker; what it leaves there is the artefact (docs/builds.md)",
+        "a command that a worker runs in the source directory; the resulting directory is the artefact (docs/deploying.md)",
     )
-    .or("none: the source is the artefact"),
-    key("context", Kind::Text, "web", "another name for `path`"),
-    key("manifest", Kind::Text, "Dockerfile.web", "the Dockerfile, relative to `path`; `none` makes the service a plain process").or("Dockerfile"),
-    key("path", Kind::Text, "web", "directory of the source").or("."),
+    .defaults_to("none: the source is the artefact"),
+    key("context", Kind::Text, "web", "alias of `path`"),
+    key("manifest", Kind::Text, "Dockerfile.web", "the Dockerfile, relative to `path`; `none` makes the service a plain process").defaults_to("Dockerfile"),
+    key("path", Kind::Text, "web", "the source directory").defaults_to("."),
     key("secrets", Kind::Texts, "[NPM_TOKEN]", "variables that the Dockerfile can read with `RUN --mount=type=secret,id=NAME`"),
-    key("target", Kind::Text, "production", "the stage of the Dockerfile to build").or("the last"),
+    key("target", Kind::Text, "production", "the stage of the Dockerfile to build").defaults_to("the last stage"),
 ];
 
 const INIT: &[Key] = &[
@@ -234,13 +235,30 @@ const INIT: &[Key] = &[
         "command",
         Kind::Run,
         "./migrate",
-        "runs in the place of the frontend, with its variables and `INIT_CONTAINER=true`; any status \
-         but 0 fails the frontend",
+        "runs before the frontend, with its variables and `INIT_CONTAINER=true`; any exit status \
+         except 0 fails the frontend",
     )
     .required(),
-    key("configMounts", Kind::Anything, "[{id: app-config}]", "files put in place").refused(),
-    key("image", Kind::Text, "migrate:1", "an image of its own"),
-    key("volumeOptions", Kind::Anything, "[]", "directories that are kept or shared").refused(),
+    key(
+        "configMounts",
+        Kind::Anything,
+        "[{id: app-config}]",
+        "configuration files to mount",
+    )
+    .refused(),
+    key(
+        "image",
+        Kind::Text,
+        "migrate:1",
+        "a separate image for this step",
+    ),
+    key(
+        "volumeOptions",
+        Kind::Anything,
+        "[]",
+        "persistent or shared directories",
+    )
+    .refused(),
 ];
 
 const LIFECYCLE: &[Key] = &[
@@ -248,31 +266,32 @@ const LIFECYCLE: &[Key] = &[
         "postStart",
         Kind::Run,
         "./register",
-        "runs as soon as the command does",
+        "runs right after the command has started",
     ),
     key(
         "preStop",
         Kind::Run,
         "./deregister",
-        "runs before SIGTERM, within the termination grace",
+        "runs before SIGTERM, within the termination grace period",
     ),
 ];
 
 const AFFINITY: &[Key] = &[
     key("label", Kind::Text, "disk", "the label's name").required(),
     key("value", Kind::Text, "ssd", "the label's value").required(),
-    key("weight", Kind::Whole(1, 100), "10", "how much it draws").or("1"),
-];
-
-pub(super) const PORT: &[Key] = &[
-    key("port", Kind::Port, "3000", "the number").required(),
-    key("scheme", Kind::Choice(SCHEMES), "https", "the scheme").or("http"),
+    key(
+        "weight",
+        Kind::Integer(1, 100),
+        "10",
+        "the strength of the preference",
+    )
+    .defaults_to("1"),
 ];
 
 const TERMINATION: &[Key] = &[key(
     "grace",
-    Kind::Whole(0, HOUR),
+    Kind::Integer(0, HOUR),
     "60",
     "seconds from SIGTERM to SIGKILL",
 )
-.or("30")];
+.defaults_to("30")];

@@ -1,4 +1,4 @@
-//! The keys at the top.
+//! The top-level keys.
 
 use super::{
     Key, Kind, key,
@@ -18,21 +18,21 @@ pub(crate) const TOP: &[Key] = &[
         "balancers",
         Kind::Each(BALANCER),
         "{stream: {service: www, ports: ['5000:3000']}}",
-        "load balancers that pass connections on instead of requests",
+        "load balancers that forward TCP connections",
     )
     .refused(),
     key(
         "budget",
         Kind::Anything,
         "{monthly: 100}",
-        "what the app may cost",
+        "the cost limit of the app",
     )
     .ignored(),
     key(
         "configs",
         Kind::Anything,
         "[{id: app-config, name: app.conf}]",
-        "files kept beside the variables",
+        "configuration files of the app",
     )
     .ignored(),
     key(
@@ -40,9 +40,9 @@ pub(crate) const TOP: &[Key] = &[
         Kind::Environment,
         "[DATABASE_URL, LOG_LEVEL=info]",
         "variables for every service: `NAME`, which must be set before a release runs, \
-         `NAME=default`, or `\"*\"` for all there are",
+         `NAME=default`, or `\"*\"` for all variables",
     )
-    .or("see [Variables](#variables)"),
+    .defaults_to("see [Variables](#variables)"),
     key(
         "labels",
         Kind::Anything,
@@ -68,13 +68,13 @@ pub(crate) const TOP: &[Key] = &[
         "services",
         Kind::Each(SERVICE),
         "{www: {command: ./serve, port: 3000}}",
-        "what runs, by name",
+        "the services of the app, by name",
     )
     .required(),
     key(
         "timers",
         Kind::Each(TIMER),
         "{nightly: {command: ./clean, schedule: '0 3 * * *', service: www}}",
-        "commands that run on a schedule; see [timers.md](timers.md)",
+        "commands that run on a schedule; see [deploying.md](deploying.md)",
     ),
 ];

@@ -21,7 +21,8 @@ pub(super) fn health(node: &Node) -> Result<Health, ManifestError> {
     let fields = Fields::of(node);
     if let Some(interval) = fields.seconds("interval") {
         health.interval = interval;
-        // One second less, so that a slow answer does not meet the next question.
+        // The default timeout is one second less, so that a slow response does not overlap the next
+        // check.
         health.timeout = Millis(interval.0.saturating_sub(1000).max(1000));
     }
     if let Some(timeout) = fields.seconds("timeout") {
@@ -32,7 +33,7 @@ pub(super) fn health(node: &Node) -> Result<Health, ManifestError> {
     }
     health.path = match fields.text("path") {
         _ if fields.flag("disable") == Some(true) => None,
-        // surface.md B.4: the default of a mapping without one.
+        // A mapping without a path checks `/`.
         path => Some(path.unwrap_or_else(|| "/".to_owned())),
     };
     Ok(health)
@@ -47,7 +48,7 @@ pub(super) fn liveness(service: &Fields<'_>) -> Result<Option<Liveness>, Manifes
     Ok(Some(Liveness { path, timings }))
 }
 
-/// Timings that are not said are those of `liveness` (surface.md B.4).
+/// Missing timings default to those of `liveness`.
 pub(super) fn startup(
     service: &Fields<'_>,
     liveness: Option<&Liveness>,
@@ -67,13 +68,13 @@ pub(super) fn startup(
     Ok(Some(Startup { path, timings }))
 }
 
-fn timings(fields: &Fields<'_>, or: Timings) -> Timings {
+fn timings(fields: &Fields<'_>, defaults: Timings) -> Timings {
     let times = |long: &str, short: &str| fields.number(long).or_else(|| fields.number(short));
     Timings {
-        grace: fields.seconds("grace").unwrap_or(or.grace),
-        interval: fields.seconds("interval").unwrap_or(or.interval),
-        timeout: fields.seconds("timeout").unwrap_or(or.timeout),
-        success: times("successThreshold", "success").unwrap_or(or.success),
-        failure: times("failureThreshold", "failure").unwrap_or(or.failure),
+        grace: fields.seconds("grace").unwrap_or(defaults.grace),
+        interval: fields.seconds("interval").unwrap_or(defaults.interval),
+        timeout: fields.seconds("timeout").unwrap_or(defaults.timeout),
+        success: times("successThreshold", "success").unwrap_or(defaults.success),
+        failure: times("failureThreshold", "failure").unwrap_or(defaults.failure),
     }
 }

@@ -1,4 +1,4 @@
-//! `scale`: how many, and how large.
+//! `scale`: the number of frontends and their resources.
 
 use fleet_model::manifest::{Resources, Scale, Targets};
 
@@ -9,7 +9,7 @@ use super::super::{
     values,
 };
 
-/// `None` where only resources are asked for: then the environment decides on the count.
+/// Returns `None` if only resources are set. The environment then decides the count.
 pub(super) fn counts(node: &Node, of: &str) -> Result<Option<Scale>, ManifestError> {
     if let Value::Integer(_) | Value::Text(_) = node.value {
         let (min, max) = values::count(node, "scale")?;
@@ -20,20 +20,20 @@ pub(super) fn counts(node: &Node, of: &str) -> Result<Option<Scale>, ManifestErr
         }));
     }
     let fields = Fields::of(node);
-    let spoken = fields
+    let range = fields
         .get("count")
         .map(|node| values::count(node, "count"))
         .transpose()?;
-    let min = fields.number("min").or(spoken.map(|(min, _)| min));
-    let max = fields.number("max").or(spoken.map(|(_, max)| max));
+    let min = fields.number("min").or(range.map(|(min, _)| min));
+    let max = fields.number("max").or(range.map(|(_, max)| max));
     let (min, max) = match (min, max) {
         (None, None) => return Ok(None),
         (Some(min), Some(max)) => (min, max),
-        // surface.md B.4: a count that is not named is 1.
+        // A missing bound defaults to 1.
         (Some(min), None) => (min, min.max(1)),
         (None, Some(max)) => (max.min(1), max),
     };
-    let count = spoken.map_or(min, |(count, _)| count);
+    let count = range.map_or(min, |(count, _)| count);
     if !(min..=max).contains(&count) {
         let problem = format!("scale of {of} has count {count} outside of {min} to {max}");
         return Err(node.error(problem));
@@ -48,8 +48,7 @@ pub(super) fn requests(scale: &Fields<'_>) -> Resources {
     }
 }
 
-/// Memory that is asked for is a bound, too, unless another is named; a share of the cores is not
-/// (surface.md B.4, `limit`).
+/// The memory request is also the limit, unless a limit is set. The CPU request is not.
 pub(super) fn limits(scale: &Fields<'_>) -> Resources {
     let limit = scale.within("limit");
     let memory = limit.number("memory").or(scale.number("memory"));
@@ -59,28 +58,28 @@ pub(super) fn limits(scale: &Fields<'_>) -> Resources {
     }
 }
 
-/// What the predecessor says in two places, `targets` and the thresholds of `autoscale`, is one
-/// thing here, which may be said twice but not in two ways.
+/// `targets` and the thresholds of `autoscale` are two syntaxes for the same setting. Both may be
+/// used if they agree.
 pub(super) fn targets(node: &Node, of: &str) -> Result<Targets, ManifestError> {
     let scale = Fields::of(node);
     let (targets, autoscale) = (scale.within("targets"), scale.within("autoscale"));
-    let said_once = |name: &str| match (targets.number(name), threshold(&autoscale, name)) {
+    let merged = |name: &str| match (targets.number(name), threshold(&autoscale, name)) {
         (Some(target), Some(threshold)) if target != threshold => Err(node.error(format!(
             "scale of {of} has {name} {target} in targets and {threshold} in autoscale; choose one"
         ))),
         (target, threshold) => Ok(target.or(threshold)),
     };
-    let a_minute = targets.number("requests");
-    if targets.number("rps").is_some() && a_minute.is_some() {
+    let per_minute = targets.number("requests");
+    if targets.number("rps").is_some() && per_minute.is_some() {
         let problem = format!("targets of scale of {of} have both rps and requests; choose one");
         return Err(node.error(problem));
     }
     Ok(Targets {
-        cpu_percent: said_once("cpu")?,
-        memory_percent: said_once("memory")?,
+        cpu_percent: merged("cpu")?,
+        memory_percent: merged("memory")?,
         rps: targets
             .number("rps")
-            .or(a_minute.map(|requests| requests / 60)),
+            .or(per_minute.map(|requests| requests / 60)),
         concurrency: targets.number("concurrency"),
         cooldown: autoscale.seconds("cooldownPeriod"),
     })

@@ -14,7 +14,7 @@ use super::{
         node::{Key, Node, Value},
         values,
     },
-    checks, declared, later, scale, security,
+    checks, declared, scale, security, unsupported,
 };
 
 /// Conflicts between values go to the report, and reading continues with the defaults.
@@ -80,7 +80,7 @@ pub(super) fn read(key: &Key, node: &Node, report: &mut Report) -> Result<Servic
             .get("nodeAffinityLabels")
             .map(affinity)
             .unwrap_or_default(),
-        later: later::of(node, port.as_ref()),
+        later: unsupported::keys(node, port.as_ref()),
         port,
     })
 }

@@ -1,4 +1,4 @@
-//! Which keys of a service ask for what does not exist yet.
+//! Finds the keys of a service that request unsupported features.
 
 use std::collections::BTreeSet;
 
@@ -11,30 +11,30 @@ use super::super::{
     values,
 };
 
-/// Their names, as `scale.gpu`.
-pub(super) fn of(service: &Node, port: Option<&Port>) -> BTreeSet<String> {
-    let mut later = BTreeSet::new();
+/// Returns the paths of those keys, such as `scale.gpu`.
+pub(super) fn keys(service: &Node, port: Option<&Port>) -> BTreeSet<String> {
+    let mut found = BTreeSet::new();
     let services = TOP.iter().find(|key| key.name == "services");
     let known = services.map(|key| key.kind.keys()).unwrap_or_default();
-    collect(service, known, "", &mut later);
-    // Checks of the service's own port are what there is; those of another would need one.
-    let asked = [
+    collect(service, known, "", &mut found);
+    // Checks are supported only on the service's own port.
+    let port_keys = [
         ("health", "port"),
         ("liveness", "port"),
         ("startupProbe", "port"),
         ("startupProbe", "tcpSocketPort"),
     ];
-    for (section, name) in asked {
-        let asked = Fields::of(service).within(section).get(name);
-        let asked = asked.and_then(|node| values::port(node, name).ok());
-        if asked.is_some_and(|asked| port.is_none_or(|port| port.number != asked.number)) {
-            later.insert(format!("{section}.{name}"));
+    for (section, name) in port_keys {
+        let check_port = Fields::of(service).within(section).get(name);
+        let check_port = check_port.and_then(|node| values::port(node, name).ok());
+        if check_port.is_some_and(|check| port.is_none_or(|port| port.number != check.number)) {
+            found.insert(format!("{section}.{name}"));
         }
     }
-    later
+    found
 }
 
-fn collect(node: &Node, known: &'static [Key], within: &str, later: &mut BTreeSet<String>) {
+fn collect(node: &Node, known: &'static [Key], within: &str, found: &mut BTreeSet<String>) {
     let fields = Fields::of(node);
     for key in known {
         let Some(node) = fields.get(key.name) else {
@@ -42,18 +42,18 @@ fn collect(node: &Node, known: &'static [Key], within: &str, later: &mut BTreeSe
         };
         let name = format!("{within}{}", key.name);
         if key.effect == Effect::Refused {
-            later.extend(asks(node).then_some(name));
+            found.extend(is_enabled(node).then_some(name));
         } else if let Kind::Section(known) | Kind::Or(_, known) = key.kind {
-            collect(node, known, &format!("{name}."), later);
+            collect(node, known, &format!("{name}."), found);
         }
     }
 }
 
-/// Whether a value asks for anything: `privileged: false` and `volumes: []` do not.
-fn asks(node: &Node) -> bool {
+/// Whether a value enables a feature. `privileged: false` and `volumes: []` do not.
+fn is_enabled(node: &Node) -> bool {
     match &node.value {
         Value::Null | Value::Boolean(false) | Value::Integer(0) => false,
-        Value::Boolean(true) | Value::Integer(_) | Value::Fraction(_) => true,
+        Value::Boolean(true) | Value::Integer(_) | Value::Float(_) => true,
         Value::Text(text) => !text.is_empty(),
         Value::List(items) => !items.is_empty(),
         Value::Mapping(entries) => !entries.is_empty(),

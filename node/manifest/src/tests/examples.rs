@@ -28,7 +28,7 @@ fn line(text: &str) -> Option<Run> {
 }
 
 #[test]
-fn all_are_taken() {
+fn all_examples_are_valid() {
     let directory = "tests/examples";
     let mut seen = 0;
     for entry in fs::read_dir(directory).unwrap() {
@@ -39,7 +39,7 @@ fn all_are_taken() {
 }
 
 #[test]
-fn a_web_service_with_everything() {
+fn all_keys_of_a_web_service_are_parsed() {
     let manifest = read("everything.yml");
     let web = service(&manifest, "web");
     assert_eq!(web.command, line("bin/web --port ${PORT}"));
@@ -178,7 +178,7 @@ fn agents_and_singletons_change_one_at_a_time() {
 }
 
 #[test]
-fn what_comes_later_is_kept_and_named() {
+fn unsupported_keys_are_recorded() {
     let manifest = read("convox.yml");
     assert_eq!(
         manifest

@@ -1,20 +1,20 @@
-//! What is written from the table of keys is what lies in `docs/`.
+//! Checks that the generated files in `docs/` match the table of keys.
 
 use std::{fs, path::Path};
 
 use super::super::{keys, parse, reference, schema};
 use fleet_model::manifest::Scheme;
 
-/// A file of the repository must hold `expected`; with `UPDATE_DOCS=1` it is made to.
-fn holds(path: &str, expected: &str) {
-    let path = Path::new("..").join(path);
+/// Asserts that a file contains `expected`. With `UPDATE_DOCS=1`, writes it first.
+fn assert_file(path: &str, expected: &str) {
+    let path = Path::new("../..").join(path);
     if std::env::var_os("UPDATE_DOCS").is_some() {
         fs::write(&path, expected).unwrap();
     }
     let found = fs::read_to_string(&path).unwrap_or_default();
     assert!(
         found == expected,
-        "{} is not what the table of keys says: run the test with UPDATE_DOCS=1",
+        "{} does not match the table of keys: run the test with UPDATE_DOCS=1",
         path.display()
     );
 }
@@ -27,7 +27,7 @@ fn docs_are_written_from_the_table() {
     let begin = begin + docs[begin..].find('\n').unwrap();
     let end = docs.find("<!-- end of keys -->").unwrap();
     let (before, after) = (&docs[..begin], &docs[end..]);
-    holds(
+    assert_file(
         "docs/manifest.md",
         &format!("{before}\n\n{}{after}", reference()),
     );
@@ -36,15 +36,15 @@ fn docs_are_written_from_the_table() {
 #[test]
 fn the_schema_is_written_from_the_table() {
     let schema = serde_json::to_string_pretty(&schema()).unwrap();
-    holds("docs/fleet.schema.json", &format!("{schema}\n"));
+    assert_file("docs/fleet.schema.json", &format!("{schema}\n"));
 }
 
-/// Every example is taken by the reader it documents.
+/// The parser accepts the example of every key.
 #[test]
 fn every_key_reads_its_own_example() {
     fn each(known: &[keys::Key], begin: &str, end: &str, others: &str) {
         for key in known {
-            // Keys that must be there, beside the one in question; a key twice is an error.
+            // Add the other required keys. A duplicate key would be an error.
             let required = known
                 .iter()
                 .filter(|other| other.required && other.name != key.name)
@@ -82,13 +82,13 @@ fn every_key_reads_its_own_example() {
 }
 
 #[test]
-fn keys_stand_once_and_say_something() {
+fn keys_are_unique_and_have_a_description() {
     fn each(known: &[keys::Key]) {
-        for (place, key) in known.iter().enumerate() {
-            let again = known[..place].iter().any(|other| other.name == key.name);
-            assert!(!again, "{} stands twice", key.name);
+        for (index, key) in known.iter().enumerate() {
+            let duplicate = known[..index].iter().any(|other| other.name == key.name);
+            assert!(!duplicate, "{} is listed twice", key.name);
             assert!(
-                !key.says.is_empty() && !key.says.ends_with('.'),
+                !key.description.is_empty() && !key.description.ends_with('.'),
                 "{}",
                 key.name
             );

@@ -1,13 +1,13 @@
-//! Malformed manifests, each with the whole of its message in a file beside it.
+//! Malformed manifests, each with its expected error message in a separate file.
 
 use std::{fs, path::Path};
 
 use super::super::parse;
 
-/// `tests/malformed/NAME.yml` fails with what `NAME.txt` says; with `UPDATE_GOLDEN=1` the
-/// latter is written.
+/// `tests/malformed/NAME.yml` must fail with the message in `NAME.txt`. `UPDATE_GOLDEN=1` writes
+/// that file.
 #[test]
-fn each_says_what_is_wrong_and_where() {
+fn malformed_manifests_give_the_expected_errors() {
     let directory = Path::new("tests/malformed");
     let mut seen = 0;
     for entry in fs::read_dir(directory).unwrap() {
@@ -18,14 +18,14 @@ fn each_says_what_is_wrong_and_where() {
         seen += 1;
         let error = parse(&fs::read_to_string(&path).unwrap())
             .err()
-            .unwrap_or_else(|| panic!("taken: {}", path.display()));
-        let said = format!("fleet.yml: {error}\n");
+            .unwrap_or_else(|| panic!("accepted: {}", path.display()));
+        let message = format!("fleet.yml: {error}\n");
         let golden = path.with_extension("txt");
         if std::env::var_os("UPDATE_GOLDEN").is_some() {
-            fs::write(&golden, &said).unwrap();
+            fs::write(&golden, &message).unwrap();
         }
         let expected = fs::read_to_string(&golden).unwrap_or_default();
-        assert_eq!(said, expected, "{}", path.display());
+        assert_eq!(message, expected, "{}", path.display());
     }
     assert!(seen >= 12, "{seen} malformed manifests");
 }

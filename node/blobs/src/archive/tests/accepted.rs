@@ -1,20 +1,20 @@
-//! Archives as honest tools write them, and what becomes of them.
+//! Valid archives and the trees that they unpack to.
 
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 
 use super::{
-    build::{Tar, gzip, header, summed, zstd},
+    build::{Tar, gzip, header, with_checksum, zstd},
     *,
 };
 
-fn unpacked(archive: &[u8]) -> (Place, PathBuf) {
-    let place = Place::new();
-    place
+fn unpacked(archive: &[u8]) -> (Sandbox, PathBuf) {
+    let sandbox = Sandbox::new();
+    sandbox
         .unpack(archive, &Limits::default())
-        .map_err(said)
+        .map_err(message)
         .unwrap();
-    let tree = place.tree();
-    (place, tree)
+    let tree = sandbox.tree();
+    (sandbox, tree)
 }
 
 fn mode(path: &Path) -> u32 {
@@ -22,7 +22,7 @@ fn mode(path: &Path) -> u32 {
 }
 
 #[test]
-fn files_directories_and_links_inside() {
+fn files_directories_and_internal_links_are_unpacked() {
     let tar = Tar::new()
         .directory("./")
         .directory("bin/")
@@ -49,7 +49,7 @@ fn files_directories_and_links_inside() {
 }
 
 #[test]
-fn of_the_mode_only_executable_stays_and_the_date_survives() {
+fn only_the_executable_bit_and_the_date_are_kept() {
     let mut setuid = header(b'0', b"s", b"", 0);
     setuid[100..108].copy_from_slice(b"0006755\0");
     let mut secret = header(b'0', b"secret", b"", 0);
@@ -57,9 +57,9 @@ fn of_the_mode_only_executable_stays_and_the_date_survives() {
     let mut open = header(b'5', b"d", b"", 0);
     open[100..108].copy_from_slice(b"0001777\0");
     let tar = Tar::new()
-        .raw(summed(setuid), b"")
-        .raw(summed(secret), b"")
-        .raw(summed(open), b"");
+        .raw(with_checksum(setuid), b"")
+        .raw(with_checksum(secret), b"")
+        .raw(with_checksum(open), b"");
     let (_place, tree) = unpacked(&tar.end());
     assert_eq!(mode(&tree.join("s")), 0o755);
     assert_eq!(mode(&tree.join("secret")), 0o644);
@@ -68,7 +68,7 @@ fn of_the_mode_only_executable_stays_and_the_date_survives() {
 }
 
 #[test]
-fn long_names_of_all_dialects_and_names_that_are_not_text() {
+fn long_and_non_utf8_names_are_unpacked() {
     let long = format!("{}/{}", "d".repeat(120), "f".repeat(120));
     let gnu = Tar::new().entry(b'L', "././@LongLink", "", format!("{long}\0").as_bytes());
     let pax = Tar::new().pax(&[
@@ -83,7 +83,7 @@ fn long_names_of_all_dialects_and_names_that_are_not_text() {
     let mut split = header(b'0', b"f", b"", 0);
     split[345..348].copy_from_slice(b"a/b");
     let latin = Tar::new()
-        .raw(summed(split), b"")
+        .raw(with_checksum(split), b"")
         .raw(header(b'0', b"caf\xe9", b"", 0), b"");
     let (_place, tree) = unpacked(&latin.end());
     assert!(tree.join("a/b/f").is_file());
@@ -92,7 +92,7 @@ fn long_names_of_all_dialects_and_names_that_are_not_text() {
 }
 
 #[test]
-fn what_git_and_tar_write() {
+fn archives_from_git_and_tar_are_accepted() {
     let global = Tar::empty().entry(b'g', "pax_global_header", "", b"16 comment=8ef9\n");
     unpacked(&global.file("fleet.yml", "services: {}\n").end());
 
@@ -102,7 +102,7 @@ fn what_git_and_tar_write() {
     std::os::unix::fs::symlink("fleet.yml", source.path().join("link")).unwrap();
     for format in ["gnu", "pax", "ustar"] {
         if format == "ustar" {
-            // Cannot name it.
+            // ustar cannot store such a long name.
             fs::remove_dir(source.path().join("x".repeat(150))).unwrap();
         }
         let tar = std::process::Command::new("tar")
@@ -120,21 +120,21 @@ fn what_git_and_tar_write() {
 }
 
 #[test]
-fn the_manifest_is_found_and_fleets_goes_first() {
-    let look = |tar: Tar| {
+fn fleet_yml_takes_precedence_over_convox_yml() {
+    let manifest_of = |tar: Tar| {
         let found = inspect(&tar.end()[..], &Limits::default())
-            .map_err(said)
+            .map_err(message)
             .unwrap();
         (found.manifest_name, found.manifest)
     };
     let both = Tar::empty()
         .file("./convox.yml", "c")
         .file("./fleet.yml", "f");
-    assert_eq!(look(both), ("fleet.yml".into(), "f".into()));
+    assert_eq!(manifest_of(both), ("fleet.yml".into(), "f".into()));
     let convox = Tar::empty()
         .file("convox.yml", "c")
         .file("a/fleet.yml", "f");
-    assert_eq!(look(convox), ("convox.yml".into(), "c".into()));
+    assert_eq!(manifest_of(convox), ("convox.yml".into(), "c".into()));
     let totals = inspect(&Tar::new().end()[..], &Limits::default())
         .unwrap()
         .totals;
@@ -148,8 +148,8 @@ fn the_manifest_is_found_and_fleets_goes_first() {
 }
 
 #[test]
-fn a_place_that_is_taken_stays_as_it_is_and_leftovers_go() {
-    let (place, tree) = unpacked(&Tar::new().end());
+fn an_existing_directory_is_kept_and_leftovers_are_removed() {
+    let (sandbox, tree) = unpacked(&Tar::new().end());
     let again = unpack(
         &Tar::new().file("new", "").end()[..],
         &tree,
@@ -161,7 +161,7 @@ fn a_place_that_is_taken_stays_as_it_is_and_leftovers_go() {
     let leftover = tree.with_file_name(".unpacking-0");
     fs::create_dir(&leftover).unwrap();
     fs::write(leftover.join("half"), "").unwrap();
-    // A leftover is in nobody's way until it goes.
+    // A leftover directory does not block another unpack.
     unpack(
         &Tar::new().end()[..],
         &tree.with_file_name("b"),
@@ -170,5 +170,5 @@ fn a_place_that_is_taken_stays_as_it_is_and_leftovers_go() {
     .unwrap();
     remove_leftovers(tree.parent().unwrap()).unwrap();
     assert_eq!(names_in(tree.parent().unwrap()), ["app", "b"]);
-    place.assert_untouched_outside();
+    sandbox.assert_untouched_outside();
 }

@@ -1,4 +1,4 @@
-//! Writes tar archives byte by byte, also those no honest tool would write.
+//! Builds tar archives byte by byte, including invalid ones.
 
 use crate::archive::header::{BLOCK, Block};
 
@@ -7,7 +7,7 @@ pub(super) struct Tar {
 }
 
 impl Tar {
-    /// An archive that already has what every app must have.
+    /// Returns an archive that contains a manifest.
     pub(super) fn new() -> Self {
         Self::empty().file("fleet.yml", "services: {}\n")
     }
@@ -47,7 +47,7 @@ impl Tar {
         )
     }
 
-    /// A header as it is, and a body with its padding.
+    /// Appends a raw header and a padded body.
     pub(super) fn raw(mut self, header: Block, body: &[u8]) -> Self {
         self.bytes.extend(header);
         self.bytes.extend(body);
@@ -66,7 +66,7 @@ impl Tar {
     }
 }
 
-/// A ustar header with mode 0644 and a checksum that fits.
+/// Returns a ustar header with mode 0644 and a valid checksum.
 pub(super) fn header(kind: u8, name: &[u8], link: &[u8], size: u64) -> Block {
     let mut block = [0; BLOCK];
     block[..name.len()].copy_from_slice(name);
@@ -76,18 +76,18 @@ pub(super) fn header(kind: u8, name: &[u8], link: &[u8], size: u64) -> Block {
     block[156] = kind;
     block[157..157 + link.len()].copy_from_slice(link);
     block[257..265].copy_from_slice(b"ustar\x0000");
-    summed(block)
+    with_checksum(block)
 }
 
-/// The block with the checksum its other bytes ask for.
-pub(super) fn summed(mut block: Block) -> Block {
+/// Sets the checksum of a header.
+pub(super) fn with_checksum(mut block: Block) -> Block {
     block[148..156].fill(b' ');
     let sum: u32 = block.iter().map(|byte| u32::from(*byte)).sum();
     block[148..156].copy_from_slice(format!("{sum:06o}\0 ").as_bytes());
     block
 }
 
-/// `length key=value\n`, the length counting its own digits.
+/// Returns a pax record, whose length includes its own digits.
 fn record(key: &str, value: &str) -> String {
     let rest = format!(" {key}={value}\n");
     let mut length = rest.len();

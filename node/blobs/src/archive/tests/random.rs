@@ -1,4 +1,4 @@
-//! Archives nobody thought of.
+//! Property tests with random archives.
 
 use std::{collections::BTreeMap, os::unix::ffi::OsStrExt as _};
 
@@ -14,7 +14,8 @@ fn name() -> impl Strategy<Value = String> {
     prop::collection::vec(part, 1..4).prop_map(|parts| parts.join("/"))
 }
 
-/// Kinds that mostly pass, so that sequences of several entries are accepted often enough.
+/// Entry types that are mostly valid, so that archives with several entries are accepted often
+/// enough.
 fn kind() -> impl Strategy<Value = u8> {
     prop::sample::select(b"00001122255xLg6".to_vec())
 }
@@ -39,7 +40,8 @@ fn tar() -> impl Strategy<Value = Vec<u8>> {
     })
 }
 
-/// Where a path leads when links are followed, checked by hand: every step must stay below `root`.
+/// Follows a link independently of the code under test, and checks that every step stays below
+/// `root`.
 fn stays_inside(root: &Path, link: &Path) -> bool {
     let target = fs::read_link(link).unwrap();
     let mut at = link.parent().unwrap().to_owned();
@@ -82,7 +84,7 @@ fn visit(root: &Path, dir: &Path, found: &mut BTreeMap<PathBuf, u64>) {
     }
 }
 
-/// The regular files another parser sees; hard links are looked up.
+/// Returns the regular files that the `tar` crate sees, with hard links resolved.
 fn listing(archive: &[u8]) -> BTreeMap<PathBuf, u64> {
     let plain = |path: &Path| {
         path.components()
@@ -107,22 +109,22 @@ fn listing(archive: &[u8]) -> BTreeMap<PathBuf, u64> {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 400, failure_persistence: None, ..Default::default() })]
 
-    /// Whatever is accepted lies inside, leads nowhere else, and is what another parser sees.
+    /// An accepted archive stays inside its directory, and another parser sees the same files.
     #[test]
     fn entries_in_any_order_stay_inside(archive in tar()) {
-        let place = Place::new();
-        let unpacked = place.unpack(&archive, &Limits::default()).map_err(said);
-        let looked = inspect(&archive[..], &Limits::default()).map(|found| found.totals);
-        prop_assert_eq!(looked.map_err(said), unpacked.clone());
+        let sandbox = Sandbox::new();
+        let unpacked = sandbox.unpack(&archive, &Limits::default()).map_err(message);
+        let inspected = inspect(&archive[..], &Limits::default()).map(|found| found.totals);
+        prop_assert_eq!(inspected.map_err(message), unpacked.clone());
         if unpacked.is_ok() {
-            let root = place.tree().canonicalize().unwrap();
+            let root = sandbox.tree().canonicalize().unwrap();
             let mut found = BTreeMap::new();
             visit(&root, &root, &mut found);
             prop_assert_eq!(found, listing(&archive));
         }
     }
 
-    /// Damage of any kind is an answer, never a panic and never a file outside.
+    /// Damage never causes a panic or a file outside the directory.
     #[test]
     fn damage_is_refused_or_harmless(
         archive in tar(),
@@ -142,10 +144,10 @@ proptest! {
         if cut.index(2) == 0 {
             bytes.truncate(cut.index(bytes.len()));
         }
-        let unpacked = Place::new().unpack(&bytes, &Limits::default()).map_err(said);
+        let unpacked = Sandbox::new().unpack(&bytes, &Limits::default()).map_err(message);
         match inspect(&bytes[..], &Limits::default()) {
             Ok(found) => prop_assert_eq!(Ok(found.totals), unpacked),
-            Err(error) => prop_assert!(unpacked.is_err() || said(error).contains("fleet.yml")),
+            Err(error) => prop_assert!(unpacked.is_err() || message(error).contains("fleet.yml")),
         }
     }
 }

@@ -1,19 +1,19 @@
-//! Archives that must not be taken, and what is said about them.
+//! Invalid archives and their error messages.
 
 use super::{
-    build::{Tar, gzip, header, summed, zstd},
+    build::{Tar, gzip, header, with_checksum, zstd},
     *,
 };
 
 fn check(archive: &[u8], expected: &str) {
     assert_eq!(
-        verdict(archive, &Limits::default()),
+        validate(archive, &Limits::default()),
         Err(expected.to_owned())
     );
 }
 
 #[test]
-fn names_that_reach_outside_or_cannot_be_kept() {
+fn unsafe_and_overlong_names_are_refused() {
     let long = "x".repeat(256);
     let deep = "d/".repeat(64) + "f";
     let cases = [
@@ -24,11 +24,11 @@ fn names_that_reach_outside_or_cannot_be_kept() {
         ("//x", r#"entry "//x" has a name that begins with /"#),
         (
             "a/",
-            r#"entry "a/" is a thing named like a directory that is none"#,
+            r#"entry "a/" is a non-directory with the name of a directory"#,
         ),
         (
             ".",
-            r#"entry "." is a thing named like a directory that is none"#,
+            r#"entry "." is a non-directory with the name of a directory"#,
         ),
         ("", r#"entry "" has an empty name"#),
     ];
@@ -37,13 +37,13 @@ fn names_that_reach_outside_or_cannot_be_kept() {
         check(&gzip(&Tar::new().file(name, "x").end()), expected);
         check(&zstd(&Tar::new().file(name, "x").end()), expected);
     }
-    // What does not fit a header comes by extension.
+    // These names do not fit in a header and need an extension.
     let long_names = [
         (
             long.as_str(),
             "has a name with a part of more than 255 bytes",
         ),
-        (&deep, "lies more than 64 directories deep"),
+        (&deep, "is more than 64 directories deep"),
         ("a\0b", "has a NUL byte in its name"),
     ];
     for (name, problem) in long_names {
@@ -65,23 +65,23 @@ fn names_that_reach_outside_or_cannot_be_kept() {
     let mut block = header(b'0', b"innocent", b"", 0);
     block[50] = b'!';
     check(
-        &Tar::new().raw(summed(block), b"").end(),
-        r#"the archive is damaged at entry "fleet.yml": a name has bytes behind its end"#,
+        &Tar::new().raw(with_checksum(block), b"").end(),
+        r#"the archive is damaged at entry "fleet.yml": a name has bytes after its end"#,
     );
 }
 
 #[test]
-fn names_in_the_prefix_field_count_as_well() {
+fn the_prefix_field_is_checked_too() {
     let mut block = header(b'0', b"x", b"", 0);
     block[345..347].copy_from_slice(b"..");
     check(
-        &Tar::new().raw(summed(block), b"").end(),
+        &Tar::new().raw(with_checksum(block), b"").end(),
         r#"entry "../x" has .. in its name"#,
     );
 }
 
 #[test]
-fn links_that_leave_or_wind() {
+fn links_that_can_leave_the_archive_are_refused() {
     let cases = [
         (
             "l",
@@ -106,19 +106,19 @@ fn links_that_leave_or_wind() {
         (
             "l",
             "a/../../x",
-            r#"entry "l" is a link to "a/../../x", with .. behind a name: where that leads depends on links"#,
+            r#"entry "l" is a link to "a/../../x", which has .. after a name and could leave the archive"#,
         ),
     ];
     for (name, target, expected) in cases {
         check(&Tar::new().symlink(name, target).end(), expected);
     }
-    // Looks as if it stayed inside until the links on its way are followed.
+    // The target appears to stay inside until the links in it are followed.
     check(
         &Tar::new()
             .symlink("s", ".")
             .symlink("t", "s/s/../../..")
             .end(),
-        r#"entry "t" is a link to "s/s/../../..", with .. behind a name: where that leads depends on links"#,
+        r#"entry "t" is a link to "s/s/../../..", which has .. after a name and could leave the archive"#,
     );
     check(
         &Tar::new().hard_link("h", "/etc/passwd").end(),
@@ -142,13 +142,13 @@ fn links_that_leave_or_wind() {
 }
 
 #[test]
-fn entries_behind_or_in_place_of_others() {
-    let behind = r#"entry "l/f" lies behind "l", which is not a directory"#;
-    check(&Tar::new().symlink("l", ".").file("l/f", "").end(), behind);
-    check(&Tar::new().file("l", "").file("l/f", "").end(), behind);
+fn duplicates_and_entries_below_non_directories_are_refused() {
+    let below = r#"entry "l/f" is below "l", which is not a directory"#;
+    check(&Tar::new().symlink("l", ".").file("l/f", "").end(), below);
+    check(&Tar::new().file("l", "").file("l/f", "").end(), below);
     check(
         &Tar::new().symlink("l", ".").directory("l/d/e").end(),
-        r#"entry "l/d/e" lies behind "l", which is not a directory"#,
+        r#"entry "l/d/e" is below "l", which is not a directory"#,
     );
     let twice = r#"entry "x" appears twice"#;
     check(&Tar::new().file("x", "1").file("x", "2").end(), twice);
@@ -159,7 +159,7 @@ fn entries_behind_or_in_place_of_others() {
 }
 
 #[test]
-fn what_is_no_file_directory_or_link() {
+fn special_files_are_refused() {
     let cases = [
         (b'3', "is a character device"),
         (b'4', "is a block device"),
@@ -167,7 +167,7 @@ fn what_is_no_file_directory_or_link() {
         (b'7', "is a contiguous file"),
         (b'S', "is a sparse file"),
         (b'V', "is a volume label"),
-        (b'?', "is a thing of unknown kind"),
+        (b'?', "is a file of unknown type"),
     ];
     for (kind, problem) in cases {
         let expected = format!(r#"entry "dev/x" {problem}"#);
@@ -191,7 +191,7 @@ fn what_is_no_file_directory_or_link() {
 }
 
 #[test]
-fn what_two_readers_would_read_differently() {
+fn ambiguous_archives_are_refused() {
     check(
         &Tar::new().pax(&[("size", "512")]).file("f", "x").end(),
         r#"entry "f" has two sizes, 1 and 512"#,
@@ -215,7 +215,7 @@ fn what_two_readers_would_read_differently() {
     );
     check(
         &Tar::new().entry(b'g', "", "", b"10 path=a\n").end(),
-        &at("a record names or sizes every entry"),
+        &at("a global pax record sets a name or a size"),
     );
     check(
         &Tar::new()
@@ -223,7 +223,7 @@ fn what_two_readers_would_read_differently() {
             .entry(b'g', "", "", b"")
             .file("b", "")
             .end(),
-        &at("a record for every entry parts one from what extends it"),
+        &at("a global pax record separates an entry from its extension"),
     );
     for broken in [
         "x",
@@ -238,36 +238,36 @@ fn what_two_readers_would_read_differently() {
                 .entry(b'x', "", "", broken.as_bytes())
                 .file("f", "")
                 .end(),
-            &at("a pax record is broken"),
+            &at("a pax record is malformed"),
         );
     }
     let mut second = Tar::new().end();
     second.extend(Tar::new().file("hidden", "").end());
-    check(&second, &at("something lies behind the archive's end"));
+    check(&second, &at("there is data after the end of the archive"));
     let mut negative = header(b'0', b"f", b"", 0);
     negative[124..136].fill(0xff);
     check(
-        &Tar::new().raw(summed(negative), b"").end(),
+        &Tar::new().raw(with_checksum(negative), b"").end(),
         &at("a size is negative"),
     );
     let mut odd = header(b'0', b"f", b"", 0);
     odd[124..136].copy_from_slice(b"00000000009\0");
     check(
-        &Tar::new().raw(summed(odd), b"").end(),
+        &Tar::new().raw(with_checksum(odd), b"").end(),
         &at("a number is not octal"),
     );
     let mut flipped = header(b'0', b"f", b"", 0);
     flipped[0] = b'g';
     check(
         &Tar::new().raw(flipped, b"").end(),
-        &at("a header's checksum does not fit"),
+        &at("a header's checksum does not match"),
     );
 }
 
 #[test]
-fn what_is_cut_off_anywhere() {
+fn truncated_archives_are_refused() {
     let whole = Tar::new().file("f", &"x".repeat(700)).end();
-    let cut = r#"the archive is cut off at entry "f""#;
+    let cut = r#"the archive is truncated at entry "f""#;
     check(&whole[..1024 + 512 + 100], cut);
     check(&whole[..1024 + 512 + 700], cut);
     check(&Tar::new().file("f", "x").without_end(), cut);
@@ -275,15 +275,18 @@ fn what_is_cut_off_anywhere() {
     check(&Tar::new().file("f", "").pax(&[]).end(), cut);
     for packed in [gzip(&whole), zstd(&whole)] {
         for keep in 4..packed.len() {
-            let said = verdict(&packed[..keep], &Limits::default()).unwrap_err();
-            let known = said.contains("cut off") || said.contains("not a tar archive");
-            assert!(known || said.contains("decompress"), "{keep} bytes: {said}");
+            let message = validate(&packed[..keep], &Limits::default()).unwrap_err();
+            let known = message.contains("truncated") || message.contains("not a tar archive");
+            assert!(
+                known || message.contains("decompress"),
+                "{keep} bytes: {message}"
+            );
         }
     }
 }
 
 #[test]
-fn what_is_no_archive_at_all() {
+fn other_formats_are_refused() {
     let no_tar = "not a tar archive, nor one compressed with gzip or zstd";
     check(b"", no_tar);
     check(&[b'x'; 5000], no_tar);
@@ -291,29 +294,32 @@ fn what_is_no_archive_at_all() {
         b"PK\x03\x04 and so on",
         &format!("{no_tar} (it looks like a zip archive)"),
     );
-    check(&gzip(b"hello"), "the archive is cut off");
+    check(&gzip(b"hello"), "the archive is truncated");
     check(
         &gzip(&[b'x'; 5000]),
-        "the archive is damaged: a header's checksum does not fit",
+        "the archive is damaged: a header's checksum does not match",
     );
     let mut flipped = gzip(&Tar::new().end());
     let end = flipped.len() - 8;
     flipped[end] ^= 1;
-    let said = verdict(&flipped, &Limits::default()).unwrap_err();
-    assert!(said.starts_with("failed to decompress gzip"), "{said}");
+    let message = validate(&flipped, &Limits::default()).unwrap_err();
+    assert!(
+        message.starts_with("failed to decompress gzip"),
+        "{message}"
+    );
 }
 
 #[test]
-fn manifests_that_cannot_be_read() {
-    let said = |archive: &[u8]| said(inspect(archive, &Limits::default()).unwrap_err());
+fn missing_and_unreadable_manifests_are_refused() {
+    let message = |archive: &[u8]| message(inspect(archive, &Limits::default()).unwrap_err());
     let none = "no fleet.yml or convox.yml at the root of the archive";
-    assert_eq!(said(&Tar::empty().file("a", "").end()), none);
+    assert_eq!(message(&Tar::empty().file("a", "").end()), none);
     assert_eq!(
-        said(&Tar::empty().file("a/fleet.yml", "").file("b", "").end()),
+        message(&Tar::empty().file("a/fleet.yml", "").file("b", "").end()),
         none
     );
     assert_eq!(
-        said(
+        message(
             &Tar::empty()
                 .directory("shop-1")
                 .file("shop-1/fleet.yml", "")
@@ -324,11 +330,11 @@ fn manifests_that_cannot_be_read() {
         )
     );
     assert_eq!(
-        said(&Tar::empty().file("a", "").symlink("fleet.yml", "a").end()),
+        message(&Tar::empty().file("a", "").symlink("fleet.yml", "a").end()),
         "fleet.yml is not a regular file"
     );
     assert_eq!(
-        said(
+        message(
             &Tar::empty()
                 .file("a", "")
                 .hard_link("convox.yml", "a")
@@ -337,11 +343,11 @@ fn manifests_that_cannot_be_read() {
         "convox.yml is not a regular file"
     );
     assert_eq!(
-        said(&Tar::empty().entry(b'0', "fleet.yml", "", b"\xff").end()),
+        message(&Tar::empty().entry(b'0', "fleet.yml", "", b"\xff").end()),
         "fleet.yml is not UTF-8 text"
     );
     assert_eq!(
-        said(
+        message(
             &Tar::empty()
                 .file("fleet.yml", &"#".repeat((1 << 20) + 1))
                 .end()

@@ -1,0 +1,15 @@
+//! The keys of a port in its long form.
+
+use fleet_model::manifest::Scheme;
+
+use super::{Key, Kind, key};
+
+/// The names of [`Scheme::ALL`], which a test compares.
+const SCHEMES: &[&str] = &["http", "https", "grpc", "secure-grpc"];
+
+const _: () = assert!(SCHEMES.len() == Scheme::ALL.len());
+
+pub(super) const PORT: &[Key] = &[
+    key("port", Kind::Port, "3000", "the port number").required(),
+    key("scheme", Kind::Choice(SCHEMES), "https", "the scheme").defaults_to("http"),
+];

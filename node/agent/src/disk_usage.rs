@@ -85,7 +85,7 @@ mod tests {
     use fleet_local::config::Paths;
 
     #[test]
-    fn the_kinds_match_the_layout() {
+    fn the_kinds_match_the_directory_layout() {
         let paths = Paths::new("");
         for (path, kind) in [
             (paths.raft_of(2), "raft-log"),

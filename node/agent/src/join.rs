@@ -1,63 +1,67 @@
-//! Becoming a member of a cluster that exists.
+//! Joins an existing cluster.
 
-use std::collections::BTreeMap;
-use std::io;
-use std::sync::Arc;
-use std::time::Duration;
+use std::{collections::BTreeMap, io, sync::Arc, time::Duration};
 
-use fleet_model::format::FormatLevel;
-use fleet_model::node::Role;
-use fleet_proto::internal as wire;
-use fleet_proto::internal::membership_client::MembershipClient;
+use fleet_local::{
+    config::{Endpoint, FirstStart, Identity, Node, Roles, write_atomic},
+    trust::{self, Certified},
+};
+use fleet_model::{format::FormatLevel, node::Role};
+use fleet_proto::{internal as wire, internal::membership_client::MembershipClient};
 use fleet_trust::{CertificateDer, ExpectedPeer, JoinToken, connector, pinned};
-use tonic::transport::{Channel, Endpoint as Transport};
-use tonic::{Code, Request, Status};
+use tonic::{
+    Code, Request, Status,
+    transport::{Channel, Endpoint as Transport},
+};
 
-use super::Agent;
-use super::change::{ChangeError, become_member};
-use super::found::taken;
-use fleet_local::config::{Endpoint, FirstStart, Identity, Node, Roles, write_atomic};
-use fleet_local::trust::{self, Certified};
+use super::{
+    Agent,
+    membership::{MembershipError, already_member, become_member},
+};
 
-const CONNECT_WITHIN: Duration = Duration::from_secs(3);
-const ANSWER_WITHIN: Duration = Duration::from_secs(15);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// What the operator said.
+/// The arguments of `fleet node join`.
 #[derive(Clone, Debug)]
-pub(super) struct Invitation {
+pub(super) struct JoinOptions {
     pub(super) request_id: String,
     pub(super) addresses: Vec<String>,
     pub(super) token: String,
-    /// Empty: as the settings say; so for the roles.
+    /// If the name or the roles are empty, those of the settings are used.
     pub(super) name: String,
     pub(super) roles: Vec<Role>,
     pub(super) labels: BTreeMap<String, String>,
 }
 
-/// Registers this node with the cluster and takes the identity it is given.
-pub(super) async fn join(agent: &Agent, invitation: Invitation) -> Result<Arc<Node>, ChangeError> {
-    let _changing = agent.changing.lock().await;
+/// Registers this node with the cluster and stores the identity that it receives.
+pub(super) async fn join(
+    agent: &Agent,
+    options: JoinOptions,
+) -> Result<Arc<Node>, MembershipError> {
+    let _lock = agent.membership_lock.lock().await;
     if let Some(node) = agent.node.borrow().clone() {
-        return Err(taken(&node));
+        return Err(already_member(&node));
     }
     let settings = &agent.settings;
-    let token: JoinToken = invitation.token.parse()?;
-    let addresses: Vec<Endpoint> = invitation
+    let token: JoinToken = options.token.parse()?;
+    let addresses: Vec<Endpoint> = options
         .addresses
         .iter()
         .filter_map(|address| address.parse().ok())
         .collect();
-    let roles = match invitation.roles.is_empty() {
+    let roles = match options.roles.is_empty() {
         true => settings.roles.clone(),
-        false => Roles::new(invitation.roles)?,
+        false => Roles::new(options.roles)?,
     };
-    let name = match invitation.name.is_empty() {
+    let name = match options.name.is_empty() {
         true => settings.name.clone(),
-        false => invitation.name,
+        false => options.name,
     };
     let mut labels = settings.labels.clone();
-    labels.extend(invitation.labels);
-    let request_id = attempt(agent, &invitation.request_id).map_err(ChangeError::FirstStart)?;
+    labels.extend(options.labels);
+    let request_id =
+        stable_request_id(agent, &options.request_id).map_err(MembershipError::FirstStart)?;
     let key = trust::read_joining_key(&agent.paths)?;
     let proof = key
         .prove(&request_id)
@@ -82,31 +86,31 @@ pub(super) async fn join(agent: &Agent, invitation: Invitation) -> Result<Arc<No
         public_key: key.public().as_bytes().to_vec().into(),
         proof: proof.0.into(),
     };
-    let given = register(&addresses, &token, request).await;
-    if let Err(ChangeError::Refused(_)) = given {
-        // It was not done, and the refusal is remembered: the next attempt is another one.
+    let response = register(&addresses, &token, request).await;
+    if let Err(MembershipError::Refused(_)) = response {
+        // The cluster remembers the rejection, so the next attempt needs a new request id.
         let _ = std::fs::remove_file(agent.paths.join_attempt());
     }
-    let given = given?;
-    let certificate = given.certificate.clone();
-    let certificate = certificate.ok_or(ChangeError::NoCertificate)?;
-    keep_secrets(agent, &given)?;
-    let authorities: Vec<_> = given
+    let response = response?;
+    let certificate = response.certificate.clone();
+    let certificate = certificate.ok_or(MembershipError::NoCertificate)?;
+    store_secrets(agent, &response)?;
+    let authorities: Vec<_> = response
         .authorities
         .iter()
         .map(|der| CertificateDer::from(der.to_vec()))
         .collect();
     let identity = Identity {
         version: Identity::VERSION,
-        cluster_id: given.cluster_id,
-        cluster_name: given.cluster_name,
-        node_id: given.node_id,
+        cluster_id: response.cluster_id,
+        cluster_name: response.cluster_name,
+        node_id: response.node_id,
         name,
-        domain: given.domain,
+        domain: response.domain,
         roles: roles.iter().map(|role| role.as_str().to_owned()).collect(),
-        generation: given.generation,
+        generation: response.generation,
     };
-    let mut control: Vec<Endpoint> = given
+    let mut control: Vec<Endpoint> = response
         .control_addresses
         .iter()
         .filter_map(|address| address.parse().ok())
@@ -123,31 +127,31 @@ pub(super) async fn join(agent: &Agent, invitation: Invitation) -> Result<Arc<No
         control,
         FirstStart::Join,
     )?;
-    // The identity is there; a later join begins a new attempt.
+    // The join is complete, so a later one must use a new request id and key.
     let _ = std::fs::remove_file(agent.paths.join_attempt());
     let _ = std::fs::remove_file(agent.paths.joining_key());
     Ok(node)
 }
 
-/// What control nodes alone are given.
-fn keep_secrets(agent: &Agent, given: &wire::RegisterResponse) -> Result<(), ChangeError> {
-    if !given.cluster_key.is_empty() {
-        let damaged = |_| ChangeError::NoCertificate;
-        let seal = fleet_trust::Seal::parse(&given.cluster_key).map_err(damaged)?;
+/// Stores the secrets that only control nodes receive.
+fn store_secrets(agent: &Agent, response: &wire::RegisterResponse) -> Result<(), MembershipError> {
+    if !response.cluster_key.is_empty() {
+        let damaged = |_| MembershipError::NoCertificate;
+        let seal = fleet_trust::Seal::parse(&response.cluster_key).map_err(damaged)?;
         trust::write_cluster_key(&agent.paths, &seal)?;
     }
-    if !given.operator_token.is_empty() {
-        trust::write_operator_token(&agent.paths, &given.operator_token)?;
+    if !response.operator_token.is_empty() {
+        trust::write_operator_token(&agent.paths, &response.operator_token)?;
     }
     Ok(())
 }
 
-/// The request id of an attempt that may have got through unheard, or else this one: a node that
-/// asks again must not be registered twice.
-fn attempt(agent: &Agent, request_id: &str) -> io::Result<String> {
+/// Returns the request id of an earlier attempt whose response may have been lost, or else stores
+/// and returns `request_id`. This prevents a retry from registering the node twice.
+fn stable_request_id(agent: &Agent, request_id: &str) -> io::Result<String> {
     let path = agent.paths.join_attempt();
     match std::fs::read_to_string(&path) {
-        Ok(before) if !before.trim().is_empty() => Ok(before.trim().to_owned()),
+        Ok(stored) if !stored.trim().is_empty() => Ok(stored.trim().to_owned()),
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
         _ => {
             let id = match request_id {
@@ -160,54 +164,54 @@ fn attempt(agent: &Agent, request_id: &str) -> io::Result<String> {
     }
 }
 
-/// Asks one control node after the other. Refusals are final, silence is not.
+/// Tries the control nodes in order until one accepts or rejects the request.
 async fn register(
     addresses: &[Endpoint],
     token: &JoinToken,
     request: wire::RegisterRequest,
-) -> Result<wire::RegisterResponse, ChangeError> {
-    let mut silent = Vec::new();
+) -> Result<wire::RegisterResponse, MembershipError> {
+    let mut errors = Vec::new();
     for address in addresses {
-        match ask(address, token, request.clone()).await {
+        match register_at(address, token, request.clone()).await {
             Ok(response) => return Ok(response),
-            Err(status) if is_silence(status.code()) => {
-                silent.push(format!("{address}: {}", status.message()));
+            Err(status) if is_transient(status.code()) => {
+                errors.push(format!("{address}: {}", status.message()));
             }
-            Err(status) => return Err(ChangeError::Refused(Box::new(status))),
+            Err(status) => return Err(MembershipError::Refused(Box::new(status))),
         }
     }
-    match silent.is_empty() {
-        true => Err(ChangeError::NoAddress),
-        false => Err(ChangeError::Unreachable(silent.join("; "))),
+    match errors.is_empty() {
+        true => Err(MembershipError::NoAddress),
+        false => Err(MembershipError::Unreachable(errors.join("; "))),
     }
 }
 
-/// Nobody was there, or nobody could say; also when the node was asked too often.
-fn is_silence(code: Code) -> bool {
+/// Returns whether the node was unreachable, had no quorum or applied its rate limit.
+fn is_transient(code: Code) -> bool {
     matches!(
         code,
         Code::Unavailable | Code::DeadlineExceeded | Code::ResourceExhausted
     )
 }
 
-async fn ask(
+async fn register_at(
     address: &Endpoint,
     token: &JoinToken,
     request: wire::RegisterRequest,
 ) -> Result<wire::RegisterResponse, Status> {
     let mut request = Request::new(request);
-    request.set_timeout(ANSWER_WITHIN);
+    request.set_timeout(RESPONSE_TIMEOUT);
     let channel = connect(address, token).await?;
     let mut client = MembershipClient::new(channel);
     Ok(client.register(request).await?.into_inner())
 }
 
-/// Nothing is said to anybody whose authority is not the one of the token.
+/// Accepts only a server certificate from the CA that the token pins.
 async fn connect(address: &Endpoint, token: &JoinToken) -> Result<Channel, Status> {
     let config = pinned(&[token.authority]).map_err(|error| Status::internal(error.to_string()))?;
     let transport = Transport::from_shared(address.uri())
         .map_err(|error| Status::unavailable(error.to_string()))?
-        .connect_timeout(CONNECT_WITHIN);
+        .connect_timeout(CONNECT_TIMEOUT);
     let connector = connector(ExpectedPeer::Control, move || config.clone());
     let connected = transport.connect_with_connector(connector).await;
     connected.map_err(|error| Status::unavailable(format!("{:#}", anyhow::Error::from(error))))

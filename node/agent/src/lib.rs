@@ -1,63 +1,63 @@
-//! The agent: what `fleetd` is without a subcommand.
+//! The agent, which is the process that `fleetd` runs without a subcommand.
 //!
-//! It knows who the node is, sees to it that holder, control and ingress run, and carries the
-//! worker. It waits for `init` or `join` on a local socket as long as the node belongs to no
-//! cluster. Nothing ends with it: killed, crashed, stopped or upgraded, it finds everything
-//! running when it comes back, and goes on. To stop a node, there is [`stop`].
+//! It manages the node's identity, keeps the supervisor, the control process and the ingress
+//! running, and contains the worker. Until the node is a cluster member, it waits for `init` or
+//! `join` on a local socket. The other processes keep running when the agent exits, crashes or is
+//! upgraded; [`stop`] stops the whole node.
 
-mod ballast;
-mod change;
 mod disk_usage;
-mod found;
-mod halt;
+mod emergency_space;
+mod executable;
+mod init;
 mod join;
 mod leave;
 mod local;
 mod lock;
+mod membership;
+mod processes;
 mod progress;
 mod ready;
 mod reconnect;
 mod recover;
 mod restore;
 mod status;
-mod tenants;
+mod stop;
 mod upgrade;
 
-use std::os::unix::fs::DirBuilderExt as _;
-use std::path::PathBuf;
-use std::sync::Arc;
+use std::{os::unix::fs::DirBuilderExt as _, path::PathBuf, sync::Arc};
 
 use anyhow::Context as _;
+use fleet_local::{
+    config::{Identity, Node, Paths, Seat, Settings},
+    status::Alarms,
+    telemetry, trust,
+};
 use fleet_model::node::Role;
 use tokio::sync::{Mutex, watch};
 
-pub use self::halt::stop;
-use self::lock::Lock;
-use self::tenants::Tenants;
-use fleet_local::config::{Identity, Node, Paths, Seat, Settings};
-use fleet_local::status::Alarms;
-use fleet_local::{telemetry, trust};
+use self::{lock::Lock, processes::Tenants};
 
-/// What all parts of the agent share.
+pub use self::stop::stop;
+
+/// The state that all parts of the agent share.
 struct Agent {
     settings: Settings,
     paths: Paths,
-    holder: fleet_supervisor::Client,
-    tenants: Tenants,
+    supervisor: fleet_supervisor::Client,
+    processes: Tenants,
     alarms: Alarms,
-    /// `None` while the node belongs to no cluster.
+    /// `None` while the node is not a cluster member.
     node: watch::Sender<Option<Arc<Node>>>,
-    /// Why the cluster wants nothing of this node, while that is so.
+    /// The reason why the cluster currently rejects this node.
     refused: watch::Sender<Option<String>>,
-    /// One change of what this node is at a time.
-    changing: Mutex<()>,
+    /// Serializes init, join, leave, restore and recover.
+    membership_lock: Mutex<()>,
 }
 
-/// Runs the agent until it is told to end; everything it started goes on.
+/// Runs the agent until it receives a signal to stop. The processes that it started keep running.
 ///
 /// # Errors
-/// When another agent runs on the same directory, or the directory, the holder or the worker
-/// cannot be used.
+/// If another agent uses the data directory, or the directory, the supervisor or the worker fails.
 pub async fn run(settings: Settings) -> anyhow::Result<()> {
     // Every health check in progress needs a socket.
     fleet_local::descriptors::take_all();
@@ -65,52 +65,52 @@ pub async fn run(settings: Settings) -> anyhow::Result<()> {
     make_directories(&paths)
         .with_context(|| format!("failed preparing {}", paths.root().display()))?;
     // Taking the lock already needs space.
-    ballast::adjust(&paths);
+    emergency_space::adjust(&paths);
     let _lock = Lock::take(&paths.agent_lock())?;
     Seat::check(&paths)?;
-    tokio::spawn(ballast::maintain(paths.clone()));
-    let exe = executable()?;
-    let holder = fleet_supervisor::Client::ensure(&settings.data_dir, &exe)
+    tokio::spawn(emergency_space::maintain(paths.clone()));
+    let exe = executable::path()?;
+    let supervisor = fleet_supervisor::Client::ensure(&settings.data_dir, &exe)
         .await
-        .context("no holder")?;
-    if let Err(error) = upgrade::replace_holder(&holder, &paths).await {
-        tracing::warn!("the holder was not replaced: {error:#}; restart fleetd to try again");
+        .context("failed starting the supervisor")?;
+    if let Err(error) = upgrade::replace_supervisor(&supervisor, &paths).await {
+        tracing::warn!("the supervisor was not replaced: {error:#}; restart fleetd to try again");
     }
     let node = match Identity::read(&paths)? {
         Some(_) => Some(Arc::new(Node::load(settings.clone())?)),
         None => None,
     };
     let agent = Arc::new(Agent {
-        tenants: Tenants::new(holder.clone(), exe),
+        processes: Tenants::new(supervisor.clone(), exe),
         settings,
         paths,
-        holder,
+        supervisor,
         node: watch::Sender::new(node),
         refused: watch::Sender::default(),
-        changing: Mutex::default(),
+        membership_lock: Mutex::default(),
         alarms: Alarms::default(),
     });
     let local = local::serve(agent.clone())?;
     if agent.settings.dev && agent.node.borrow().is_none() {
-        found::found(&agent, "", "")
+        init::init(&agent, "", "")
             .await
             .context("failed initialising the node")?;
     }
     tokio::select! {
         () = telemetry::terminated() => {
-            tracing::info!("the agent ends; everything else on this node goes on");
+            tracing::info!("the agent is stopping; the other processes keep running");
             Ok(())
         }
         ended = local => ended.context("the local socket panicked")?,
-        ended = live(&agent) => ended,
+        ended = run_node(&agent) => ended,
     }
 }
 
-/// Takes the operator's word that the node in the data directory, which was moved here, runs nowhere
-/// else.
+/// Accepts a data directory that was moved to this machine. The operator guarantees that the node
+/// does not run anywhere else.
 ///
 /// # Errors
-/// When there is no node in it or its agent runs.
+/// If the directory has no node identity or its agent is running.
 pub fn moved(settings: &Settings) -> anyhow::Result<()> {
     let paths = settings.paths();
     make_directories(&paths)
@@ -121,13 +121,13 @@ pub fn moved(settings: &Settings) -> anyhow::Result<()> {
         cluster = identity.cluster_id,
         node = identity.node_id,
         name = identity.name,
-        "this node lives here from now on"
+        "the node now belongs to this machine"
     );
     Ok(())
 }
 
-/// One life after the other: nothing without an identity, everything with one.
-async fn live(agent: &Agent) -> anyhow::Result<()> {
+/// Runs the node's tasks while it has an identity, and restarts them when the identity changes.
+async fn run_node(agent: &Agent) -> anyhow::Result<()> {
     let mut identity = agent.node.subscribe();
     loop {
         let node = identity.borrow_and_update().clone();
@@ -143,27 +143,27 @@ async fn live(agent: &Agent) -> anyhow::Result<()> {
         agent.refused.send_replace(None);
         tokio::select! {
             changed = identity.changed() => changed?,
-            ended = agent.tenants.keep(&node, &agent.alarms) => ended?,
+            ended = agent.processes.keep(&node, &agent.alarms) => ended?,
             () = status::publish(&node, &agent.alarms) => {}
             () = trust::keep(&node, &agent.refused) => {}
             () = fleet_local::ssh::relay(&node) => {}
-            ended = work(agent, &node) => ended?,
+            ended = run_worker(agent, &node) => ended?,
         }
     }
 }
 
-async fn work(agent: &Agent, node: &Node) -> anyhow::Result<()> {
+async fn run_worker(agent: &Agent, node: &Node) -> anyhow::Result<()> {
     if !node.settings.roles.has(Role::Worker) {
         return std::future::pending().await;
     }
     let refused = agent.refused.clone();
-    fleet_worker::run_processes(node, &agent.holder, executable()?, refused)
+    fleet_worker::run_processes(node, &agent.supervisor, executable::path()?, refused)
         .await
         .context("the worker failed")
 }
 
-/// The directories that several processes use. The root can be crossed by frontends, whose code
-/// lies below it; what is secret is closed by itself.
+/// Creates the directories that several processes use. Frontends must be able to traverse the root
+/// to reach their code, so directories with secrets have their own permissions.
 fn make_directories(paths: &Paths) -> std::io::Result<()> {
     let make = |path: PathBuf, mode| {
         std::fs::DirBuilder::new()
@@ -175,13 +175,4 @@ fn make_directories(paths: &Paths) -> std::io::Result<()> {
     make(paths.worker(), 0o755)?;
     make(paths.run(), 0o700)?;
     make(paths.logs(), 0o700)
-}
-
-/// This very binary, by a path that stays valid when it is replaced by a newer one.
-fn executable() -> anyhow::Result<PathBuf> {
-    let exe = std::env::current_exe().context("failed finding the path of this binary")?;
-    let text = exe.to_string_lossy();
-    Ok(text
-        .strip_suffix(" (deleted)")
-        .map_or(exe.clone(), PathBuf::from))
 }

@@ -1,40 +1,43 @@
-//! The local socket: what an operator on this machine tells this node.
+//! `fleet.v1.Local`: the API for an operator on this machine, on a Unix socket.
 //!
-//! Whoever may open the socket may do everything here; its directory is 0700 and itself 0600.
+//! File permissions are the only access control: the directory has mode 0700 and the socket 0600.
 
-use std::os::unix::fs::PermissionsExt as _;
-use std::sync::Arc;
+use std::{os::unix::fs::PermissionsExt as _, sync::Arc};
 
 use anyhow::Context as _;
+use fleet_local::{
+    config::{IdentityError, Node},
+    trust::read_operator_token,
+};
 use fleet_model::node::Role;
-use fleet_proto::v1;
-use fleet_proto::v1::local_server::{Local, LocalServer};
+use fleet_proto::v1::{
+    self,
+    local_server::{Local, LocalServer},
+};
+use fleet_supervisor::{Phase, ProcessInfo};
 use fleet_trust::Fingerprint;
 use prost::Message as _;
-use tokio::net::UnixListener;
-use tokio::sync::mpsc;
-use tokio::task::JoinHandle;
+use tokio::{net::UnixListener, sync::mpsc, task::JoinHandle};
 use tokio_stream::wrappers::{ReceiverStream, UnixListenerStream};
-use tonic::transport::Server;
-use tonic::{Code, Request, Response, Status};
+use tonic::{Code, Request, Response, Status, transport::Server};
 
-use super::change::ChangeError;
-use super::join::{Invitation, join};
-use super::leave::leave;
-use super::progress::Progress;
-use super::reconnect::reconnect;
-use super::recover::recover;
-use super::restore::restore;
-use super::{Agent, disk_usage, found, ready};
-use fleet_local::config::{IdentityError, Node};
-use fleet_local::trust::read_operator_token;
-use fleet_supervisor::{Phase, ProcessInfo};
+use super::{
+    Agent, disk_usage, init,
+    join::{JoinOptions, join},
+    leave::leave,
+    membership::MembershipError,
+    progress::Progress,
+    ready,
+    reconnect::reconnect,
+    recover::recover,
+    restore::restore,
+};
 
-/// Binds the socket and serves it until the agent ends.
+/// Binds the socket and serves it until the agent exits.
 pub(super) fn serve(agent: Arc<Agent>) -> anyhow::Result<JoinHandle<anyhow::Result<()>>> {
     let path = agent.paths.agent_socket();
     let failed = || format!("failed listening on {}", path.display());
-    // Left by an agent that was killed; the lock says that none lives.
+    // A killed agent leaves its socket behind. The lock guarantees that no other agent is running.
     match std::fs::remove_file(&path) {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
             return Err(error).with_context(failed);
@@ -48,7 +51,7 @@ pub(super) fn serve(agent: Arc<Agent>) -> anyhow::Result<JoinHandle<anyhow::Resu
         .add_service(LocalServer::new(Service(agent)));
     let served = server.serve_with_incoming(UnixListenerStream::new(listener));
     Ok(tokio::spawn(async move {
-        served.await.context("the local socket is gone")
+        served.await.context("the local socket failed")
     }))
 }
 
@@ -60,32 +63,32 @@ type Lines = ReceiverStream<Result<v1::LocalProgress, Status>>;
 impl Local for Service {
     async fn init(
         &self,
-        request: Request<v1::InitRequest>,
+        call: Request<v1::InitRequest>,
     ) -> Result<Response<v1::InitResponse>, Status> {
-        let asked = request.into_inner();
-        check_name(&asked.name)?;
-        let node = found::found(&self.0, &asked.name, &asked.domain)
+        let request = call.into_inner();
+        check_name(&request.name)?;
+        let node = init::init(&self.0, &request.name, &request.domain)
             .await
             .map_err(status)?;
         wait_ready(&node).await;
-        Ok(Response::new(founded_by(&node)))
+        Ok(Response::new(init_response(&node)))
     }
 
     async fn join(
         &self,
-        request: Request<v1::JoinRequest>,
+        call: Request<v1::JoinRequest>,
     ) -> Result<Response<v1::JoinResponse>, Status> {
-        let asked = request.into_inner();
-        check_name(&asked.name)?;
-        let invitation = Invitation {
-            roles: asked.roles().filter_map(role).collect(),
-            request_id: asked.request_id,
-            addresses: asked.addresses,
-            token: asked.token,
-            name: asked.name,
-            labels: asked.labels,
+        let request = call.into_inner();
+        check_name(&request.name)?;
+        let options = JoinOptions {
+            roles: request.roles().filter_map(role).collect(),
+            request_id: request.request_id,
+            addresses: request.addresses,
+            token: request.token,
+            name: request.name,
+            labels: request.labels,
         };
-        let node = join(&self.0, invitation).await.map_err(status)?;
+        let node = join(&self.0, options).await.map_err(status)?;
         wait_ready(&node).await;
         let address = match node.settings.roles.has(Role::Control) {
             true => node.settings.advertise.to_string(),
@@ -103,12 +106,12 @@ impl Local for Service {
 
     async fn leave(
         &self,
-        request: Request<v1::LeaveRequest>,
+        call: Request<v1::LeaveRequest>,
     ) -> Result<Response<Self::LeaveStream>, Status> {
-        let asked = request.into_inner();
+        let request = call.into_inner();
         let agent = self.0.clone();
-        Ok(told(async move |progress| {
-            leave(&agent, asked.request_id, asked.force, &progress)
+        Ok(stream_progress(async move |progress| {
+            leave(&agent, request.request_id, request.force, &progress)
                 .await
                 .map_err(status)
         }))
@@ -119,7 +122,7 @@ impl Local for Service {
         _: Request<v1::LocalStatusRequest>,
     ) -> Result<Response<v1::LocalStatusResponse>, Status> {
         let agent = &self.0;
-        let mut answer = v1::LocalStatusResponse {
+        let mut response = v1::LocalStatusResponse {
             version: fleet_local::version::get().to_owned(),
             data_dir: agent.paths.root().display().to_string(),
             processes: processes(agent).await,
@@ -127,19 +130,19 @@ impl Local for Service {
         };
         let node = agent.node.borrow().clone();
         if let Some(node) = node {
-            answer.initialised = true;
-            answer.cluster_id.clone_from(&node.identity.cluster_id);
-            answer.node_id = node.identity.node_id;
-            answer.name.clone_from(&node.identity.name);
-            answer.domain.clone_from(&node.identity.domain);
-            answer.addresses = addresses(&node);
-            answer.operator_token = read_operator_token(&agent.paths).unwrap_or_default();
-            answer.authorities = authorities(&node);
-            answer.certificate_expires = expires(&node);
-            answer.problems = agent.alarms.details();
-            answer.refused = agent.refused.borrow().clone().unwrap_or_default();
+            response.initialised = true;
+            response.cluster_id.clone_from(&node.identity.cluster_id);
+            response.node_id = node.identity.node_id;
+            response.name.clone_from(&node.identity.name);
+            response.domain.clone_from(&node.identity.domain);
+            response.addresses = addresses(&node);
+            response.operator_token = read_operator_token(&agent.paths).unwrap_or_default();
+            response.authorities = authorities(&node);
+            response.certificate_expires = expires(&node);
+            response.problems = agent.alarms.details();
+            response.refused = agent.refused.borrow().clone().unwrap_or_default();
         }
-        Ok(Response::new(answer))
+        Ok(Response::new(response))
     }
 
     async fn disk_usage(
@@ -158,19 +161,19 @@ impl Local for Service {
 
     async fn restore(
         &self,
-        request: Request<tonic::Streaming<v1::RestoreRequest>>,
+        call: Request<tonic::Streaming<v1::RestoreRequest>>,
     ) -> Result<Response<v1::RestoreResponse>, Status> {
-        let restored = restore(&self.0, request.into_inner()).await;
-        let founded = restored.map_err(status)?;
-        wait_ready(&founded.node).await;
+        let restored = restore(&self.0, call.into_inner()).await;
+        let restored_cluster = restored.map_err(status)?;
+        wait_ready(&restored_cluster.node).await;
         Ok(Response::new(v1::RestoreResponse {
-            founded: Some(founded_by(&founded.node)),
-            restored_from: founded.restored_from,
-            index: founded.restored.begun.index,
-            taken_ms: founded.taken_ms,
-            state_hash: founded.restored.begun.state_hash,
-            artefacts: founded.restored.artefacts,
-            lost: founded.restored.lost,
+            founded: Some(init_response(&restored_cluster.node)),
+            restored_from: restored_cluster.restored_from,
+            index: restored_cluster.restored.new_log.index,
+            taken_ms: restored_cluster.taken_ms,
+            state_hash: restored_cluster.restored.new_log.state_hash,
+            artefacts: restored_cluster.restored.artefacts,
+            lost: restored_cluster.restored.lost,
         }))
     }
 
@@ -179,30 +182,30 @@ impl Local for Service {
         _: Request<v1::RecoverRequest>,
     ) -> Result<Response<v1::RecoverResponse>, Status> {
         let agent = self.0.clone();
-        // To its end, whether or not somebody still waits for it.
+        // In a separate task, so that it completes even if the client disconnects.
         let recovered = tokio::spawn(async move { recover(&agent).await }).await;
-        let alone = recovered
+        let recovered = recovered
             .map_err(|error| Status::internal(error.to_string()))?
             .map_err(status)?;
-        wait_ready(&alone.node).await;
-        let identity = &alone.node.identity;
-        let damage = alone.damage.unwrap_or_default();
+        wait_ready(&recovered.node).await;
+        let identity = &recovered.node.identity;
+        let damage = recovered.damage.unwrap_or_default();
         Ok(Response::new(v1::RecoverResponse {
             cluster_id: identity.cluster_id.clone(),
             node_id: identity.node_id,
             name: identity.name.clone(),
-            last_index: alone.last_index,
+            last_index: recovered.last_index,
             damage: damage.reason,
             lost_entries: damage.lost_entries,
-            index: alone.begun.index,
-            state_hash: alone.begun.state_hash,
+            index: recovered.new_log.index,
+            state_hash: recovered.new_log.state_hash,
             generation: identity.generation,
-            removed: alone
+            removed: recovered
                 .removed
                 .iter()
                 .map(|(id, address)| format!("{id} at {address}"))
                 .collect(),
-            set_aside: alone
+            set_aside: recovered
                 .set_aside
                 .iter()
                 .map(|path| path.display().to_string())
@@ -214,12 +217,12 @@ impl Local for Service {
 
     async fn reconnect(
         &self,
-        request: Request<v1::ReconnectRequest>,
+        call: Request<v1::ReconnectRequest>,
     ) -> Result<Response<Self::ReconnectStream>, Status> {
         let node = self.0.node.borrow().clone();
-        let node = node.ok_or_else(|| status(ChangeError::NoMember))?;
-        Ok(told(async move |progress| {
-            reconnect(&node, &request.get_ref().addresses, &progress).await
+        let node = node.ok_or_else(|| status(MembershipError::NotAMember))?;
+        Ok(stream_progress(async move |progress| {
+            reconnect(&node, &call.get_ref().addresses, &progress).await
         }))
     }
 
@@ -230,21 +233,21 @@ impl Local for Service {
         _: Request<v1::ReplaceIngressRequest>,
     ) -> Result<Response<Self::ReplaceIngressStream>, Status> {
         let node = self.0.node.borrow().clone();
-        let node = node.ok_or_else(|| status(ChangeError::NoMember))?;
+        let node = node.ok_or_else(|| status(MembershipError::NotAMember))?;
         if !node.settings.roles.has(Role::Ingress) {
             return Err(Status::failed_precondition("this node has no ingress"));
         }
         let agent = self.0.clone();
-        Ok(told(async move |progress| {
+        Ok(stream_progress(async move |progress| {
             progress
-                .say("starting a new ingress on the same sockets")
+                .report("starting a new ingress on the same sockets")
                 .await;
-            let replaced = agent.tenants.replace_ingress(&node).await;
+            let replaced = agent.processes.replace_ingress(&node).await;
             let started = replaced.map_err(|error| Status::aborted(format!("{error:#}")))?;
             let pid = started.pid.unwrap_or_default();
             progress
-                .say(&format!(
-                    "the new ingress serves (pid {pid}); the old one ends its requests"
+                .report(&format!(
+                    "the new ingress serves (pid {pid}); the old one finishes its requests"
                 ))
                 .await;
             Ok(())
@@ -252,8 +255,8 @@ impl Local for Service {
     }
 }
 
-/// Runs `work` to its end whether or not somebody listens to its lines.
-fn told<F>(work: impl FnOnce(Progress) -> F) -> Response<Lines>
+/// Streams the progress of `work`, which completes even if the client disconnects.
+fn stream_progress<F>(work: impl FnOnce(Progress) -> F) -> Response<Lines>
 where
     F: Future<Output = Result<(), Status>> + Send + 'static,
 {
@@ -268,7 +271,7 @@ where
     Response::new(ReceiverStream::new(stream))
 }
 
-fn founded_by(node: &Node) -> v1::InitResponse {
+fn init_response(node: &Node) -> v1::InitResponse {
     v1::InitResponse {
         cluster_id: node.identity.cluster_id.clone(),
         node_id: node.identity.node_id,
@@ -282,11 +285,11 @@ fn founded_by(node: &Node) -> v1::InitResponse {
 
 async fn wait_ready(node: &Node) {
     if node.settings.roles.has(Role::Control) && !ready::control(node).await {
-        tracing::warn!("control does not answer yet; see its log in the data directory");
+        tracing::warn!("the control process is not ready yet; see its log in the data directory");
     }
 }
 
-/// Fingerprints of those it believes.
+/// Returns the fingerprints of the trusted CAs.
 fn authorities(node: &Node) -> Vec<String> {
     let credentials = node.trust.credentials();
     let prints = credentials.authorities().iter().map(Fingerprint::of);
@@ -313,16 +316,16 @@ async fn processes(agent: &Agent) -> Vec<v1::LocalProcess> {
         restarts: 0,
     };
     let mut processes = vec![process("agent", std::process::id())];
-    // What cannot be learned now is left out: the status of the rest is still worth telling.
-    if let Ok(holder) = agent.holder.ping().await {
-        processes.push(process("holder", holder.pid));
+    // Errors are ignored, because a partial status is still useful.
+    if let Ok(supervisor) = agent.supervisor.ping().await {
+        processes.push(process("holder", supervisor.pid));
     }
-    let tenants = agent.tenants.list().await.unwrap_or_default();
-    processes.extend(tenants.iter().map(tenant));
+    let managed = agent.processes.list().await.unwrap_or_default();
+    processes.extend(managed.iter().map(managed_process));
     processes
 }
 
-fn tenant(process: &ProcessInfo) -> v1::LocalProcess {
+fn managed_process(process: &ProcessInfo) -> v1::LocalProcess {
     let name = process.id.as_str();
     let state = match process.phase {
         Phase::Starting | Phase::Running => "running",
@@ -345,7 +348,7 @@ fn check_name(name: &str) -> Result<(), Status> {
     let legal = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-';
     match name.len() <= 63 && !name.starts_with('-') && name.chars().all(legal) {
         true => Ok(()),
-        false => Err(status(ChangeError::Name(name.to_owned()))),
+        false => Err(status(MembershipError::Name(name.to_owned()))),
     }
 }
 
@@ -358,76 +361,80 @@ fn role(role: v1::NodeRole) -> Option<Role> {
     }
 }
 
-/// A refusal as the command line expects it: a code, a sentence, a reason and a hint.
-fn status(error: ChangeError) -> Status {
+/// Converts an error to a status with a reason and a hint.
+fn status(error: MembershipError) -> Status {
     let (code, reason, hint) = match &error {
-        ChangeError::Identity(IdentityError::Taken { .. }) => (
+        MembershipError::Identity(IdentityError::Taken { .. }) => (
             Code::FailedPrecondition,
             "ALREADY_MEMBER",
             "leave first: fleet node leave",
         ),
-        ChangeError::NoMember => (
+        MembershipError::NotAMember => (
             Code::FailedPrecondition,
             "NOT_A_MEMBER",
             "fleet node init, or fleet node join",
         ),
-        ChangeError::NeedsControl => (
+        MembershipError::NeedsControl => (
             Code::FailedPrecondition,
             "NEEDS_CONTROL",
             "add control to the roles of this node",
         ),
-        ChangeError::Quorum { .. } => (
+        MembershipError::Quorum { .. } => (
             Code::FailedPrecondition,
             "QUORUM",
             "fleet cluster status shows what is wrong; nodes that will never come back are removed \
              by fleet node remove",
         ),
-        ChangeError::Domain(_) => (
+        MembershipError::Domain(_) => (
             Code::InvalidArgument,
             "INVALID_DOMAIN",
-            "names of apps are put in front of it, and it cannot be changed later",
+            "apps get subdomains of it, and it cannot be changed later",
         ),
-        ChangeError::NoControl => (
+        MembershipError::NoControl => (
             Code::FailedPrecondition,
             "NEEDS_CONTROL",
             "recover from a node with the control role",
         ),
-        ChangeError::Backup(_) => (
+        MembershipError::Backup(_) => (
             Code::FailedPrecondition,
             "BAD_BACKUP",
-            "nothing was changed: take another backup file",
+            "nothing was changed; use another backup file",
         ),
-        ChangeError::Identity(_) => (Code::FailedPrecondition, "IDENTITY", ""),
-        ChangeError::Name(_) | ChangeError::Roles(_) => (Code::InvalidArgument, "INVALID", ""),
-        ChangeError::Token(_) => (
+        MembershipError::Identity(_) => (Code::FailedPrecondition, "IDENTITY", ""),
+        MembershipError::Name(_) | MembershipError::Roles(_) => {
+            (Code::InvalidArgument, "INVALID", "")
+        }
+        MembershipError::Token(_) => (
             Code::InvalidArgument,
             "INVALID_TOKEN",
-            "copy it whole; or make a new one: fleet node token create",
+            "copy the whole token, or create a new one: fleet node token create",
         ),
-        ChangeError::NoAddress => (
+        MembershipError::NoAddress => (
             Code::InvalidArgument,
             "NO_ADDRESS",
             "fleet node join HOST:PORT --token TOKEN",
         ),
-        ChangeError::Unreachable(_) => (
+        MembershipError::Unreachable(_) => (
             Code::Unavailable,
             "UNREACHABLE",
-            "are the address and the port those of a control node of the cluster that made the token, and does it listen beyond loopback?",
+            "use the address and port of a control node of the cluster that issued the token; it must not listen only on loopback",
         ),
-        ChangeError::Refused(status) => {
+        MembershipError::Refused(status) => {
             let details = status.details().to_vec().into();
             return Status::with_details(status.code(), error.to_string(), details);
         }
-        ChangeError::Anew(_)
-        | ChangeError::Holder(_)
-        | ChangeError::Seat(_)
-        | ChangeError::FirstStart(_)
-        | ChangeError::Trust(_)
-        | ChangeError::Keys(_)
-        | ChangeError::NoCertificate
-        | ChangeError::Peers(_)
-        | ChangeError::Read(_)
-        | ChangeError::Remove { .. } => (Code::Internal, "INTERNAL", "see the log of the agent"),
+        MembershipError::NewLog(_)
+        | MembershipError::Supervisor(_)
+        | MembershipError::Seat(_)
+        | MembershipError::FirstStart(_)
+        | MembershipError::Trust(_)
+        | MembershipError::Keys(_)
+        | MembershipError::NoCertificate
+        | MembershipError::Peers(_)
+        | MembershipError::Read(_)
+        | MembershipError::Remove { .. } => {
+            (Code::Internal, "INTERNAL", "see the log of the agent")
+        }
     };
     let detail = v1::ErrorDetail {
         reason: reason.to_owned(),

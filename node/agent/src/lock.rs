@@ -1,13 +1,15 @@
-//! One agent per data directory.
+//! Ensures that only one agent uses a data directory.
 
-use std::fs::File;
-use std::io::{self, Read as _, Seek as _, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
-use std::path::{Path, PathBuf};
+use std::{
+    fs::File,
+    io::{self, Read as _, Seek as _, Write as _},
+    os::unix::fs::OpenOptionsExt as _,
+    path::{Path, PathBuf},
+};
 
 use rustix::fs::{FlockOperation, flock};
 
-/// Held as long as the agent lives; the kernel lets go of it whatever the agent dies of.
+/// Held for the lifetime of the agent. The kernel releases it however the agent exits.
 #[derive(Debug)]
 pub(super) struct Lock {
     _file: File,
@@ -15,7 +17,7 @@ pub(super) struct Lock {
 
 #[derive(Debug, thiserror::Error)]
 pub(super) enum LockError {
-    #[error("another agent runs on this data directory{}", by(*pid))]
+    #[error("another agent runs on this data directory{}", pid_suffix(*pid))]
     Taken { pid: Option<u32> },
     #[error("could not lock {path}")]
     Io { path: PathBuf, source: io::Error },
@@ -33,7 +35,7 @@ impl Lock {
                 pid: pid_in(&mut file),
             });
         }
-        // For people and for `fleetd stop`; the lock itself is what counts.
+        // The pid is for operators and `fleetd stop`. Only the lock provides exclusion.
         let write = |file: &mut File| {
             file.set_len(0)?;
             file.write_all(std::process::id().to_string().as_bytes())
@@ -42,11 +44,11 @@ impl Lock {
         Ok(Self { _file: file })
     }
 
-    /// The process that holds the lock now, if one does.
+    /// Returns the pid of the process that holds the lock, if any.
     ///
     /// # Errors
-    /// When one does that has not said who it is.
-    pub(super) fn holder(path: &Path) -> Result<Option<u32>, LockError> {
+    /// If the lock is held but the file has no pid.
+    pub(super) fn owner(path: &Path) -> Result<Option<u32>, LockError> {
         let failed = |source| LockError::Io {
             path: path.to_owned(),
             source,
@@ -58,8 +60,8 @@ impl Lock {
         if lock(&file).map_err(failed)? {
             return Ok(None);
         }
-        let nobody = || failed(io::Error::other("whoever holds it has not said its pid"));
-        pid_in(&mut file).ok_or_else(nobody).map(Some)
+        let no_pid = || failed(io::Error::other("it is locked but contains no pid"));
+        pid_in(&mut file).ok_or_else(no_pid).map(Some)
     }
 }
 
@@ -88,7 +90,7 @@ fn pid_in(file: &mut File) -> Option<u32> {
     text.trim().parse().ok()
 }
 
-fn by(pid: Option<u32>) -> String {
+fn pid_suffix(pid: Option<u32>) -> String {
     pid.map(|pid| format!(" (pid {pid})")).unwrap_or_default()
 }
 
@@ -99,16 +101,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_second_agent_is_told_of_the_first() {
+    fn a_second_agent_gets_the_pid_of_the_first() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("agent.lock");
-        assert_eq!(Lock::holder(&path).unwrap(), None);
+        assert_eq!(Lock::owner(&path).unwrap(), None);
         let lock = Lock::take(&path).unwrap();
-        let us = std::process::id();
-        assert!(matches!(Lock::take(&path), Err(LockError::Taken { pid: Some(pid) }) if pid == us));
-        assert_eq!(Lock::holder(&path).unwrap(), Some(us));
+        let own_pid = std::process::id();
+        assert!(
+            matches!(Lock::take(&path), Err(LockError::Taken { pid: Some(pid) }) if pid == own_pid)
+        );
+        assert_eq!(Lock::owner(&path).unwrap(), Some(own_pid));
         drop(lock);
-        assert_eq!(Lock::holder(&path).unwrap(), None);
+        assert_eq!(Lock::owner(&path).unwrap(), None);
         Lock::take(&path).unwrap();
     }
 }

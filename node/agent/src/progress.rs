@@ -1,4 +1,4 @@
-//! Lines that a long local call says while it goes on.
+//! The progress lines of a long-running local call.
 
 use fleet_proto::v1::LocalProgress;
 use tokio::sync::mpsc;
@@ -12,8 +12,8 @@ impl Progress {
         Self(lines)
     }
 
-    /// Says one line; nobody listening is no reason to stop.
-    pub(super) async fn say(&self, text: &str) {
+    /// Sends one line. A disconnected client is ignored.
+    pub(super) async fn report(&self, text: &str) {
         let _ = self
             .0
             .send(Ok(LocalProgress {

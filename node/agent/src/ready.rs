@@ -1,74 +1,77 @@
-//! Waiting until the control process of this node answers.
+//! Health checks of control processes.
 
 use std::time::Duration;
 
+use fleet_control::VOTER_SERVICE;
+use fleet_local::{
+    config::{Endpoint, Node},
+    trust::Trust,
+};
 use fleet_trust::ExpectedPeer;
 use tokio::time::{Instant, sleep, timeout_at};
 use tonic::transport::Endpoint as Transport;
-use tonic_health::pb::HealthCheckRequest;
-use tonic_health::pb::health_check_response::ServingStatus;
-use tonic_health::pb::health_client::HealthClient;
+use tonic_health::pb::{
+    HealthCheckRequest, health_check_response::ServingStatus, health_client::HealthClient,
+};
 
-use fleet_control::VOTER_SERVICE;
-use fleet_local::config::{Endpoint, Node};
-use fleet_local::trust::Trust;
+/// An election takes a second, and opening a large log takes several more.
+const READY_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// An election takes a second; opening a large log some more.
-const WITHIN: Duration = Duration::from_secs(30);
+/// Long enough for a busy node. A node that takes longer counts as down.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// For a node that lives, however busy it is: whoever takes longer counts as gone.
-const ANSWER_WITHIN: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-const LOOK: Duration = Duration::from_millis(50);
-
-/// Whether control became ready in time. Init and join succeed without: what they wrote stands,
-/// and the agent goes on trying.
+/// Waits for this node's control process, and returns whether it became ready in time. Init and
+/// join succeed either way, because their files are written and the agent keeps retrying.
 pub(super) async fn control(node: &Node) -> bool {
-    let deadline = Instant::now() + WITHIN;
+    let deadline = Instant::now() + READY_TIMEOUT;
     while Instant::now() < deadline {
         if let Ok(true) = timeout_at(deadline, serves(node)).await {
             return true;
         }
-        sleep(LOOK).await;
+        sleep(POLL_INTERVAL).await;
     }
     false
 }
 
-/// Whether a control process of this node's cluster answers at `address` at all, ready or not.
-pub(super) async fn answers(trust: &Trust, address: &Endpoint) -> bool {
+/// Returns whether a control process of this cluster responds at `address`, even if it is not
+/// ready.
+pub(super) async fn responds(trust: &Trust, address: &Endpoint) -> bool {
     voter_status(trust, address).await.is_some()
 }
 
-/// Whether it answers and has an intact log.
+/// Returns whether a control process responds and has an intact log.
 pub(super) async fn can_vote(trust: &Trust, address: &Endpoint) -> bool {
     let status = voter_status(trust, address).await;
     status.is_some_and(|status| status != ServingStatus::NotServing)
 }
 
 async fn voter_status(trust: &Trust, address: &Endpoint) -> Option<ServingStatus> {
-    let asked = health(trust, address, ExpectedPeer::Control, VOTER_SERVICE);
-    tokio::time::timeout(ANSWER_WITHIN, asked).await.ok()?
+    let check = health(trust, address, ExpectedPeer::Control, VOTER_SERVICE);
+    tokio::time::timeout(RESPONSE_TIMEOUT, check).await.ok()?
 }
 
 async fn serves(node: &Node) -> bool {
-    let whom = ExpectedPeer::Node(node.identity.node_id);
-    health(&node.trust, &node.settings.advertise, whom, "").await == Some(ServingStatus::Serving)
+    let expected = ExpectedPeer::Node(node.identity.node_id);
+    health(&node.trust, &node.settings.advertise, expected, "").await
+        == Some(ServingStatus::Serving)
 }
 
 /// Sends no certificate: with an expired one, running nodes would appear to be down.
 async fn health(
     trust: &Trust,
     address: &Endpoint,
-    whom: ExpectedPeer,
+    expected: ExpectedPeer,
     service: &str,
 ) -> Option<ServingStatus> {
     let transport = Transport::from_shared(address.uri()).ok()?;
-    let channel = trust.connect_anonymously(&transport, whom).await.ok()?;
+    let channel = trust.connect_anonymously(&transport, expected).await.ok()?;
     let request = HealthCheckRequest {
         service: service.to_owned(),
     };
     match HealthClient::new(channel).check(request).await {
-        Ok(answer) => Some(answer.get_ref().status()),
+        Ok(response) => Some(response.get_ref().status()),
         // An older version does not know every service.
         Err(status) if status.code() == tonic::Code::NotFound => {
             Some(ServingStatus::ServiceUnknown)

@@ -1,12 +1,11 @@
 //! `fleet node reconnect`: adds addresses to the peers file, which all processes of the node read
 //! while they are not connected to the control plane.
 
+use fleet_local::config::{Endpoint, Node, Peers};
 use futures::future::join_all;
 use tonic::Status;
 
-use super::progress::Progress;
-use super::ready;
-use fleet_local::config::{Endpoint, Node, Peers};
+use super::{progress::Progress, ready};
 
 pub(super) async fn reconnect(
     node: &Node,
@@ -20,14 +19,14 @@ pub(super) async fn reconnect(
         .map_err(|error| Status::invalid_argument(error.to_string()))?;
     let checks = addresses
         .iter()
-        .map(|address| ready::answers(&node.trust, address));
+        .map(|address| ready::responds(&node.trust, address));
     let found = join_all(checks).await;
     for (address, found) in addresses.iter().zip(&found) {
         let result = match found {
             true => "found a control node",
             false => "no control node of this cluster responds",
         };
-        progress.say(&format!("{address}: {result}")).await;
+        progress.report(&format!("{address}: {result}")).await;
     }
     if !found.contains(&true) {
         return Err(Status::unavailable(

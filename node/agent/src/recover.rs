@@ -1,28 +1,28 @@
-//! Going on alone when the other voters are gone for good.
+//! Recovers a cluster from this node after the other voters are permanently lost.
 //!
-//! The store of this node is read, never written: what was agreed on goes into a store of the next
-//! generation, in which this node is the only voter. The identity names that generation last. From
-//! then on nodes of before are strangers to this one, and it to them.
+//! The old Raft store is only read. Its state is copied into a store of the next log epoch, in
+//! which this node is the only voter. The identity with the new epoch is written last. After that,
+//! this node and the nodes of the old epoch reject each other.
 
 use std::sync::Arc;
 
+use fleet_control::recovery::{self, NewLog};
+use fleet_local::{
+    config::{Endpoint, FirstStart, Node, Peers},
+    trust::Trust,
+};
 use fleet_model::node::Role;
+use fleet_raft::Damage;
 use futures::future::join_all;
 
-use super::change::ChangeError;
-use super::{Agent, ready};
-use fleet_control::anew::{self, Begun};
-use fleet_local::config::{Endpoint, FirstStart, Node, Peers};
-use fleet_local::trust::Trust;
-use fleet_raft::Damage;
+use super::{Agent, membership::MembershipError, ready};
 
-/// What came of a recovery.
-pub(super) struct Alone {
+pub(super) struct Recovered {
     pub(super) node: Arc<Node>,
-    pub(super) begun: Begun,
+    pub(super) new_log: NewLog,
     pub(super) last_index: u64,
     pub(super) damage: Option<Damage>,
-    /// Voters that are no members any more.
+    /// The voters that are no longer members.
     pub(super) removed: Vec<(u64, String)>,
     pub(super) set_aside: Vec<std::path::PathBuf>,
 }
@@ -30,38 +30,47 @@ pub(super) struct Alone {
 /// Makes this node the only voter of its cluster.
 ///
 /// # Errors
-/// [`ChangeError::Quorum`] while a quorum answers. Whatever fails, control is started again as it was.
-pub(super) async fn recover(agent: &Agent) -> Result<Alone, ChangeError> {
-    let _changing = agent.changing.lock().await;
-    let node = agent.node.borrow().clone().ok_or(ChangeError::NoMember)?;
+/// [`MembershipError::Quorum`] if a quorum still responds. After any error, the control process
+/// restarts unchanged.
+pub(super) async fn recover(agent: &Agent) -> Result<Recovered, MembershipError> {
+    let _lock = agent.membership_lock.lock().await;
+    let node = agent
+        .node
+        .borrow()
+        .clone()
+        .ok_or(MembershipError::NotAMember)?;
     if !node.settings.roles.has(Role::Control) {
-        return Err(ChangeError::NoControl);
+        return Err(MembershipError::NoControl);
     }
-    // Asked once before anything is stopped, of everybody this node has heard of.
+    // A first check against all known addresses, before anything is stopped.
     let own = &node.settings.advertise;
-    let heard_of = Peers::read(&node.paths()).control;
-    let others = heard_of.into_iter().filter(|address| address != own);
+    let known = Peers::read(&node.paths()).control;
+    let others = known.into_iter().filter(|address| address != own);
     let intact = ready::can_vote(&node.trust, own).await;
-    refuse_a_quorum(&node.trust, others.collect(), 1, intact).await?;
-    // The keeper of the tenants would start again what is stopped now.
+    ensure_quorum_is_lost(&node.trust, others.collect(), 1, intact).await?;
+    // Ends the task that would restart the control process.
     agent.node.send_replace(None);
-    let gone_on = go_on(agent, &node).await;
-    let next = match &gone_on {
-        Ok(alone) => alone.node.clone(),
+    let result = start_new_epoch(agent, &node).await;
+    let next = match &result {
+        Ok(recovered) => recovered.node.clone(),
         Err(_) => node,
     };
     agent.node.send_replace(Some(next));
-    gone_on
+    result
 }
 
-async fn go_on(agent: &Agent, node: &Arc<Node>) -> Result<Alone, ChangeError> {
-    agent.tenants.end_control().await?;
-    let looked = {
+async fn start_new_epoch(agent: &Agent, node: &Arc<Node>) -> Result<Recovered, MembershipError> {
+    agent.processes.end_control().await?;
+    let log = {
         let node = node.clone();
-        blocking(move || anew::look(&node).map_err(|error| ChangeError::Anew(error.into()))).await?
+        blocking(move || {
+            recovery::read_surviving_log(&node)
+                .map_err(|error| MembershipError::NewLog(error.into()))
+        })
+        .await?
     };
     let own = node.identity.node_id;
-    let others: Vec<(u64, String)> = looked
+    let others: Vec<(u64, String)> = log
         .voters
         .iter()
         .filter(|(id, _)| **id != own)
@@ -70,62 +79,62 @@ async fn go_on(agent: &Agent, node: &Arc<Node>) -> Result<Alone, ChangeError> {
     let addresses = others
         .iter()
         .filter_map(|(_, address)| address.parse().ok());
-    let votes = usize::from(looked.voters.contains_key(&own));
-    refuse_a_quorum(
+    let votes = usize::from(log.voters.contains_key(&own));
+    ensure_quorum_is_lost(
         &node.trust,
         addresses.collect(),
         votes,
-        looked.damage.is_none(),
+        log.damage.is_none(),
     )
     .await?;
     let mut next = Node::clone(node);
     next.identity.generation += 1;
-    let (last_index, damage) = (looked.last_index, looked.damage.clone());
-    let (begun, next) = blocking(move || {
-        let begun = looked.go_on(&next.settings, &next.identity);
-        Ok((begun.map_err(ChangeError::Anew)?, next))
+    let (last_index, damage) = (log.last_index, log.damage.clone());
+    let (new_log, next) = blocking(move || {
+        let new_log = log.recover(&next.settings, &next.identity);
+        Ok((new_log.map_err(MembershipError::NewLog)?, next))
     })
     .await?;
     let paths = node.paths();
     let generation = next.identity.generation;
     FirstStart::Anew { generation }
         .announce(&paths)
-        .map_err(ChangeError::FirstStart)?;
+        .map_err(MembershipError::FirstStart)?;
     next.identity.replace(&paths)?;
-    Ok(Alone {
+    Ok(Recovered {
         node: Arc::new(next),
-        begun,
+        new_log,
         last_index,
         damage,
         removed: others,
-        set_aside: anew::set_aside(node),
+        set_aside: recovery::log_directories(node),
     })
 }
 
-/// Refuses if a majority of the voters answers: `others` where they can be reached, and `own` votes of
-/// this node if its log is `intact`. A voter with a damaged log does not count.
-async fn refuse_a_quorum(
+/// Fails if a majority of the voters responds. `others` are checked over the network, and the `own`
+/// votes of this node count if its log is `intact`. A voter with a damaged log does not count.
+async fn ensure_quorum_is_lost(
     trust: &Trust,
     others: Vec<Endpoint>,
     own: usize,
     intact: bool,
-) -> Result<(), ChangeError> {
+) -> Result<(), MembershipError> {
     let voters = others.len() + own;
-    let asked = others.iter().map(|address| async move {
-        let answers = ready::can_vote(trust, address).await;
-        answers.then(|| address.to_string())
+    let checks = others.iter().map(|address| async move {
+        let can_vote = ready::can_vote(trust, address).await;
+        can_vote.then(|| address.to_string())
     });
-    let answering: Vec<String> = join_all(asked).await.into_iter().flatten().collect();
+    let answering: Vec<String> = join_all(checks).await.into_iter().flatten().collect();
     let own_votes = if intact { own } else { 0 };
     if answering.len() + own_votes > voters / 2 {
-        return Err(ChangeError::Quorum { answering, voters });
+        return Err(MembershipError::Quorum { answering, voters });
     }
     Ok(())
 }
 
 async fn blocking<T: Send + 'static>(
-    work: impl FnOnce() -> Result<T, ChangeError> + Send + 'static,
-) -> Result<T, ChangeError> {
+    work: impl FnOnce() -> Result<T, MembershipError> + Send + 'static,
+) -> Result<T, MembershipError> {
     let done = tokio::task::spawn_blocking(work).await;
-    done.map_err(|error| ChangeError::Anew(error.into()))?
+    done.map_err(|error| MembershipError::NewLog(error.into()))?
 }

@@ -1,63 +1,70 @@
-//! Founding a cluster from a backup, on a machine that belongs to none.
+//! Creates a cluster from a backup, on a machine that is not a cluster member.
 
-use std::os::unix::fs::OpenOptionsExt as _;
-use std::path::Path;
-use std::sync::Arc;
+use std::{os::unix::fs::OpenOptionsExt as _, path::Path, sync::Arc};
 
+use fleet_control::{
+    backup::Backup,
+    recovery::{self, Restored},
+};
+use fleet_local::{
+    config::{FirstStart, Node},
+    trust::read_cluster_key,
+};
 use fleet_model::node::Role;
 use fleet_proto::v1::{RestoreRequest, restore_request::Part};
 use fleet_trust::Seal;
 use tokio::io::AsyncWriteExt as _;
 use tonic::{Status, Streaming};
 
-use super::Agent;
-use super::change::{ChangeError, become_member};
-use super::found::{certify, new_cluster_id, taken};
-use fleet_control::anew::{self, Restored};
-use fleet_control::backup::Backup;
-use fleet_local::config::{FirstStart, Node};
-use fleet_local::trust::read_cluster_key;
+use super::{
+    Agent,
+    init::{create_credentials, new_cluster_id},
+    membership::{MembershipError, already_member, become_member},
+};
 
-/// What came of a restore.
-pub(super) struct Founded {
+pub(super) struct RestoredCluster {
     pub(super) node: Arc<Node>,
     pub(super) restored_from: String,
     pub(super) taken_ms: u64,
     pub(super) restored: Restored,
 }
 
-/// Takes the file in, checks it, and makes a cluster of it with this node as its only one. Before the
-/// file has come and was found good, nothing is written that could be mistaken for a node.
+/// Receives and verifies a backup, and creates a cluster from it with this node as the only member.
+/// No identity is written before the backup is verified.
 pub(super) async fn restore(
     agent: &Agent,
     parts: Streaming<RestoreRequest>,
-) -> Result<Founded, ChangeError> {
-    let _changing = agent.changing.lock().await;
+) -> Result<RestoredCluster, MembershipError> {
+    let _lock = agent.membership_lock.lock().await;
     if let Some(node) = agent.node.borrow().clone() {
-        return Err(taken(&node));
+        return Err(already_member(&node));
     }
     if !agent.settings.roles.has(Role::Control) {
-        return Err(ChangeError::NeedsControl);
+        return Err(MembershipError::NeedsControl);
     }
     let file = agent.paths.restoring();
     let received = receive(&file, parts).await;
-    let founded = match received {
-        Ok(name) => begin(agent, &file, &name).await,
-        Err(status) => Err(ChangeError::Refused(Box::new(status))),
+    let result = match received {
+        Ok(name) => create_cluster(agent, &file, &name).await,
+        Err(status) => Err(MembershipError::Refused(Box::new(status))),
     };
-    // As large as the backup and of no more use; what cannot be removed is overwritten next time.
+    // If this fails, the next restore overwrites the file.
     let _ = std::fs::remove_file(&file);
-    founded
+    result
 }
 
-/// Writes what comes to `path`; answers the name that the node shall have.
+/// Writes the uploaded backup to `path`, and returns the requested node name.
 async fn receive(path: &Path, mut parts: Streaming<RestoreRequest>) -> Result<String, Status> {
     let failed = |error: std::io::Error| {
         Status::internal(format!("failed writing {}: {error}", path.display()))
     };
     let name = match parts.message().await?.and_then(|part| part.part) {
         Some(Part::Head(head)) => head.name,
-        _ => return Err(Status::invalid_argument("a restore begins with its head")),
+        _ => {
+            return Err(Status::invalid_argument(
+                "a restore must begin with its head",
+            ));
+        }
     };
     let file = std::fs::File::options()
         .write(true)
@@ -70,42 +77,47 @@ async fn receive(path: &Path, mut parts: Streaming<RestoreRequest>) -> Result<St
     while let Some(part) = parts.message().await? {
         match part.part {
             Some(Part::Chunk(chunk)) => file.write_all(&chunk).await.map_err(failed)?,
-            _ => return Err(Status::invalid_argument("after the head come chunks")),
+            _ => return Err(Status::invalid_argument("only chunks may follow the head")),
         }
     }
     file.flush().await.map_err(failed)?;
     Ok(name)
 }
 
-async fn begin(agent: &Agent, file: &Path, name: &str) -> Result<Founded, ChangeError> {
+async fn create_cluster(
+    agent: &Agent,
+    file: &Path,
+    name: &str,
+) -> Result<RestoredCluster, MembershipError> {
     let settings = agent.settings.clone();
     let name = match name {
         "" => settings.name.clone(),
         name => name.to_owned(),
     };
     let file = file.to_owned();
-    let made = tokio::task::spawn_blocking(move || -> Result<_, ChangeError> {
+    let task = tokio::task::spawn_blocking(move || -> Result<_, MembershipError> {
         let mut backup = Backup::open(&file)?;
         let roles = settings.roles.iter().map(|role| role.as_str().to_owned());
-        let identity = anew::founder(&backup, new_cluster_id(), name, roles.collect());
-        let restored = anew::restore(&settings, &identity, &mut backup);
-        let restored = restored.map_err(ChangeError::Anew)?;
+        let identity =
+            recovery::first_node_identity(&backup, new_cluster_id(), name, roles.collect());
+        let restored = recovery::restore(&settings, &identity, &mut backup);
+        let restored = restored.map_err(MembershipError::NewLog)?;
         Ok((identity, restored, backup.header))
     });
-    let (identity, restored, header) = made
+    let (identity, restored, header) = task
         .await
-        .map_err(|error| ChangeError::Anew(error.into()))??;
+        .map_err(|error| MembershipError::NewLog(error.into()))??;
     let control = vec![agent.settings.advertise.clone()];
     let generation = identity.generation;
     let first = FirstStart::Anew { generation };
-    // Nobody of before is believed: the cluster has another name, and an authority of its own.
-    // The key of the cluster that the backup was taken of, if somebody has put it here: it opens the
-    // keys of certificates in the backup.
+    // The new cluster has its own id and CA, so it trusts no node of the old one. If the operator
+    // has copied the old cluster key here, it is kept, because it decrypts the certificate keys in
+    // the backup.
     let seal = read_cluster_key(&agent.paths).unwrap_or_else(|_| Seal::generate());
-    let (certified, authority) = certify(agent, &identity, &seal)?;
+    let (certified, authority) = create_credentials(agent, &identity, &seal)?;
     let authorities = [authority.certificate().clone()];
     let node = become_member(agent, identity, &certified, &authorities, control, first)?;
-    Ok(Founded {
+    Ok(RestoredCluster {
         node,
         restored_from: header.cluster_id,
         taken_ms: header.taken_ms,

@@ -2,14 +2,13 @@
 
 use std::time::Duration;
 
-use fleet_model::status::{ProblemKind, Source};
-use serde::Deserialize as _;
-
 use fleet_local::{
     config::Node,
     status::{self, Alarms},
 };
+use fleet_model::status::{ProblemKind, Source};
 use fleet_supervisor::{EventKind, ExitStatus, ProcessEvent};
+use serde::Deserialize as _;
 
 /// A restarted process has recovered once it has run for this long.
 const STABLE_AFTER: Duration = Duration::from_secs(10);
@@ -20,7 +19,8 @@ pub(super) async fn publish(node: &Node, alarms: &Alarms) {
     status::publish(&node.trust, Source::Agent, next).await;
 }
 
-/// Raises an alarm if the holder restarts control or the ingress. It restarts no other process.
+/// Raises an alarm when the supervisor restarts the control process or the ingress. It restarts no
+/// other process.
 pub(super) fn record(alarms: &Alarms, event: &ProcessEvent) {
     let (EventKind::Restarting { pause }, Some(exit)) = (event.kind, &event.process.exit) else {
         return;
@@ -31,7 +31,7 @@ pub(super) fn record(alarms: &Alarms, event: &ProcessEvent) {
     };
     let cause = match exit.status {
         _ if exit.oom_killed => Some("out of memory".to_owned()),
-        // Its last lines are unrelated.
+        // After SIGKILL, the last lines of output are unrelated to the cause.
         ExitStatus::Signal(libc::SIGKILL) => None,
         _ => last_error(&exit.last_lines),
     };
@@ -40,14 +40,14 @@ pub(super) fn record(alarms: &Alarms, event: &ProcessEvent) {
     alarms.raise_for(kind, detail, pause + STABLE_AFTER);
 }
 
-/// The last error in a JSON log, or the last line of plain text, such as a panic's.
+/// Returns the last error in a JSON log, or the last line of plain text, such as a panic message.
 fn last_error(lines: &[String]) -> Option<String> {
     let is_error = |line: &&String| match line.starts_with('{') {
         true => line.contains(r#""level":"ERROR""#),
         false => !line.is_empty() && !line.starts_with("note: "),
     };
     let line = lines.iter().rfind(is_error)?;
-    // The holder truncates long lines, so the line as a whole may not be valid JSON.
+    // The supervisor truncates long lines, so the line as a whole may not be valid JSON.
     let field = |key: &str| {
         let (_, value) = line.split_once(&format!("\"{key}\":"))?;
         let parsed = String::deserialize(&mut serde_json::Deserializer::from_str(value));

@@ -1,16 +1,14 @@
-//! Carries out, on the leader, what the model ordered from authorities that give certificates (ACME,
-//! RFC 8555): makes accounts, places orders, and when every ingress knows the answers lets the
-//! authority look and takes the certificate.
+//! The ACME client (RFC 8555), which runs on the leader. It creates accounts, places orders, starts
+//! the validation once every ingress has the challenge responses, and downloads certificates.
 //!
-//! Nothing is decided or remembered here: which order is worked at, and how far it is, is committed
-//! before the next step is taken. A leader that dies in between leaves an order that the next one
-//! takes up, or one at the authority that nobody asks for again.
+//! The model decides what to order, and each step is committed before the next one starts. If the
+//! leader fails, the next leader continues the order, or the CA is left with an unused order.
 
 mod account;
+mod error;
 mod http;
 mod order;
 mod renewal_info;
-mod trouble;
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -24,58 +22,52 @@ use tokio::{
     task::JoinSet,
 };
 
-use self::trouble::Trouble;
-use super::{Context, chore::REST, context::Refused};
+use self::error::AcmeError;
+use crate::{context::Context, errors::CommandError, periodic::RETRY_DELAY};
 
-/// What the orders of one term share.
-struct Desk {
+/// The state that all orders of one term share.
+struct AcmeClient {
     context: Arc<Context>,
-    /// Held while an account is made: two orders that need the same one make one.
+    /// Held while an account is created, so that concurrent orders share one account.
     accounts: Mutex<()>,
 }
 
-/// An order with something for the leader to do.
+/// An order that needs an action by the leader.
 #[derive(Clone, Debug)]
-struct Work {
+struct PendingOrder {
     name: Arc<str>,
     order: u64,
 }
 
 pub(super) async fn run(context: Arc<Context>, mut stopped: watch::Receiver<bool>) {
-    let mut leadership = context.consensus.leadership();
-    loop {
-        let term = tokio::select! {
-            _ = stopped.changed() => return,
-            leads = leadership.wait_for(|leadership| leadership.is_self) => match leads {
-                Ok(leadership) => leadership.term,
-                Err(_) => return,
-            },
-        };
-        let desk = Arc::new(Desk {
+    let run_term = || async {
+        let client = Arc::new(AcmeClient {
             context: context.clone(),
             accounts: Mutex::new(()),
         });
         tokio::select! {
-            _ = stopped.changed() => return,
-            _ = leadership.wait_for(|l| !l.is_self || l.term != term) => {}
-            () = lead(desk.clone()) => return,
-            () = desk.query_renewal_info() => return,
+            () = process_orders(client.clone()) => {}
+            () = client.query_renewal_info() => {}
         }
+    };
+    tokio::select! {
+        _ = stopped.changed() => {}
+        () = context.while_leader(run_term) => {}
     }
 }
 
-/// Works at whatever there is, each order by itself. What is under way ends with this future.
-async fn lead(desk: Arc<Desk>) {
-    let mut state = desk.context.state.clone();
-    let mut under_way = BTreeSet::new();
+/// Processes each pending order in its own task. Dropping the future cancels the tasks.
+async fn process_orders(client: Arc<AcmeClient>) {
+    let mut state = client.context.state.clone();
+    let mut running = BTreeSet::new();
     let mut tasks = JoinSet::new();
     loop {
-        for work in to_do(&state.borrow_and_update()) {
-            if under_way.insert(work.order) {
-                let desk = desk.clone();
+        for pending in pending_orders(&state.borrow_and_update()) {
+            if running.insert(pending.order) {
+                let client = client.clone();
                 tasks.spawn(async move {
-                    let order = work.order;
-                    desk.work(work).await;
+                    let order = pending.order;
+                    client.process(pending).await;
                     order
                 });
             }
@@ -83,70 +75,70 @@ async fn lead(desk: Arc<Desk>) {
         tokio::select! {
             changed = state.changed() => if changed.is_err() { return },
             Some(ended) = tasks.join_next() => match ended {
-                Ok(order) => drop(under_way.remove(&order)),
-                // One that panicked is not begun again in this term; the model gives it up in time.
-                Err(error) => tracing::error!(%error, "work at an order broke off"),
+                Ok(order) => drop(running.remove(&order)),
+                // The order is not retried in this term. The model times it out.
+                Err(error) => tracing::error!(%error, "the task of an ACME order panicked"),
             },
         }
     }
 }
 
-fn to_do(state: &State) -> Vec<Work> {
-    let waits = |order: &Order| order.placed.as_ref().is_some_and(|placed| !placed.open);
+fn pending_orders(state: &State) -> Vec<PendingOrder> {
+    let awaits_ingresses = |order: &Order| order.placed.as_ref().is_some_and(|placed| !placed.open);
     state
         .orders()
-        .filter(|(_, _, order)| !waits(order))
-        .map(|(certificate, _, order)| Work {
+        .filter(|(_, _, order)| !awaits_ingresses(order))
+        .map(|(certificate, _, order)| PendingOrder {
             name: certificate.name.clone(),
             order: order.id,
         })
         .collect()
 }
 
-impl Desk {
-    /// Takes the next step of an order, and says so if it came to nothing.
-    async fn work(&self, work: Work) {
-        let Err(trouble) = self.step_with_retries(&work).await else {
+impl AcmeClient {
+    /// Runs the next step of an order, and commits a failure.
+    async fn process(&self, pending: PendingOrder) {
+        let Err(error) = self.step_with_retries(&pending).await else {
             return;
         };
-        let failed = match trouble {
-            Trouble::Overtaken => return,
-            Trouble::Local(reason) => {
-                tracing::warn!(certificate = &*work.name, reason, "an order has to wait");
-                tokio::time::sleep(REST).await;
+        let failed = match error {
+            AcmeError::Outdated => return,
+            AcmeError::Local(reason) => {
+                tracing::warn!(certificate = &*pending.name, reason, "ACME order delayed");
+                tokio::time::sleep(RETRY_DELAY).await;
                 return;
             }
-            Trouble::Order {
+            AcmeError::Order {
                 problem,
                 not_before,
-                stranger,
+                unknown_account,
                 refused,
                 temporary: _,
             } => AcmeFailed {
-                name: work.name.clone(),
-                order: work.order,
+                name: pending.name.clone(),
+                order: pending.order,
                 problem,
                 not_before,
-                stranger,
+                stranger: unknown_account,
                 refused,
             },
         };
         tracing::warn!(
-            certificate = &*work.name,
+            certificate = &*pending.name,
             problem = failed.problem,
             "ACME order failed"
         );
-        if let Err(Trouble::Local(reason)) = self.commit(AcmeChange::Fail(failed)).await {
-            tracing::warn!(reason, "the end of an order was not taken");
-            tokio::time::sleep(REST).await;
+        if let Err(AcmeError::Local(reason)) = self.commit(AcmeChange::Fail(failed)).await {
+            tracing::warn!(reason, "cannot commit the failure of an ACME order");
+            tokio::time::sleep(RETRY_DELAY).await;
         }
     }
 
-    async fn step_with_retries(&self, work: &Work) -> Result<(), Trouble> {
+    async fn step_with_retries(&self, pending: &PendingOrder) -> Result<(), AcmeError> {
         let mut failures = 0;
         loop {
-            let outcome = self.step(work).await;
-            let Err(Trouble::Order {
+            let outcome = self.step(pending).await;
+            let Err(AcmeError::Order {
                 temporary: true,
                 problem,
                 not_before,
@@ -158,42 +150,47 @@ impl Desk {
             failures += 1;
             let (retry_after, now) = (http::remaining(*not_before), self.context.now());
             let state = self.context.snapshot();
-            let order = state.orders().find(|(_, _, order)| order.id == work.order);
+            let order = state
+                .orders()
+                .find(|(_, _, order)| order.id == pending.order);
             let Some(delay) =
                 order.and_then(|(_, _, order)| order.retry_delay(failures, retry_after, now))
             else {
                 return outcome;
             };
-            tracing::warn!(certificate = &*work.name, problem, %delay, "ACME request failed; retrying");
+            tracing::warn!(certificate = &*pending.name, problem, %delay, "ACME request failed; retrying");
             tokio::time::sleep(Duration::from_millis(delay.0)).await;
         }
     }
 
-    async fn step(&self, work: &Work) -> Result<(), Trouble> {
-        // On a state that a quorum confirms: a deposed leader asks nobody for anything.
+    async fn step(&self, pending: &PendingOrder) -> Result<(), AcmeError> {
+        // A quorum read, so that a deposed leader does not contact the CA.
         let state = self.context.read(false).await;
-        let state = state.map_err(|error| Trouble::Local(error.to_string()))?;
+        let state = state.map_err(|error| AcmeError::Local(error.to_string()))?;
         let mut orders = state.orders();
-        let found = orders.find(|(one, _, order)| one.name == work.name && order.id == work.order);
-        let (certificate, managed, order) = found.ok_or(Trouble::Overtaken)?;
+        let found =
+            orders.find(|(one, _, order)| one.name == pending.name && order.id == pending.order);
+        let (certificate, managed, order) = found.ok_or(AcmeError::Outdated)?;
         let change = match &order.placed {
             None => self.place(certificate, managed, order).await?,
-            Some(placed) if placed.open => self.finish(work, managed, order, placed).await?,
+            Some(placed) if placed.open => self.finish(pending, managed, order, placed).await?,
             Some(_) => return Ok(()),
         };
         self.commit(change).await
     }
 
-    async fn commit(&self, change: AcmeChange) -> Result<(), Trouble> {
+    async fn commit(&self, change: AcmeChange) -> Result<(), AcmeError> {
         let change = CertificateChange::Acme(change);
         let command = Command::Certificate(Box::new(change));
-        match self.context.act(&command).await {
+        match self.context.propose(&command).await {
             Ok(_) => Ok(()),
-            Err(Refused::Rejected(rejection)) if rejection.code == Code::Stale => {
-                Err(Trouble::Overtaken)
+            Err(CommandError::Rejected(rejection)) if rejection.code == Code::Stale => {
+                Err(AcmeError::Outdated)
             }
-            Err(Refused::Rejected(rejection)) => Err(Trouble::of_order(rejection.message)),
-            Err(error) => Err(Trouble::Local(error.to_string())),
+            Err(CommandError::Rejected(rejection)) => {
+                Err(AcmeError::order_failed(rejection.message))
+            }
+            Err(error) => Err(AcmeError::Local(error.to_string())),
         }
     }
 }

@@ -1,13 +1,13 @@
-//! The public API, package `fleet.v1`: requests become commands or reads, answers become messages.
+//! The public API, package `fleet.v1`. Handlers turn requests into commands or reads.
 //!
-//! Nothing is refused here that the domain can refuse; what is checked here is the shape of a
-//! request. Any node answers: commands go to the leader through consensus, reads wait for the
-//! leader's index.
+//! Handlers validate only the form of a request; the model decides whether a command is allowed.
+//! Every control node serves the API: Raft forwards commands to the leader, and reads wait until
+//! the node has applied the leader's commit index.
 
 mod apps;
 mod autoscaling;
 mod blobs;
-pub(super) mod builds;
+mod builds;
 mod certificates;
 mod cluster;
 mod describe;
@@ -17,13 +17,14 @@ mod exec;
 mod git;
 mod keys;
 mod logs;
-mod membership;
+pub(super) mod membership;
 mod nodes;
 mod overview;
 mod page;
 mod problems;
 mod processes;
-pub(super) mod progress;
+mod progress;
+mod receipt;
 mod registries;
 mod releases;
 mod resolve;
@@ -35,71 +36,78 @@ mod whitelists;
 
 use std::sync::Arc;
 
+use fleet_model::{
+    Command, State,
+    ids::{AppName, EnvironmentKey, RequestId},
+};
 use fleet_proto::v1;
-use tonic::{Request, Status, service::Routes};
+use tonic::{Request, Response, Status, service::Routes};
 
-use super::{
-    Context,
-    server::{self, LARGEST_MESSAGE},
+use crate::{
+    context::{CommandOutcome, Context},
+    errors::invalid_field,
+    limits::MAX_MESSAGE_BYTES,
     user::actor,
 };
-use fleet_model::ids::RequestId;
 
-/// All public services, and registration for nodes that join.
+/// Implements every service of `fleet.v1`, one per module.
+pub(crate) struct Api(pub(crate) Arc<Context>);
+
+type Reply<T> = Result<Response<T>, Status>;
+
+impl Api {
+    /// Commits the command of a mutation as the calling user.
+    async fn commit(&self, id: &RequestId, command: Command) -> Result<CommandOutcome, Status> {
+        Ok(self.0.submit(id, &actor(), &command).await?)
+    }
+
+    /// Reads the current state and resolves the app of a mutation.
+    async fn target_app(&self, app: &str) -> Result<(State, AppName), Status> {
+        let state = self.0.read(false).await?;
+        let app = resolve::app(&state, app)?;
+        Ok((state, app))
+    }
+
+    /// Reads the current state and resolves the named or default environment of a mutation.
+    async fn target(&self, app: &str, name: &str) -> Result<(State, EnvironmentKey), Status> {
+        let state = self.0.read(false).await?;
+        let key = resolve::environment_or_default(&state, app, name)?;
+        Ok((state, key))
+    }
+}
+
+/// Returns all public services.
 pub(super) fn routes(context: &Arc<Context>) -> Routes {
-    let of = || context.clone();
+    let api = || Api(context.clone());
     let reflection = || {
         tonic_reflection::server::Builder::configure()
             .register_encoded_file_descriptor_set(fleet_proto::V1_DESCRIPTORS)
             .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
     };
-    let mut routes = Routes::new(v1::apps_server::AppsServer::new(apps::Api(of())))
-        .add_service(
-            v1::blobs_server::BlobsServer::new(blobs::Api(of()))
-                .max_decoding_message_size(LARGEST_MESSAGE),
-        )
-        .add_service(v1::builds_server::BuildsServer::new(builds::Api(of())))
-        .add_service(v1::git_server::GitServer::new(git::Api(of())))
-        .add_service(v1::certificates_server::CertificatesServer::new(
-            certificates::Api(of()),
-        ))
-        .add_service(v1::cluster_server::ClusterServer::new(cluster::Api(of())))
-        .add_service(v1::exec_server::ExecServer::new(exec::Api(of())))
-        .add_service(v1::environments_server::EnvironmentsServer::new(
-            environments::Api(of()),
-        ))
-        .add_service(v1::events_server::EventsServer::new(events::Api(of())))
-        .add_service(v1::logs_server::LogsServer::new(logs::Api(of())))
-        .add_service(v1::nodes_server::NodesServer::new(nodes::Api(of())))
-        .add_service(v1::overview_server::OverviewServer::new(
-            overview::Api(of()),
-        ))
-        .add_service(v1::processes_server::ProcessesServer::new(processes::Api(
-            of(),
-        )))
-        .add_service(v1::progress_server::ProgressServer::new(
-            progress::Api(of()),
-        ))
-        .add_service(v1::releases_server::ReleasesServer::new(
-            releases::Api(of()),
-        ))
-        .add_service(v1::registries_server::RegistriesServer::new(
-            registries::Api(of()),
-        ))
-        .add_service(v1::keys_server::KeysServer::new(keys::Api(of())))
-        .add_service(v1::timers_server::TimersServer::new(timers::Api(of())))
-        .add_service(v1::trust_server::TrustServer::new(trust::Api(of())))
-        .add_service(v1::services_server::ServicesServer::new(
-            services::Api(of()),
-        ))
-        .add_service(v1::variables_server::VariablesServer::new(variables::Api(
-            of(),
-        )))
-        .add_service(v1::whitelists_server::WhitelistsServer::new(
-            whitelists::Api(of()),
-        ))
-        .add_service(server::membership(membership::Api::new(of())));
-    // The descriptors are part of the binary: that they decode is a matter of the build.
+    let blobs = v1::blobs_server::BlobsServer::new(api());
+    let mut routes = Routes::new(blobs.max_decoding_message_size(MAX_MESSAGE_BYTES))
+        .add_service(v1::apps_server::AppsServer::new(api()))
+        .add_service(v1::builds_server::BuildsServer::new(api()))
+        .add_service(v1::certificates_server::CertificatesServer::new(api()))
+        .add_service(v1::cluster_server::ClusterServer::new(api()))
+        .add_service(v1::environments_server::EnvironmentsServer::new(api()))
+        .add_service(v1::events_server::EventsServer::new(api()))
+        .add_service(v1::exec_server::ExecServer::new(api()))
+        .add_service(v1::git_server::GitServer::new(api()))
+        .add_service(v1::keys_server::KeysServer::new(api()))
+        .add_service(v1::logs_server::LogsServer::new(api()))
+        .add_service(v1::nodes_server::NodesServer::new(api()))
+        .add_service(v1::overview_server::OverviewServer::new(api()))
+        .add_service(v1::processes_server::ProcessesServer::new(api()))
+        .add_service(v1::progress_server::ProgressServer::new(api()))
+        .add_service(v1::registries_server::RegistriesServer::new(api()))
+        .add_service(v1::releases_server::ReleasesServer::new(api()))
+        .add_service(v1::services_server::ServicesServer::new(api()))
+        .add_service(v1::timers_server::TimersServer::new(api()))
+        .add_service(v1::trust_server::TrustServer::new(api()))
+        .add_service(v1::variables_server::VariablesServer::new(api()))
+        .add_service(v1::whitelists_server::WhitelistsServer::new(api()));
+    // The descriptors are compiled in, so an error here means a broken build.
     match (reflection().build_v1(), reflection().build_v1alpha()) {
         (Ok(v1), Ok(v1alpha)) => routes = routes.add_service(v1).add_service(v1alpha),
         (Err(error), _) | (_, Err(error)) => tracing::error!(%error, "reflection is off"),
@@ -107,13 +115,14 @@ pub(super) fn routes(context: &Arc<Context>) -> Routes {
     routes
 }
 
-/// The request id of a mutation, which must be there: without it a retry could act twice.
+/// Validates the request id of a mutation. It is required: without it, a retry could take effect
+/// twice.
 fn request_id(id: &str) -> Result<RequestId, Status> {
     if id.is_empty() || id.len() > 64 {
-        return Err(super::refusal::invalid_field(
+        return Err(invalid_field(
             "request_id",
             "request_id must have 1 to 64 bytes",
-            "choose a fresh random one for each intention, and repeat it on retries",
+            "use a new random id for each operation, and the same id for its retries",
         ));
     }
     Ok(RequestId(id.into()))
@@ -127,4 +136,22 @@ fn instant(time: fleet_model::Time) -> v1::Instant {
 fn message<T: prost::Message>(request: Request<T>) -> T {
     super::fingerprint::record(request.get_ref());
     request.into_inner()
+}
+
+fn reply<T>(message: T) -> Reply<T> {
+    Ok(Response::new(message))
+}
+
+/// Converts an optional string field, which is empty when it is not set.
+fn non_empty(text: String) -> Option<String> {
+    Some(text).filter(|text| !text.is_empty())
+}
+
+/// Converts an optional value to a string field, which is empty when it is not set.
+fn or_empty(value: Option<impl ToString>) -> String {
+    value.map_or_else(String::new, |value| value.to_string())
+}
+
+fn strings<C: FromIterator<String>>(values: impl IntoIterator<Item = impl ToString>) -> C {
+    values.into_iter().map(|value| value.to_string()).collect()
 }

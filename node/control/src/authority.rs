@@ -1,28 +1,27 @@
-//! The authority of the cluster, as this node can use it: opened out of the replicated state with
-//! the key file that every control node has.
+//! The cluster's certificate authority. Its key is in the replicated state, encrypted with the
+//! cluster key that every control node has.
 
 use std::{
     collections::BTreeSet,
     time::{SystemTime, UNIX_EPOCH},
 };
 
+use fleet_local::trust::{AUTHORITY_KEY, FilesError, read_cluster_key};
 use fleet_model::{State, Time, command::NewAuthority, ids::Digest, node::Role};
 use fleet_proto::internal::NodeCertificate;
 use fleet_trust::{
     Authority, AuthorityError, CertificateDer, Fingerprint, PublicKey, SealError, sha256,
 };
 
-use super::Context;
-use fleet_local::trust::{AUTHORITY_KEY, FilesError, read_cluster_key};
+use crate::{backup::hex, context::Context};
 
-/// Why nothing could be signed.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum SignError {
     #[error("this cluster has no authority yet")]
     None,
     #[error(transparent)]
     Files(#[from] FilesError),
-    #[error("the key of the authority cannot be opened")]
+    #[error("cannot decrypt the key of the authority")]
     Sealed(#[from] SealError),
     #[error(transparent)]
     Authority(#[from] AuthorityError),
@@ -30,12 +29,12 @@ pub(super) enum SignError {
 
 impl From<SignError> for tonic::Status {
     fn from(error: SignError) -> Self {
-        tracing::error!(%error, "nothing can be signed");
+        tracing::error!(%error, "cannot sign a certificate");
         Self::internal("this node cannot sign certificates: see its log")
     }
 }
 
-/// Signs a certificate for a node with the authority that signs at the moment.
+/// Signs a node certificate with the current signing CA.
 pub(super) fn sign(
     context: &Context,
     state: &State,
@@ -58,8 +57,8 @@ pub(super) fn sign(
     })
 }
 
-/// A new authority, its key sealed.
-pub(super) fn another(
+/// Generates a new CA and encrypts its key.
+pub(super) fn generate(
     context: &Context,
     state: &State,
 ) -> Result<(NewAuthority, Fingerprint), SignError> {
@@ -72,7 +71,7 @@ pub(super) fn another(
     Ok((new, authority.fingerprint()))
 }
 
-/// Fingerprints of the authorities that are believed, with their numbers.
+/// Returns the number and fingerprint of each trusted CA.
 pub(super) fn fingerprints(state: &State) -> impl Iterator<Item = (u64, Fingerprint)> {
     state.trust.authorities.iter().map(|(number, authority)| {
         let certificate = CertificateDer::from(&*authority.certificate);
@@ -80,25 +79,15 @@ pub(super) fn fingerprints(state: &State) -> impl Iterator<Item = (u64, Fingerpr
     })
 }
 
-/// By which the cluster knows the operator's token.
-pub(super) fn operator_digest(token: &[u8]) -> Digest {
-    digest(&sha256(token))
-}
-
-/// By which the cluster knows a node's key.
-pub(super) fn key_digest(key: &PublicKey) -> Digest {
-    digest(&sha256(key.as_bytes()))
-}
-
-/// By which the cluster knows the secret of a join token.
-pub(super) fn secret_digest(secret: &[u8]) -> Digest {
-    digest(&sha256(secret))
-}
-
-fn digest(bytes: &[u8; 32]) -> Digest {
-    let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
-    // 64 lowercase digits are a digest.
+/// Returns the digest under which the state stores a secret or a public key.
+pub(super) fn digest(bytes: &[u8]) -> Digest {
+    let hex = hex(&sha256(bytes));
+    // Cannot fail: a digest is any 64 lowercase hexadecimal digits.
     Digest::parse(&hex).unwrap_or_else(|| unreachable!("{hex} is a digest"))
+}
+
+pub(super) fn key_digest(key: &PublicKey) -> Digest {
+    digest(key.as_bytes())
 }
 
 pub(super) fn instant(at: SystemTime) -> Time {

@@ -1,6 +1,5 @@
-//! Build steps, seen from the leader: ordered of workers, heard while they run, and settled.
-//!
-//! Which worker runs which step is the planner's business; running it is the worker's.
+//! The leader's side of build steps: sends them to workers, buffers their output and commits their
+//! results. The planner chooses the worker.
 
 pub(super) mod ended;
 pub(super) mod log;

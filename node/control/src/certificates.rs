@@ -1,9 +1,11 @@
-//! Keys of what clients of the ingress see: sealed in the state, opened for ingresses. And what the
-//! leader makes for that when the model says that it is due: the cluster's own certificate, and keys of
-//! tickets. Randomness is why they are made here and not by the planner.
+//! The TLS keys of the ingress. They are stored encrypted in the state and decrypted for ingresses.
+//!
+//! The leader also generates the self-signed certificate and the session ticket keys here when the
+//! model reports them as due. The planner cannot do that, because it needs randomness.
 
 use std::{sync::Arc, time::Duration};
 
+use fleet_local::trust::{FilesError, TICKET_KEY, WEB_KEY, read_cluster_key};
 use fleet_model::{
     Command, State, Time,
     acme::{Answer, Method},
@@ -16,15 +18,14 @@ use fleet_proto::internal::{
 use fleet_trust::{OwnIssuer, Seal, WebCertificate};
 use tokio::sync::watch;
 
-use super::{
-    Context,
+use crate::{
     authority::instant,
-    chore::{self, REST},
+    context::Context,
+    periodic::{self, RETRY_DELAY},
 };
-use fleet_local::trust::{FilesError, TICKET_KEY, WEB_KEY, read_cluster_key};
 
-/// A certificate as the state holds it.
-pub(super) fn sealed(certificate: WebCertificate, seal: &Seal) -> Issued {
+/// Encrypts the key of a certificate for the state.
+pub(super) fn encrypt_key(certificate: WebCertificate, seal: &Seal) -> Issued {
     let WebCertificate {
         chain,
         key,
@@ -47,19 +48,20 @@ pub(super) fn sealed(certificate: WebCertificate, seal: &Seal) -> Issued {
     }
 }
 
-/// Opens keys for one ingress.
-pub(super) struct Opener(Option<Seal>);
+/// Decrypts keys for one ingress session.
+pub(super) struct KeyDecryptor(Option<Seal>);
 
-impl Opener {
-    /// Without the cluster's key nothing can be opened; ingresses then serve plain HTTP as before.
+impl KeyDecryptor {
+    /// Without the cluster key nothing can be decrypted, but ingresses still serve plain HTTP.
     pub(super) fn new(context: &Context) -> Self {
         let seal = read_cluster_key(&context.node.paths());
-        let seal = seal
-            .inspect_err(|error| tracing::error!(%error, "no key of a certificate can be opened"));
+        let seal = seal.inspect_err(
+            |error| tracing::error!(%error, "cannot read the cluster key; TLS is unavailable"),
+        );
         Self(seal.ok())
     }
 
-    /// Everything that an ingress needs for TLS.
+    /// Returns everything that an ingress needs for TLS.
     pub(super) fn full(&self, state: &State) -> ServedTls {
         let all = state.certificates.values();
         ServedTls {
@@ -69,7 +71,7 @@ impl Opener {
         }
     }
 
-    /// What changed of it since the generation `base`; `None` when nothing did.
+    /// Returns the changes since route version `base`, if there are any.
     pub(super) fn delta(&self, state: &State, base: u64) -> Option<TlsChange> {
         if state.tls.generation <= base {
             return None;
@@ -118,16 +120,16 @@ impl Opener {
         }
     }
 
-    /// What cannot be opened is left out: half of the certificates are better than no routes.
+    /// A key that cannot be decrypted is omitted, so that the ingress still gets its routes.
     fn open(&self, purpose: &str, sealed: &[u8], name: &str) -> Option<Vec<u8>> {
         let opened = self.0.as_ref()?.open(purpose, sealed);
         opened
-            .inspect_err(|error| tracing::error!(%error, name, "a key cannot be opened"))
+            .inspect_err(|error| tracing::error!(%error, name, "cannot decrypt a key"))
             .ok()
     }
 }
 
-/// What ingresses answer to authorities that were asked for certificates.
+/// Returns the responses to pending ACME challenges.
 fn answers(state: &State) -> Vec<AcmeAnswer> {
     let wire = |(method, answer): (Method, &Answer)| AcmeAnswer {
         host: answer.host.clone(),
@@ -138,9 +140,9 @@ fn answers(state: &State) -> Vec<AcmeAnswer> {
     state.answers().map(wire).collect()
 }
 
-/// Makes what is due, on the leader.
+/// Generates the self-signed certificate and ticket keys on the leader when they are due.
 pub(super) async fn run(context: Arc<Context>, stopped: watch::Receiver<bool>) {
-    chore::keep(context, stopped, due, make).await;
+    periodic::run_when_due(context, stopped, due, commit_due_change).await;
 }
 
 fn due(state: &State, now: Time) -> Option<Time> {
@@ -158,38 +160,41 @@ fn date(now: Time) -> Time {
     fleet_local::clock::wall().unwrap_or(now)
 }
 
-/// Answers how long to rest.
-async fn make(context: &Context, state: State, now: Time) -> Duration {
-    let change = match another(context, &state, now) {
+/// Returns the delay before the next check.
+async fn commit_due_change(context: &Context, state: State, now: Time) -> Duration {
+    let change = match due_change(context, &state, now) {
         Ok(Some(change)) => change,
         Ok(None) => return Duration::ZERO,
         Err(error) => {
-            tracing::error!(%error, "nothing can be made for TLS at the ingress");
-            return REST;
+            tracing::error!(%error, "cannot generate a TLS key for the ingress");
+            return RETRY_DELAY;
         }
     };
-    match context.act(&Command::Certificate(Box::new(change))).await {
+    match context
+        .propose(&Command::Certificate(Box::new(change)))
+        .await
+    {
         Ok(_) => Duration::ZERO,
         Err(error) => {
-            tracing::warn!(%error, "what was made for TLS at the ingress was not taken");
-            REST
+            tracing::warn!(%error, "cannot commit a TLS key for the ingress");
+            RETRY_DELAY
         }
     }
 }
 
 #[derive(Debug, thiserror::Error)]
-enum MakeError {
+enum GenerateError {
     #[error(transparent)]
     Files(#[from] FilesError),
-    #[error("the cluster's own certificate cannot be made")]
+    #[error("cannot generate the self-signed certificate")]
     Own(#[from] fleet_trust::AuthorityError),
 }
 
-fn another(
+fn due_change(
     context: &Context,
     state: &State,
     now: Time,
-) -> Result<Option<CertificateChange>, MakeError> {
+) -> Result<Option<CertificateChange>, GenerateError> {
     let seal = read_cluster_key(&context.node.paths())?;
     let date = date(now);
     if state.own_certificate_due(date) {
@@ -201,7 +206,7 @@ fn another(
         let before = state.certificates.get(SELF_SIGNED);
         return Ok(Some(CertificateChange::Own {
             domain,
-            issued: sealed(own, &seal),
+            issued: encrypt_key(own, &seal),
             assumed: before.map_or(0, |before| before.generation),
         }));
     }

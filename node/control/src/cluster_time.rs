@@ -5,19 +5,19 @@
 
 use std::time::Duration;
 
+use fleet_local::clock::{self, Steady};
 use fleet_model::{
     Command, Time,
     format::FormatLevel,
     plan::clock::{self as rules, Adjustment},
 };
 
-use super::{Context, context::Refused, format::raise};
-use fleet_local::clock::{self, Steady};
+use crate::{context::Context, errors::CommandError, format::raise};
 
-/// Between two comparisons with the wall clock, and between retries.
+/// The interval of comparisons with the wall clock, and of retries.
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// Between two checks whether the format level prevents a step.
+/// How often the leader checks whether the format level prevents a clock step.
 const LEVEL_INTERVAL: Duration = Duration::from_secs(20);
 
 /// Takes the time from the leader's entries, so that it continues if this node is elected.
@@ -50,7 +50,7 @@ pub(super) async fn enable_steps(context: &Context) {
     }
 }
 
-/// Resolves when [`adjust`] has something to do.
+/// Completes when [`adjust`] has something to do.
 pub(super) async fn adjustment_due(context: &Context) {
     while adjustment(context).is_none() {
         tokio::time::sleep(INTERVAL).await;
@@ -70,7 +70,7 @@ pub(super) async fn adjust(context: &Context) {
             }
             Adjustment::Step(to) => step(context, to).await,
         }
-        context.board.restart(context.now());
+        context.observations.restart(context.now());
     }
 }
 
@@ -98,7 +98,7 @@ async fn step(context: &Context, to: Time) {
 
 /// Retries for as long as this node leads: an attempt that timed out may still be committed.
 async fn commit(context: &Context, command: impl Fn() -> Command) {
-    while let Err(Refused::NotProposed(error)) = context.act(&command()).await {
+    while let Err(CommandError::NotProposed(error)) = context.propose(&command()).await {
         tracing::warn!(%error, "failed setting cluster time; retrying");
         tokio::time::sleep(INTERVAL).await;
     }

@@ -1,67 +1,67 @@
-//! What every part of the control process shares.
+//! The state that all parts of the control process share.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    collections::BTreeSet,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 
+use fleet_local::{clock, config, status::Alarms};
 use fleet_model::{
-    Command, Detail, Outcome, Rejection, State,
+    Command, Detail, Outcome, State,
     ids::{NodeId, RequestId},
     report::Waiting,
 };
-use tokio::sync::watch;
+use fleet_proto::internal::Fence;
+use fleet_raft::ProposeError;
+use tokio::sync::{Mutex, watch};
 
-use super::{board::Board, codec, fingerprint, format, monitor::Monitor, workers::Workers};
-use fleet_local::{clock, config, status::Alarms};
-use fleet_raft::{ProposeError, ReadError};
+use crate::{
+    codec,
+    errors::{CommandError, NoQuorum},
+    fingerprint,
+    git::locks::CacheLocks,
+    monitor::reports::Monitor,
+    observations::ObservationStore,
+    workers::Workers,
+};
 
-/// How long a proposal may take before its outcome is called unknown.
+/// The time after which the outcome of a proposal is reported as unknown.
 const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How long a follower waits to apply a command that it has proposed.
-const APPLY_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// Handles to everything, cheap to share.
 pub(crate) struct Context {
     pub(crate) node: config::Node,
     pub(crate) consensus: fleet_raft::Handle,
-    /// The state as applied on this node; a clone costs O(1).
+    /// The state as applied on this node. A clone costs O(1).
     pub(crate) state: watch::Receiver<State>,
-    /// What the leader hears; empty elsewhere.
-    pub(crate) board: Board,
-    pub(super) duplicates: super::discovery::Duplicates,
+    /// Empty on followers.
+    pub(crate) observations: ObservationStore,
+    /// The ids and addresses of node copies that ran at the same time as their original. The log and
+    /// the vote of a copy are outdated, so it must not take over when the original is unreachable.
+    pub(super) duplicates: Mutex<BTreeSet<(u64, String)>>,
     pub(crate) monitor: Monitor,
     pub(crate) workers: Workers,
     /// Problems of this process. Each makes `/readyz` fail.
     pub(crate) alarms: Alarms,
-    /// What the leader's last plan waits for; empty elsewhere.
+    /// What the leader's last plan waits for. Empty on followers.
     pub(crate) waiting: watch::Sender<Arc<Vec<Waiting>>>,
-    pub(super) git: super::git::Caches,
+    pub(super) git: CacheLocks,
     pub(crate) blobs: fleet_blobs::Store,
-    pub(super) ssh: super::ssh::Ssh,
+    pub(super) ssh_server: OnceLock<fleet_ssh::Server>,
+    /// Set once this node listens for SSH.
+    pub(super) ssh_port: OnceLock<u16>,
     pub(crate) clock: clock::Steady,
     fingerprint_key: Option<fingerprint::Key>,
 }
 
-/// A command that took effect.
+/// The result of a command that took effect.
 #[derive(Debug)]
-pub(crate) struct Done {
-    /// Log index at which it did.
+pub(crate) struct CommandOutcome {
+    /// The log index at which it took effect.
     pub(crate) index: u64,
     pub(crate) detail: Detail,
-    /// The request was known: this is what the first one was answered.
+    /// The request id was already known, and this is the result of the first request.
     pub(crate) repeated: bool,
-}
-
-/// Why a command was not carried out.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum Refused {
-    /// The domain said no.
-    #[error(transparent)]
-    Rejected(#[from] Rejection),
-    /// It did not get that far, or nobody knows whether it did.
-    #[error(transparent)]
-    NotProposed(#[from] ProposeError),
-    #[error("failed reading the answer to a command")]
-    Answer(#[from] codec::DecodeError),
 }
 
 impl Context {
@@ -78,15 +78,16 @@ impl Context {
             node,
             consensus,
             state,
-            board: Board::default(),
-            duplicates: super::discovery::Duplicates::default(),
+            observations: ObservationStore::default(),
+            duplicates: Mutex::default(),
             monitor: Monitor::default(),
             workers: Workers::default(),
             alarms: Alarms::default(),
             waiting,
-            git: super::git::Caches::default(),
+            git: CacheLocks::default(),
             blobs,
-            ssh: super::ssh::Ssh::default(),
+            ssh_server: OnceLock::new(),
+            ssh_port: OnceLock::new(),
             clock,
         }
     }
@@ -95,67 +96,55 @@ impl Context {
         NodeId(self.node.identity.node_id)
     }
 
-    /// Whether `state` is that of this node's cluster: not empty, as right after a start, and not that
-    /// of the cluster a backup was taken of, which a restored log begins with.
-    pub(crate) fn knows_its_cluster(&self, state: &State) -> bool {
+    /// Returns whether `state` belongs to this node's cluster. It does not right after a start,
+    /// when it is empty, or at the start of a restored log, when it is that of the backed-up
+    /// cluster.
+    pub(crate) fn is_own_cluster(&self, state: &State) -> bool {
         let identity = &self.node.identity;
         state.cluster.id == identity.cluster_id
             && state.cluster.generation == identity.generation
             && state.trust.operator.is_some()
     }
 
-    /// The state as applied here.
+    pub(crate) fn is_leader(&self) -> bool {
+        self.consensus.leadership().borrow().is_self
+    }
+
+    pub(crate) fn term(&self) -> u64 {
+        self.consensus.leadership().borrow().term
+    }
+
+    /// Runs `task` during each term in which this node is the leader, and cancels it when the term
+    /// ends. Returns when `task` returns or Raft stops.
+    pub(crate) async fn while_leader<F: Future<Output = ()>>(&self, task: impl Fn() -> F) {
+        let mut leadership = self.consensus.leadership();
+        while let Ok(term) = leadership.wait_for(|l| l.is_self).await.map(|l| l.term) {
+            tokio::select! {
+                () = task() => return,
+                _ = leadership.wait_for(|l| !l.is_self || l.term != term) => {}
+            }
+        }
+    }
+
+    /// Returns the state as applied on this node.
     pub(crate) fn snapshot(&self) -> State {
         self.state.borrow().clone()
     }
 
-    /// The state no older than the moment of the call, wherever the leader is; with `stale`, the
-    /// state as applied here.
-    pub(crate) async fn read(&self, stale: bool) -> Result<State, ReadError> {
+    /// Returns a state that includes every command committed before the call. With `stale`, returns
+    /// the local state at once.
+    pub(crate) async fn read(&self, stale: bool) -> Result<State, NoQuorum> {
         if !stale {
             self.consensus.read_barrier().await?;
         }
         Ok(self.snapshot())
     }
 
-    /// The state after what was just committed, to tell of it; as far as this node knows it, if the others are
-    /// gone by now. A failure here would be told as one that has changed nothing.
-    pub(crate) async fn afterwards(&self) -> State {
+    /// Reads the state for the response to a committed command. Falls back to the local state
+    /// without a quorum, because an error would tell the client that nothing has changed.
+    pub(crate) async fn read_after_commit(&self) -> State {
         let read = self.read(false).await;
         read.unwrap_or_else(|_| self.snapshot())
-    }
-
-    /// Commits a command of a user; a retry with the same `request` gets the first answer.
-    pub(crate) async fn ask(
-        &self,
-        request: &RequestId,
-        actor: &str,
-        command: &Command,
-    ) -> Result<Done, Refused> {
-        self.propose(Some(request), actor, command).await
-    }
-
-    /// Commits a command of the cluster itself.
-    pub(crate) async fn act(&self, command: &Command) -> Result<Done, Refused> {
-        let done = self.propose(None, "fleet", command).await?;
-        // Callers go on from the local state, and a follower learns of the commit later. The command
-        // has taken effect even if this fails.
-        let _ = self.consensus.wait_applied(done.index, APPLY_TIMEOUT).await;
-        Ok(done)
-    }
-
-    async fn propose(
-        &self,
-        request: Option<&RequestId>,
-        actor: &str,
-        command: &Command,
-    ) -> Result<Done, Refused> {
-        let level = self.state.borrow().format_level();
-        if command.format_level() > level {
-            // Boxed so that this rare path does not enlarge the future of every proposal.
-            Box::pin(format::raise_for(self, actor, command)).await?;
-        }
-        self.propose_unchecked(request, actor, command).await
     }
 
     /// Proposes without checking the format level. Only for the command that raises it.
@@ -164,7 +153,7 @@ impl Context {
         request: Option<&RequestId>,
         actor: &str,
         command: &Command,
-    ) -> Result<Done, Refused> {
+    ) -> Result<CommandOutcome, CommandError> {
         if self.consensus.has_diverged() {
             let reason = "this node's state has diverged".to_owned();
             return Err(ProposeError::Unavailable { reason }.into());
@@ -174,32 +163,29 @@ impl Context {
         let payload = codec::encode_request(request, fingerprint, actor, command);
         let applied = self.consensus.propose(payload, PROPOSAL_TIMEOUT).await?;
         let Outcome { index, detail } = codec::decode_answer(&applied.answer)??;
-        Ok(Done {
+        Ok(CommandOutcome {
             index,
             detail,
             repeated: index != applied.index,
         })
     }
 
-    /// Cluster time, for decisions of the leader.
+    /// Returns cluster time.
     pub(crate) fn now(&self) -> fleet_model::Time {
         self.clock.now()
     }
 
-    /// The fence of an order derived from `state`.
-    pub(crate) fn fence(&self, state: &State) -> fleet_proto::internal::Fence {
-        let term = self.consensus.leadership().borrow().term;
-        fleet_proto::internal::Fence {
-            term,
-            index: state.index,
-        }
+    /// Returns the fencing token for an order that is derived from `state`.
+    pub(crate) fn fence(&self, state: &State) -> Fence {
+        let (term, index) = (self.term(), state.index);
+        Fence { term, index }
     }
 }
 
-/// Addresses of all control nodes, for those who must find the leader.
+/// Returns the addresses of all control nodes, for workers and ingresses.
 ///
-/// After a move, the record of a node lags. Receivers replace their list with this one, so the old
-/// address could disconnect them permanently.
+/// Raft's address takes precedence, because the record of a node lags after a move. Receivers
+/// replace their list with this one, so an old address could disconnect them permanently.
 pub(crate) fn control_addresses(context: &Context, state: &State) -> Vec<String> {
     state
         .nodes_with(fleet_model::node::Role::Control)

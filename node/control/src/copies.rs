@@ -1,5 +1,5 @@
-//! Fetches the copies of artefacts this node should hold, also those that its disk has lost, and
-//! collects what nothing refers to.
+//! Replicates artefacts: fetches the copies that this node must store, replaces lost ones, and
+//! deletes unreferenced objects.
 
 use std::{
     collections::BTreeSet,
@@ -17,29 +17,28 @@ use fleet_proto::internal::{HasRequest, blobs_client::BlobsClient};
 use fleet_trust::ExpectedPeer;
 use tokio::sync::watch;
 
-use super::{Context, chore::REST, forward};
+use crate::{context::Context, forward, periodic::RETRY_DELAY};
 
-/// Rest before a copy that could not be had is tried again.
+/// The delay before a failed fetch is repeated.
 const RETRY: Duration = Duration::from_secs(1);
-/// How often the store is compared with the state, from the start on. No state change announces what
-/// is found then: an upload that never became a build leaves no trace in the log, nor does a copy that
-/// was damaged.
-const COMPARE: Duration = Duration::from_secs(600);
+/// How often the store is compared with the state, starting at startup. This needs a timer, because
+/// neither an unused upload nor a damaged copy changes the state.
+const COMPARE_INTERVAL: Duration = Duration::from_secs(600);
 /// An upload younger than this may still become a build.
 const GRACE: Duration = Duration::from_secs(3600);
 
 pub(super) async fn run(context: Arc<Context>, mut stopped: watch::Receiver<bool>) {
     let mut state = context.state.clone();
-    let mut compare = tokio::time::interval(COMPARE);
+    let mut compare = tokio::time::interval(COMPARE_INTERVAL);
     let mut lacking = Lacking::default();
     let mut lost = Vec::new();
     loop {
         let snapshot = state.borrow_and_update().clone();
         let full_disks = context.monitor.full_disks(&snapshot);
         let due = lacking.due(&snapshot, context.id(), &full_disks, context.now());
-        // What others are to fetch may become this node's to fetch.
+        // A copy that another node fails to fetch can be reassigned to this node.
         let missing = fetch_all(&context, &snapshot, due).await || !lacking.is_empty();
-        // One at a time, for new builds wait for the others.
+        // One at a time, so that the copies of new builds are not delayed.
         if let Some(digest) = lost.pop() {
             replace(&context, &snapshot, &digest).await;
             continue;
@@ -50,13 +49,13 @@ pub(super) async fn run(context: Arc<Context>, mut stopped: watch::Receiver<bool
             () = tokio::time::sleep(RETRY), if missing => {}
             _ = compare.tick() => match self::compare(&context).await {
                 Some(found) => lost = found,
-                None => compare.reset_after(REST),
+                None => compare.reset_after(RETRY_DELAY),
             },
         }
     }
 }
 
-/// Answers whether something is still missing.
+/// Returns whether any copy is still missing.
 async fn fetch_all(context: &Context, state: &State, due: BTreeSet<Digest>) -> bool {
     let mut missing = false;
     for digest in due {
@@ -66,7 +65,7 @@ async fn fetch_all(context: &Context, state: &State, due: BTreeSet<Digest>) -> b
                     digest: digest.clone(),
                     node: context.id(),
                 };
-                if let Err(error) = context.act(&command).await {
+                if let Err(error) = context.propose(&command).await {
                     tracing::warn!(%error, %digest, "a copy could not be reported");
                     missing = true;
                 }
@@ -80,7 +79,7 @@ async fn fetch_all(context: &Context, state: &State, due: BTreeSet<Digest>) -> b
     missing
 }
 
-/// Makes sure that this node holds a verified copy.
+/// Ensures that this node has a verified copy.
 pub(super) async fn fetch(
     context: &Context,
     state: &State,
@@ -90,10 +89,10 @@ pub(super) async fn fetch(
     let others = state
         .nodes_with(Role::Control)
         .filter(|node| node.id != context.id());
-    // Those that said they hold it first, then anybody: a copy may be ahead of the log.
-    let holds = |node: &&Node| known.is_some_and(|(_, holders)| holders.contains(&node.id));
-    let (holders, rest): (Vec<_>, Vec<_>) = others.partition(holds);
-    let addresses: Vec<String> = holders
+    // Recorded replicas first, then the other nodes, whose copy may not be in the log yet.
+    let is_replica = |node: &&Node| known.is_some_and(|(_, replicas)| replicas.contains(&node.id));
+    let (replicas, rest): (Vec<_>, Vec<_>) = others.partition(is_replica);
+    let addresses: Vec<String> = replicas
         .iter()
         .chain(&rest)
         .map(|node| node.address.clone())
@@ -111,12 +110,12 @@ pub(super) async fn fetch(
     Ok(())
 }
 
-/// The layers that a new build need not send.
+/// Returns the layers that a new build does not need to upload.
 pub(super) fn available_layers<'a>(context: &Context, state: &'a State) -> BTreeSet<&'a Digest> {
     copies::available_layers(state, context.id(), |digest| context.blobs.has(digest))
 }
 
-/// Asks who has an object that no build names yet, for its size.
+/// Queries other nodes for the size of an object that no build refers to yet.
 async fn size_at(
     context: &Context,
     addresses: &[String],
@@ -126,31 +125,30 @@ async fn size_at(
         let Ok(peer) = forward::connect(context, address, ExpectedPeer::Control).await else {
             continue;
         };
-        let asked = HasRequest {
+        let request = HasRequest {
             digests: vec![digest.to_string()],
         };
-        let answer = BlobsClient::new(peer).has(asked).await;
-        let held = answer
+        let response = BlobsClient::new(peer).has(request).await;
+        let held = response
             .ok()
-            .and_then(|answer| answer.into_inner().held.pop());
+            .and_then(|response| response.into_inner().held.pop());
         if let Some(held) = held {
             return Ok(held.size);
         }
     }
-    Err(CopyError::Nowhere)
+    Err(CopyError::NotFound)
 }
 
-/// Why a copy could not be had.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum CopyError {
-    #[error("no control node that answers holds it")]
-    Nowhere,
+    #[error("no reachable control node has it")]
+    NotFound,
     #[error(transparent)]
     Fetch(#[from] fleet_blobs::client::Error),
 }
 
-/// Removes what nothing refers to, and says what is lost; `None` when that is not known now. Only a state that a
-/// quorum confirms counts: a node that was cut off would remove what newer builds refer to.
+/// Deletes unreferenced objects and returns the lost ones, or `None` without a quorum. It needs a
+/// quorum read, because a partitioned node would delete the objects of newer builds.
 async fn compare(context: &Context) -> Option<Vec<Digest>> {
     let state = context.read(false).await.ok()?;
     collect(context, &state).await;
@@ -166,7 +164,7 @@ async fn replace(context: &Context, state: &State, digest: &Digest) {
     }
 }
 
-/// What a node should hold by the state and does not: it was damaged, or somebody deleted it.
+/// Returns the objects that the state records for this node but that are damaged or deleted.
 fn lost(store: &fleet_blobs::Store, state: &State, node: NodeId) -> Vec<Digest> {
     let held = copies::held(state, node).into_iter();
     held.filter(|digest| !store.has(digest)).collect()
@@ -223,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn a_copy_that_was_damaged_is_to_be_fetched_again() {
+    fn a_damaged_copy_counts_as_lost() {
         let dir = tempfile::tempdir().unwrap();
         let store = fleet_blobs::Store::open(dir.path(), 1 << 20).unwrap();
         for content in [b"whole", b"holed"] {
@@ -237,8 +235,8 @@ mod tests {
             build(3, b"never here", other),
         ]);
         assert_eq!(lost(&store, &state, own), Vec::<Digest>::new());
-        let holed = fleet_blobs::digest::of(b"holed");
-        store.quarantine(&holed).unwrap();
-        assert_eq!(lost(&store, &state, own), [holed]);
+        let damaged = fleet_blobs::digest::of(b"holed");
+        store.quarantine(&damaged).unwrap();
+        assert_eq!(lost(&store, &state, own), [damaged]);
     }
 }

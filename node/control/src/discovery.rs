@@ -6,14 +6,13 @@
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
+use fleet_local::config::Peers;
 use fleet_proto::internal::{MemberAddresses, membership_client::MembershipClient};
 use fleet_trust::ExpectedPeer;
 use futures::future::join_all;
-use tokio::sync::Mutex;
 use tonic::transport::{Channel, Endpoint};
 
-use super::Context;
-use fleet_local::config::Peers;
+use crate::context::Context;
 
 const INTERVAL: Duration = Duration::from_secs(2);
 
@@ -23,11 +22,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Includes the time in which the other node verifies the addresses.
 const CALL_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// Node ids and addresses of copies that ran at the same time as their original. The log and the
-/// vote of a copy are outdated, so it must not take over when the original becomes unreachable.
-pub(super) type Duplicates = Mutex<BTreeSet<(u64, String)>>;
-
-/// What an address shows of a member.
+/// The result of probing an address for a member.
 #[derive(PartialEq, Eq)]
 enum Presence {
     /// The member does not authenticate there, or advertises another address.
@@ -60,7 +55,7 @@ pub(super) fn known(context: &Context) -> MemberAddresses {
     }
 }
 
-/// Verifies the addresses that differ from the known ones, and uses those that are right.
+/// Verifies the addresses that differ from the known ones, and adopts the correct ones.
 pub(super) async fn learn(context: &Context, hints: &MemberAddresses) {
     let mut known = context.consensus.addresses();
     known.remove(&context.id().0);
@@ -116,12 +111,12 @@ async fn probe(context: &Context, node: u64, address: &str) -> Presence {
 async fn connect(
     context: &Context,
     address: &str,
-    whom: ExpectedPeer,
+    expected: ExpectedPeer,
 ) -> Option<MembershipClient<Channel>> {
     let endpoint = Endpoint::from_shared(format!("https://{address}")).ok()?;
     let endpoint = endpoint
         .connect_timeout(CONNECT_TIMEOUT)
         .timeout(CALL_TIMEOUT);
-    let channel = context.node.trust.connect(&endpoint, whom).await;
+    let channel = context.node.trust.connect(&endpoint, expected).await;
     channel.ok().map(MembershipClient::new)
 }

@@ -25,9 +25,9 @@ use sha2::{Digest as _, Sha256};
 use tokio::sync::mpsc;
 use tonic::Status;
 
-use super::{
-    Context,
-    refusal::{invalid, refused, rejected, unread},
+use crate::{
+    context::Context,
+    errors::{invalid, rejected},
 };
 
 const MAX_COMMAND_BYTES: usize = 64 << 10;
@@ -35,7 +35,7 @@ const MAX_TARGET_BYTES: usize = 255;
 const OPEN_TIMEOUT: Duration = Duration::from_secs(30);
 pub(super) const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Who opens a session, and where.
+/// The user and the target of a new session.
 #[derive(Clone, Debug)]
 pub(super) struct Request {
     pub(super) user: Arc<str>,
@@ -44,7 +44,7 @@ pub(super) struct Request {
     pub(super) target: String,
     /// The protocol, for the event. Empty for the API.
     pub(super) via: &'static str,
-    /// Random. Equal requests with equal commands are recorded as one event.
+    /// A random id. Requests with the same id and command are recorded as one event.
     pub(super) id: String,
 }
 
@@ -82,7 +82,7 @@ impl Transport for Tunnel {
         let process = match self.process.clone() {
             Some(process) if !starts(&open) => process,
             _ => {
-                self.context.read(false).await.map_err(unread)?;
+                self.context.read(false).await?;
                 admit(&self.context, &self.request, &mut open).await?
             }
         };
@@ -115,15 +115,15 @@ pub(super) async fn admit(
     let state = context.snapshot();
     let process = select(&state, request, open)?;
     // A rejection in `apply` would be remembered for all later connections of a proxy.
-    locate(&state, process).map_err(|error| rejected(&error))?;
+    locate(&state, process).map_err(rejected)?;
     let id = request_id(request, open, process);
     let detail = match state.requests.get(&id).map(|known| known.answer.clone()) {
         // Saves a log entry for each further connection of a proxy.
         Some(Ok(outcome)) => outcome.detail,
         _ => {
             let command = Command::RecordSession(NewSession { process, action });
-            let done = context.ask(&id, &request.user, &command).await;
-            done.map_err(refused)?.detail
+            let done = context.submit(&id, &request.user, &command).await;
+            done?.detail
         }
     };
     let Detail::Session(recorded) = detail else {
@@ -131,7 +131,7 @@ pub(super) async fn admit(
             "the request id belongs to another command",
         ));
     };
-    locate(&context.snapshot(), recorded).map_err(|error| rejected(&error))
+    locate(&context.snapshot(), recorded).map_err(rejected)
 }
 
 /// Resolves the target. For a forwarded port it also replaces the address in `open`.
@@ -155,7 +155,7 @@ pub(super) fn select(
         _ if starts(open) => session::resolve(state, key, target),
         _ => session::resolve_job(state, key, target),
     };
-    process.map(Process::id).map_err(|error| rejected(&error))
+    process.map(Process::id).map_err(rejected)
 }
 
 pub(super) fn locate(state: &State, id: FrontendId) -> Result<ExecProcess, Rejection> {
@@ -167,9 +167,11 @@ pub(super) fn locate(state: &State, id: FrontendId) -> Result<ExecProcess, Rejec
     })
 }
 
-/// Includes the command, so that reusing an id does not hide a session from the events.
+/// Derives the request id. It includes the command, so that reusing an id cannot hide a session
+/// from the events.
 fn request_id(request: &Request, open: &SessionOpen, selected: FrontendId) -> RequestId {
-    // A proxy moves on when its frontend is replaced. A command must stay, or it could run twice.
+    // A proxy switches to another frontend when its own is replaced. A command must not, or it
+    // could run twice.
     let frontend = matches!(tool(open), Some(Tool::Connect { .. })).then_some(selected);
     let mut fields = Vec::new();
     if let Some(mode) = &open.mode {
@@ -241,4 +243,8 @@ pub(super) async fn connect(
         .into_inner()
         .map_err(relayed)
         .boxed())
+}
+
+pub(super) fn random_id() -> String {
+    format!("{:032x}", rand::random::<u128>())
 }

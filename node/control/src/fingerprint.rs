@@ -2,12 +2,11 @@
 
 use std::cell::Cell;
 
+use fleet_local::{config, trust::read_cluster_key};
 use fleet_model::state::RequestFingerprint;
 use http::Uri;
 use sha2::{Digest as _, Sha256};
 use tokio::task::futures::TaskLocalFuture;
-
-use fleet_local::{config, trust::read_cluster_key};
 
 tokio::task_local! {
     static CALL: Call;
@@ -26,11 +25,11 @@ pub(super) fn scope<F: Future>(uri: Uri, handler: F) -> Scoped<F> {
     CALL.scope(Call { uri, digest }, handler)
 }
 
-/// Notes the request message of the current call.
+/// Records the request message of the current call.
 ///
 /// The message is encoded again, because clients may order fields and map entries differently in each attempt.
 pub(super) fn record(message: &impl prost::Message) {
-    // A push calls a handler from a task of its own, with a request id that the cluster generates.
+    // A Git push calls a handler outside any call, with a request id that the cluster generates.
     let _ = CALL.try_with(|call| {
         let method = call.uri.path();
         // Of the internal methods, only this one takes its request id from a client and does not verify a signature.

@@ -1,4 +1,4 @@
-//! Raises the cluster's format level, and keeps older versions out afterwards.
+//! Raises the cluster's format level, and then excludes older versions.
 
 use std::{sync::Arc, time::Duration};
 
@@ -9,12 +9,12 @@ use fleet_model::{
     node::{Node, Role},
 };
 use fleet_proto::v1::{ClusterStatusRequest, cluster_client::ClusterClient};
+use fleet_raft::{PROTOCOL_VERSIONS, ProposeError};
 use fleet_trust::ExpectedPeer;
 use futures::future::join_all;
 use tokio::time::{sleep, timeout};
 
-use super::{Context, context::Refused, forward};
-use fleet_raft::{PROTOCOL_VERSIONS, ProposeError};
+use crate::{context::Context, errors::CommandError, forward};
 
 const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
 const SNAPSHOT_RETRY: Duration = Duration::from_secs(5);
@@ -29,7 +29,7 @@ pub(super) async fn raise_for(
     context: &Context,
     actor: &str,
     command: &Command,
-) -> Result<(), Refused> {
+) -> Result<(), CommandError> {
     let state = context.read(false).await.map_err(|error| {
         let reason = error.to_string();
         ProposeError::Unavailable { reason }
@@ -57,7 +57,7 @@ pub(super) async fn raise(
     state: &State,
     actor: &str,
     level: FormatLevel,
-) -> Result<(), Refused> {
+) -> Result<(), CommandError> {
     if state.format_level() >= level {
         return Ok(());
     }

@@ -1,4 +1,4 @@
-//! Calls passed on to the leader, for what only the leader knows.
+//! Forwards calls to the leader, for data that only the leader has.
 
 use std::{error::Error as _, time::Duration};
 
@@ -8,27 +8,27 @@ use tonic::{
     transport::{Channel, Endpoint},
 };
 
-use super::{Context, refusal::unavailable};
+use crate::{context::Context, errors::unavailable};
 
-/// Connects to the leader; `None` when this node leads.
+/// Connects to the leader. Returns `None` if this node is the leader.
 pub(super) async fn leader(context: &Context) -> Result<Option<Channel>, Status> {
     let leadership = context.consensus.leadership().borrow().clone();
     if leadership.is_self {
         return Ok(None);
     }
     let Some(peer) = leadership.leader else {
-        return Err(unavailable("no control node leads at the moment"));
+        return Err(unavailable("the cluster has no leader at the moment"));
     };
-    let whom = ExpectedPeer::Node(peer.id);
-    connect(context, &peer.address, whom).await.map(Some)
+    let expected = ExpectedPeer::Node(peer.id);
+    connect(context, &peer.address, expected).await.map(Some)
 }
 
-/// What to say of a question that was passed on: the leader's own words as they are; of a connection
-/// that broke under it only that it did, so that whoever asked asks again.
+/// Converts the error of a forwarded call. The leader's own errors are unchanged. A broken
+/// connection becomes UNAVAILABLE, so that the client retries.
 pub(super) fn relayed(status: Status) -> Status {
     let lost = status.source().is_some() || status.message().contains("h2 protocol error");
     if lost {
-        unavailable("the leader was lost in the middle of its answer; ask again")
+        unavailable("the connection to the leader was lost; try again")
     } else {
         status
     }
@@ -38,16 +38,16 @@ pub(super) fn relayed(status: Status) -> Status {
 pub(super) async fn connect(
     context: &Context,
     address: &str,
-    whom: ExpectedPeer,
+    expected: ExpectedPeer,
 ) -> Result<Channel, Status> {
     let endpoint = Endpoint::from_shared(format!("https://{address}"))
-        .map_err(|error| Status::internal(format!("{address} is no address: {error}")))?
+        .map_err(|error| Status::internal(format!("{address} is not a valid address: {error}")))?
         .connect_timeout(Duration::from_secs(1))
         .tcp_nodelay(true)
         .http2_keep_alive_interval(Duration::from_secs(2))
         .keep_alive_timeout(Duration::from_secs(2))
         .keep_alive_while_idle(true);
-    let channel = context.node.trust.connect(&endpoint, whom).await;
+    let channel = context.node.trust.connect(&endpoint, expected).await;
     channel.map_err(|error| unavailable(&format!("failed connecting to {address}: {error}")))
 }
 
@@ -58,7 +58,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_broken_connection_is_no_refusal() {
+    fn a_broken_connection_becomes_unavailable() {
         let lost = std::io::Error::from(std::io::ErrorKind::ConnectionReset);
         let relayed_code = |status: Status| relayed(status).code();
         assert_eq!(

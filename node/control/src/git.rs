@@ -1,10 +1,11 @@
-//! Push to deploy (docs/git.md). A commit arrives by `push`, or by `fetch` after a `webhook`; `build`
-//! turns it into builds. From there on the planner takes over.
+//! Push to deploy (docs/deploying.md). A commit arrives through `push`, or through `fetch` after a
+//! `webhook`. `build` turns it into builds, and the planner deploys them.
 
 mod build;
 mod cache;
 pub(super) mod credentials;
 mod fetch;
+pub(super) mod locks;
 mod progress;
 mod protocol;
 mod push;
@@ -18,22 +19,18 @@ use fleet_model::{
     command::GitChange,
     ids::{AppName, RequestId},
 };
-use fleet_proto::v1::ErrorDetail;
-use prost::Message as _;
 use tokio::time::Instant;
 use tonic::{Code, Status};
 
-pub(super) use self::{cache::Caches, push::receive_pack};
-use super::{
-    Context,
-    refusal::{refused, unread},
-};
+use crate::{context::Context, errors::describe, exec};
+
+pub(super) use self::push::receive_pack;
 
 /// Covers the election of a new leader.
 const RETRY_FOR: Duration = Duration::from_secs(30);
 const PAUSE: Duration = Duration::from_millis(500);
 
-/// For receiving or fetching a commit and packing it.
+/// The time limit for receiving or fetching a commit and packing it.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 
 pub(super) async fn run(context: Arc<Context>) {
@@ -41,7 +38,7 @@ pub(super) async fn run(context: Arc<Context>) {
 }
 
 async fn read(context: &Context) -> anyhow::Result<State> {
-    retry(|| async { context.read(false).await.map_err(unread) }).await
+    retry(|| async { context.read(false).await.map_err(Status::from) }).await
 }
 
 /// Returns the log index of the change.
@@ -52,12 +49,18 @@ async fn propose(
     change: GitChange,
 ) -> anyhow::Result<u64> {
     let (id, command) = (request_id(), Command::Git(app.clone(), Box::new(change)));
-    let done = retry(|| async { context.ask(&id, user, &command).await.map_err(refused) }).await?;
+    let done = retry(|| async {
+        context
+            .submit(&id, user, &command)
+            .await
+            .map_err(Status::from)
+    })
+    .await?;
     Ok(done.index)
 }
 
 fn request_id() -> RequestId {
-    RequestId(format!("{:032x}", rand::random::<u128>()).into())
+    RequestId(exec::random_id().into())
 }
 
 /// Git clients do not retry as the command line does, so the node does it for them.
@@ -76,16 +79,4 @@ async fn retry<T, F: Future<Output = Result<T, Status>>>(
 
 fn is_transient(status: &Status) -> bool {
     matches!(status.code(), Code::Unavailable | Code::DeadlineExceeded)
-}
-
-fn describe(status: &Status) -> String {
-    let detail = ErrorDetail::decode(status.details()).unwrap_or_default();
-    with_hint(status.message(), &detail.hint)
-}
-
-fn with_hint(message: &str, hint: &str) -> String {
-    match hint {
-        "" => message.to_owned(),
-        hint => format!("{message}\nhint: {hint}"),
-    }
 }

@@ -1,42 +1,44 @@
-//! The control process: consensus, the replicated state, and everything that speaks for it.
+//! The control process: Raft, the replicated state, the API and the sessions of other nodes.
 //!
-//! Plumbing only: facts come in (sessions, API calls), decisions go out (orders, answers). What is
-//! to be decided is decided in `fleet_model`, by `apply` and by `plan`.
+//! This crate does the I/O. It feeds reports and API calls into `fleet_model`, whose `apply` and
+//! `plan` make all decisions, and sends the resulting orders and responses.
 
+mod access_control;
 mod acme;
-pub mod anew;
 mod api;
 mod assignments;
 mod authority;
 pub mod backup;
-mod backups;
-mod board;
 mod builds;
 mod certificates;
-mod chore;
 mod cluster_time;
 pub mod codec;
 mod context;
 mod convert;
 mod copies;
 mod discovery;
+mod errors;
 mod exec;
 mod fingerprint;
 mod format;
 mod forward;
 mod git;
-mod guard;
-mod guesses;
+mod join_rate_limit;
+mod limits;
 mod logs;
 mod membership;
 mod metrics;
 mod monitor;
+mod observations;
+mod periodic;
+mod propose;
 mod reconciler;
-mod refusal;
+pub mod recovery;
 mod registries;
 mod replica;
 mod retention;
 mod routes;
+mod scheduled_backups;
 mod self_renewal;
 mod server;
 mod sessions;
@@ -63,20 +65,20 @@ use fleet_local::{clock, config};
 pub(crate) use context::Context;
 pub use replica::VOTER_SERVICE;
 
-/// Runs the control process until it is told to stop.
+/// Runs the control process until it receives a signal to stop.
 ///
 /// # Errors
-/// When the node's identity, disk or port cannot be used, or consensus has stopped for good; the
-/// holder then starts the process again.
+/// If the node's identity, disk or port cannot be used, or Raft has failed permanently. The
+/// supervisor then restarts the process.
 pub async fn run(node: &config::Node) -> anyhow::Result<()> {
     let clock = clock::Steady::new();
     let paths = node.paths();
     descriptors::take_all();
-    // Whatever is written here may hold the variables of environments.
+    // Any file that this process writes can contain the variables of environments.
     umask(Mode::from_raw_mode(0o077));
-    close_to_others(&paths, node.identity.generation)
-        .context("failed closing the log and the artefacts to other users")?;
-    let (mut machine, state) = state_machine::Machine::new();
+    restrict_permissions(&paths, node.identity.generation)
+        .context("failed restricting the permissions of the log and the artefacts")?;
+    let (mut machine, state) = state_machine::ReplicatedState::new();
     machine.limit_wakeups();
     let (consensus, first) = start::open(node, machine, state.clone(), &clock).await?;
     let blobs =
@@ -104,7 +106,7 @@ pub async fn run(node: &config::Node) -> anyhow::Result<()> {
         tokio::spawn(logs::run(context.clone())),
         tokio::spawn(copies::run(context.clone(), stopped.clone())),
         tokio::spawn(retention::run(context.clone(), stopped.clone())),
-        tokio::spawn(backups::run(context.clone(), stopped.clone())),
+        tokio::spawn(scheduled_backups::run(context.clone(), stopped.clone())),
         tokio::spawn(certificates::run(context.clone(), stopped.clone())),
         tokio::spawn(acme::run(context.clone(), stopped)),
         tokio::spawn(monitor::run(context.clone())),
@@ -120,7 +122,7 @@ pub async fn run(node: &config::Node) -> anyhow::Result<()> {
     if outcome.is_ok() {
         membership::step_down(&context).await;
     }
-    tracing::info!("the control process stops");
+    tracing::info!("the control process is stopping");
     let _ = stop.send(true);
     consensus.shutdown().await;
     for task in tasks {
@@ -129,12 +131,12 @@ pub async fn run(node: &config::Node) -> anyhow::Result<()> {
     outcome
 }
 
-/// Closes what somebody else has made: an earlier version, or the agent that restored a backup.
-fn close_to_others(paths: &config::Paths, generation: u64) -> io::Result<()> {
+/// Restricts directories that an earlier version, or the agent during a restore, has created.
+fn restrict_permissions(paths: &config::Paths, generation: u64) -> io::Result<()> {
     let logs = (0..=generation).flat_map(|g| [paths.raft_of(g), paths.snapshots_of(g)]);
     for directory in logs.chain([paths.blobs()]) {
         match fs::set_permissions(&directory, Permissions::from_mode(0o700)) {
-            // Somebody else's, as a volume that is mounted there may be.
+            // Owned by another user, as a mounted volume can be.
             Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
                 tracing::warn!(directory = %directory.display(), %error, "other users may read this");
             }
@@ -150,7 +152,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn others_on_the_machine_read_neither_log_nor_artefacts() {
+    fn other_users_cannot_read_the_log_or_the_artefacts() {
         let dir = tempfile::tempdir().unwrap();
         let paths = config::Paths::new(dir.path());
         let secret = [
@@ -160,13 +162,13 @@ mod tests {
             paths.snapshots_of(2),
             paths.blobs(),
         ];
-        // Frontends pass through this one.
+        // Frontends must be able to traverse this directory.
         let open = paths.worker();
         for directory in secret.iter().chain([&open]) {
             fs::create_dir(directory).unwrap();
             fs::set_permissions(directory, Permissions::from_mode(0o755)).unwrap();
         }
-        close_to_others(&paths, 2).unwrap();
+        restrict_permissions(&paths, 2).unwrap();
         let mode = |directory| fs::metadata(directory).unwrap().permissions().mode() & 0o777;
         for directory in &secret {
             assert_eq!(mode(directory), 0o700, "{}", directory.display());

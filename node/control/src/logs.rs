@@ -2,6 +2,7 @@
 
 use std::{error::Error as _, sync::Arc, time::Duration};
 
+use fleet_local::trust::read_cluster_key;
 use fleet_model::{State, environment::Environment, logs::Collector};
 use fleet_proto::internal::{
     LogEnvironment, LogForwarder, LogForwarders, LogRetention,
@@ -11,8 +12,7 @@ use futures::future::join_all;
 use tokio::time::{sleep, timeout};
 use tonic::{Response, Status, transport::Channel};
 
-use super::{Context, chore::REST, workers::Connected};
-use fleet_local::trust::read_cluster_key;
+use crate::{context::Context, periodic::RETRY_DELAY, workers::Connected};
 
 const PURPOSE: &str = "fleet log collector headers";
 
@@ -22,13 +22,7 @@ const MIN_INTERVAL: Duration = Duration::from_millis(100);
 type Settings = (LogRetention, LogForwarders);
 
 pub(super) async fn run(context: Arc<Context>) {
-    let mut leadership = context.consensus.leadership();
-    while let Ok(term) = leadership.wait_for(|l| l.is_self).await.map(|l| l.term) {
-        tokio::select! {
-            () = distribute(&context) => return,
-            _ = leadership.wait_for(|l| !l.is_self || l.term != term) => {}
-        }
-    }
+    context.while_leader(|| distribute(&context)).await;
 }
 
 async fn distribute(context: &Context) {
@@ -37,8 +31,8 @@ async fn distribute(context: &Context) {
     loop {
         // Workers delete the logs of unlisted environments, so the state must be confirmed.
         let confirmed = context.read(false).await.ok();
-        let Some(state) = confirmed.filter(|state| context.knows_its_cluster(state)) else {
-            sleep(REST).await;
+        let Some(state) = confirmed.filter(|state| context.is_own_cluster(state)) else {
+            sleep(RETRY_DELAY).await;
             continue;
         };
         let new = settings(context, &state);
@@ -52,7 +46,7 @@ async fn distribute(context: &Context) {
         tokio::select! {
             new = states.wait_for(changed) => if new.is_err() { return },
             _ = tunnels.changed() => {}
-            () = sleep(REST), if updated.len() < connected.len() => {}
+            () = sleep(RETRY_DELAY), if updated.len() < connected.len() => {}
         }
     }
 }
@@ -78,8 +72,8 @@ async fn send(channel: &Channel, (retention, forwarders): Settings) -> Result<()
     let mut store = NodeLogsClient::new(channel.clone());
     let mut forwarding = LogForwardingClient::new(channel.clone());
     let (stored, configured) = tokio::join!(
-        call(REST, store.set_retention(retention)),
-        call(REST, forwarding.configure(forwarders)),
+        call(RETRY_DELAY, store.set_retention(retention)),
+        call(RETRY_DELAY, forwarding.configure(forwarders)),
     );
     stored.and(configured).map(drop)
 }

@@ -1,4 +1,4 @@
-//! Carries out changes of the raft membership that the model asks for, on the leader.
+//! Applies the Raft membership changes that the model plans, on the leader.
 
 use std::{sync::Arc, time::Duration};
 
@@ -11,17 +11,17 @@ use fleet_model::{
 use fleet_proto::v1::RaftRole;
 use tokio::{sync::watch, time::Instant};
 
-use super::Context;
+use crate::context::Context;
 
-/// A learner's progress is no event: it is looked at this often while there is something to change.
-const LOOK: Duration = Duration::from_millis(200);
+/// Raft does not notify about a learner's progress, so it is polled while a change is pending.
+const PENDING_INTERVAL: Duration = Duration::from_millis(200);
 
-/// And silence is none either: it is looked at this often when there is nothing to change.
-const WATCH: Duration = Duration::from_secs(2);
+/// The poll interval otherwise, to detect unresponsive members.
+const IDLE_INTERVAL: Duration = Duration::from_secs(2);
 
-/// How long a leader that is told to stop tries to let another lead first. Without it the others
-/// elect one by themselves, which takes a few seconds.
-const STEP_DOWN: Duration = Duration::from_secs(3);
+/// How long a stopping leader tries to transfer leadership. Without a transfer, the election takes
+/// a few seconds.
+const STEP_DOWN_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub(super) async fn run(context: Arc<Context>, mut stopped: watch::Receiver<bool>) {
     let mut leadership = context.consensus.leadership();
@@ -41,26 +41,30 @@ pub(super) async fn run(context: Arc<Context>, mut stopped: watch::Receiver<bool
         };
         led = Some((term, since));
         let pending = step(&context, since).await;
-        let rest = if pending { LOOK } else { WATCH };
+        let pause = if pending {
+            PENDING_INTERVAL
+        } else {
+            IDLE_INTERVAL
+        };
         tokio::select! {
             _ = stopped.changed() => return,
             _ = leadership.changed() => {}
             changed = state.changed() => if changed.is_err() { return },
-            () = tokio::time::sleep(rest) => {}
+            () = tokio::time::sleep(pause) => {}
         }
     }
 }
 
-/// Makes one change; answers whether another look is due soon.
+/// Makes at most one change. Returns whether another one may be due soon.
 async fn step(context: &Context, since: Instant) -> bool {
     if let Err(error) = context.consensus.commit_addresses().await {
         tracing::warn!(%error, "could not commit the changed address of a member");
     }
-    let members = seen(context, since);
+    let members = current(context, since);
     let state = context.snapshot();
     for command in membership::news(&state, &members) {
-        if let Err(error) = context.act(&command).await {
-            tracing::warn!(%error, ?command, "what was found of a control node was not committed");
+        if let Err(error) = context.propose(&command).await {
+            tracing::warn!(%error, ?command, "cannot commit the status of a control node");
         }
     }
     let Some(change) = membership::next(&state, &members) else {
@@ -76,7 +80,7 @@ async fn step(context: &Context, since: Instant) -> bool {
             let voters = voters.iter().map(|id| id.0).collect();
             context.consensus.set_voters(voters).await
         }
-        // Its successor makes the change that it stands in the way of.
+        // The change affects the leader itself, so its successor makes it.
         Change::HandOver(successor) => context.consensus.transfer_leader(successor.0).await,
         Change::Remove(node) => context.consensus.remove(node.0).await,
     };
@@ -86,27 +90,27 @@ async fn step(context: &Context, since: Instant) -> bool {
     true
 }
 
-/// Before this process stops on purpose: if it leads, lets another lead.
+/// Transfers leadership, if this node has it, before a clean shutdown.
 pub(super) async fn step_down(context: &Context) {
-    if !context.consensus.leadership().borrow().is_self {
+    if !context.is_leader() {
         return;
     }
-    let members = seen(context, Instant::now());
-    let Some(heir) = membership::heir(&context.snapshot(), &members, |_| true) else {
+    let members = current(context, Instant::now());
+    let Some(successor) = membership::heir(&context.snapshot(), &members, |_| true) else {
         tracing::info!("no other voter is ready to lead");
         return;
     };
-    tracing::info!(%heir, "another leads before this node stops");
-    let handed = context.consensus.transfer_leader(heir.0);
-    match tokio::time::timeout(STEP_DOWN, handed).await {
+    tracing::info!(%successor, "transferring leadership before stopping");
+    let transfer = context.consensus.transfer_leader(successor.0);
+    match tokio::time::timeout(STEP_DOWN_TIMEOUT, transfer).await {
         Ok(Ok(())) => {}
         Ok(Err(error)) => tracing::warn!(%error, "stopping as leader"),
-        Err(_) => tracing::warn!("stopping as leader: the other does not lead yet"),
+        Err(_) => tracing::warn!("stopping as leader: the transfer timed out"),
     }
 }
 
-/// The membership as this node, which leads since `since`, sees it.
-fn seen(context: &Context, since: Instant) -> Membership {
+/// Returns the membership as seen by this node, which has been the leader since `since`.
+fn current(context: &Context, since: Instant) -> Membership {
     let members = context.consensus.members();
     let last = members.last_index;
     let behind = members
@@ -114,10 +118,10 @@ fn seen(context: &Context, since: Instant) -> Membership {
         .iter()
         .map(|(id, matched)| (NodeId(*id), last.saturating_sub(*matched)));
     let own = context.id();
-    let everybody = members.voters.keys().chain(members.learners.keys());
-    let others = everybody.map(|id| NodeId(*id)).filter(|id| *id != own);
+    let all = members.voters.keys().chain(members.learners.keys());
+    let others = all.map(|id| NodeId(*id)).filter(|id| *id != own);
     let silent = others.map(|id| {
-        // A new leader gives everybody the whole time again.
+        // A new leader restarts the timeout of every member.
         let answered = members.answered.get(&id.0).copied();
         let silence = answered.unwrap_or(Duration::MAX).min(since.elapsed());
         let millis = u64::try_from(silence.as_millis()).unwrap_or(u64::MAX);
@@ -133,13 +137,12 @@ fn seen(context: &Context, since: Instant) -> Membership {
     }
 }
 
-/// Whether a node takes part in consensus, as far as this node knows.
+/// Returns whether a node is a voter or learner in this node's view.
 pub(super) fn is_member(context: &Context, node: NodeId) -> bool {
     let members = context.consensus.members();
     members.voters.contains_key(&node.0) || members.learners.contains_key(&node.0)
 }
 
-/// How a node takes part, for `node list`.
 pub(super) fn raft_role(context: &Context, node: NodeId) -> RaftRole {
     let members = context.consensus.members();
     let leadership = context.consensus.leadership();
@@ -155,8 +158,8 @@ pub(super) fn raft_role(context: &Context, node: NodeId) -> RaftRole {
     }
 }
 
-/// What is to be told to a node that was removed, if this one was.
-pub(super) fn farewell(state: &State, node: NodeId) -> Option<String> {
+/// Returns the error message for a node that was removed from the cluster.
+pub(super) fn removal_message(state: &State, node: NodeId) -> Option<String> {
     state.was_removed(node).then(|| {
         format!(
             "node {node} was removed from this cluster and its id is never used again; wipe it and \

@@ -1,57 +1,54 @@
-//! The page of figures of a control process. docs/operating.md explains each family.
+//! The Prometheus metrics of the control process. docs/metrics.md describes them.
 
-use std::collections::BTreeMap;
-use std::net::SocketAddr;
-use std::sync::Arc;
+use std::{collections::BTreeMap, net::SocketAddr, sync::Arc};
 
 use fleet_metrics::{Family, Kind, Page, Process};
-use fleet_model::State;
-use fleet_model::frontend::Phase;
-
-use super::Context;
+use fleet_model::{State, frontend::Phase};
 use fleet_raft::Leadership;
+
+use crate::context::Context;
 
 const TERM: Family = Family::new(
     Kind::Gauge,
     "fleet_control_raft_term",
     &[],
-    "the term that this node is in",
+    "current Raft term of this node",
 );
 const LEADER: Family = Family::new(
     Kind::Gauge,
     "fleet_control_raft_leader",
     &[],
-    "1 where this node leads, else 0",
+    "1 if this node is the leader, else 0",
 );
 const APPLIED: Family = Family::new(
     Kind::Gauge,
     "fleet_control_applied_index",
     &[],
-    "index of the last entry of the log that this node has applied",
+    "index of the last log entry that this node has applied",
 );
 const SNAPSHOT: Family = Family::new(
     Kind::Gauge,
     "fleet_control_snapshot_index",
     &[],
-    "index up to which this node has a durable snapshot",
+    "last log index in this node's latest snapshot",
 );
 const FSYNCS: Family = Family::new(
     Kind::Counter,
     "fleet_control_log_fsyncs_total",
     &[],
-    "times that the log was made durable",
+    "number of times that the log was synced to disk",
 );
 const GENERATION: Family = Family::new(
     Kind::Gauge,
     "fleet_control_route_generation",
     &[],
-    "generation of the route table by the state of this node",
+    "route version in the state of this node",
 );
 const FRONTENDS: Family = Family::new(
     Kind::Gauge,
     "fleet_control_frontends",
     &["state"],
-    "frontends of the cluster by what their workers last said, by the state of this node",
+    "frontends of the cluster by their last reported state, as applied on this node",
 );
 
 const PHASES: [Phase; 9] = [
@@ -66,7 +63,7 @@ const PHASES: [Phase; 9] = [
     Phase::Lost,
 ];
 
-/// What is told of consensus.
+/// The Raft values on the page.
 #[derive(Clone, Debug, Default)]
 struct Consensus {
     leadership: Leadership,
@@ -75,15 +72,15 @@ struct Consensus {
     fsyncs: u64,
 }
 
-/// Where control shows its page: beside that of the ingress.
+/// Returns the metrics address of the control process: the port after that of the ingress.
 pub(super) fn address(ingress: SocketAddr) -> SocketAddr {
     let mut address = ingress;
-    // The settings allow no port that has no next one.
+    // The settings reject the highest port.
     address.set_port(ingress.port().saturating_add(1));
     address
 }
 
-/// Shows the page for as long as it is polled; for ever nothing where no address was given.
+/// Serves the metrics until dropped. Returns at once if no address is configured.
 pub(super) async fn run(context: Arc<Context>) {
     let Some(ingress) = context.node.settings.metrics_listen else {
         return;
@@ -92,13 +89,13 @@ pub(super) async fn run(context: Arc<Context>) {
     let alarms = context.alarms.clone();
     let page = move || {
         let consensus = &context.consensus;
-        let told = Consensus {
+        let values = Consensus {
             leadership: consensus.leadership().borrow().clone(),
             applied: *consensus.applied().borrow(),
             snapshot: consensus.snapshot_index(),
             fsyncs: consensus.counters().fsyncs,
         };
-        page(&told, &context.snapshot(), &process)
+        page(&values, &context.snapshot(), &process)
     };
     fleet_metrics::serve(address(ingress), page, move || alarms.details()).await;
 }
@@ -129,7 +126,7 @@ mod tests {
 
     use super::*;
 
-    /// What control says, besides what every process says.
+    /// The metrics of the control process, without those that every process has.
     const CONTROL: [Family; 7] = [
         TERM, LEADER, APPLIED, SNAPSHOT, FSYNCS, GENERATION, FRONTENDS,
     ];
@@ -157,7 +154,7 @@ mod tests {
         assert_eq!(
             states,
             PHASES.len(),
-            "states that nobody is in are there too"
+            "states without frontends are listed too"
         );
     }
 }

@@ -1,51 +1,26 @@
 //! Collects the status of all nodes, on every control node. `fleet_model::status` evaluates it.
 
+pub(super) mod reports;
 mod service;
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
+use fleet_local::status;
 use fleet_model::{
     State,
     ids::NodeId,
     node::Role,
-    status::{self as model, Follower, Problem, ProblemKind, Report, Source, View},
+    status::{Follower, Problem, ProblemKind, Source, View},
     time::Millis,
 };
 
+use self::reports::now;
+use crate::context::Context;
+
 pub(super) use self::service::service;
-use super::Context;
-use fleet_local::{clock::Boot, status};
 
 /// Pause after a failed quorum read.
 const RETRY: Duration = Duration::from_millis(500);
-
-/// The reports that this node has received, and its own.
-#[derive(Default)]
-pub(crate) struct Monitor(Mutex<model::Monitor>);
-
-impl Monitor {
-    /// The latest report of a process; `None` if it is not connected.
-    pub(crate) fn report(&self, node: NodeId, source: Source) -> Option<Report> {
-        self.lock().report(node, source, now())
-    }
-
-    /// The nodes whose agents report a full disk.
-    pub(crate) fn full_disks(&self, state: &State) -> BTreeSet<NodeId> {
-        let disk = |node| self.report(node, Source::Agent)?.disk;
-        let nodes = state.nodes.keys().copied();
-        nodes
-            .filter(|node| disk(*node).is_some_and(model::Disk::is_full))
-            .collect()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, model::Monitor> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
 
 /// Reports to the other control nodes and checks the quorum, until dropped.
 pub(super) fn run(context: Arc<Context>) -> impl Future<Output = ()> {
@@ -55,9 +30,9 @@ pub(super) fn run(context: Arc<Context>) -> impl Future<Output = ()> {
     async move {
         let next = || {
             let mut report = status::report(&context.node, &context.alarms);
-            // On followers too: every evaluation keeps the ages current.
+            // Also on followers, because each evaluation updates the ages of the problems.
             let found = problems(&context).into_iter();
-            if context.consensus.leadership().borrow().is_self {
+            if context.is_leader() {
                 report
                     .problems
                     .extend(found.filter(|p| p.kind.needs_leader()));
@@ -95,7 +70,7 @@ async fn check_quorum(context: &Context) {
     }
 }
 
-/// The current problems of the cluster, as far as this node knows.
+/// Returns the current problems of the cluster, as far as this node knows them.
 pub(super) fn problems(context: &Context) -> Vec<Problem> {
     let state = context.snapshot();
     let view = view(context, &state);
@@ -105,7 +80,7 @@ pub(super) fn problems(context: &Context) -> Vec<Problem> {
     monitor.problems(&state, &view, now())
 }
 
-/// Milliseconds by which each node's clock is ahead.
+/// Returns by how many milliseconds each node's clock is ahead.
 pub(super) fn clock_offsets(context: &Context, state: &State) -> BTreeMap<NodeId, i64> {
     let view = view(context, state);
     context.monitor.lock().clock_offsets(state, &view, now())
@@ -123,15 +98,12 @@ fn view(context: &Context, state: &State) -> View {
         };
         (NodeId(*id), follower)
     };
-    let connected = |id: &NodeId| matches!(context.board.ingress_facts(*id), Some((_, true)));
+    let connected =
+        |id: &NodeId| matches!(context.observations.ingress_facts(*id), Some((_, true)));
     View {
         own: context.id(),
         leader: leadership.leader.map(|peer| NodeId(peer.id)),
         followers: members.matched.iter().map(follower).collect(),
         ingresses: state.nodes.keys().copied().filter(connected).collect(),
     }
-}
-
-fn now() -> Millis {
-    Millis(Boot::now().0)
 }

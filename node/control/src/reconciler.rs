@@ -1,8 +1,8 @@
-//! Runs the planner on the leader: whenever the state or what was heard changed, or the last plan
-//! asked to be woken. Nothing is decided here.
+//! Runs the planner on the leader when the state or the observations change, and at the wake-up
+//! time of the last plan.
 //!
-//! Measures come all the time and change little: what they alone may ask for is planned once a second
-//! at most, and without the rest of the plan. A cluster in which no count follows the load has none.
+//! Measurements arrive constantly and rarely change a count. They trigger only the autoscaler, at
+//! most once per second, and only if a service is autoscaled.
 
 use std::{sync::Arc, time::Duration};
 
@@ -10,17 +10,17 @@ use fleet_model::{Command, State, command::Code, plan, report::Waiting};
 use futures::future::join_all;
 use tokio::{sync::watch, time::Instant};
 
-use super::{Context, cluster_time, context::Refused};
+use crate::{cluster_time, context::Context, errors::CommandError};
 
-/// Rest after a plan none of whose commands had an effect, so that a disagreement between planner
-/// and domain costs a line in the log and not a core.
-const REST: Duration = Duration::from_millis(250);
+/// The delay after a plan whose commands all failed, so that a disagreement between `plan` and
+/// `apply` does not cause a busy loop.
+const RETRY_DELAY: Duration = Duration::from_millis(250);
 
-/// Between two looks at what was measured. Agents and ingresses speak each second.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// The shortest interval between autoscaler runs. Agents and ingresses report once per second.
+const AUTOSCALE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Between two times that what was measured of what is gone is forgotten.
-const FORGET_EVERY: Duration = Duration::from_secs(30);
+/// How often the measurements of deleted frontends and services are dropped.
+const PRUNE_INTERVAL: Duration = Duration::from_secs(30);
 
 pub(super) async fn run(context: Arc<Context>, mut stopped: watch::Receiver<bool>) {
     let mut leadership = context.consensus.leadership();
@@ -37,7 +37,7 @@ pub(super) async fn run(context: Arc<Context>, mut stopped: watch::Receiver<bool
         tracing::info!(term, "this node leads");
         // From here on, a step of the wall clock takes effect only through `adjust`.
         context.clock.set(context.now());
-        context.board.reset(context.now());
+        context.observations.reset(context.now());
         tokio::select! {
             // A former leader must not forward its clock step to the next one.
             biased;
@@ -52,28 +52,28 @@ pub(super) async fn run(context: Arc<Context>, mut stopped: watch::Receiver<bool
 }
 
 async fn lead(context: &Context) {
-    // Everything earlier leaders committed must be applied before it is planned on.
+    // Planning must wait until all entries of earlier leaders are applied.
     while let Err(error) = context.consensus.read_barrier().await {
         tracing::debug!(%error, "waiting for a quorum before planning");
-        tokio::time::sleep(REST).await;
+        tokio::time::sleep(RETRY_DELAY).await;
     }
     let mut state = context.state.clone();
-    let mut forgot = Instant::now();
+    let mut last_pruned = Instant::now();
     loop {
         cluster_time::adjust(context).await;
         let snapshot = state.borrow_and_update().clone();
-        if forgot.elapsed() >= FORGET_EVERY {
-            forgot = Instant::now();
-            context.board.forget_measures(&snapshot);
+        if last_pruned.elapsed() >= PRUNE_INTERVAL {
+            last_pruned = Instant::now();
+            context.observations.prune_measurements(&snapshot);
         }
         let now = context.now();
-        let mut load = context.board.look(now);
-        load.full_disks = context.monitor.full_disks(&snapshot);
-        let plan = plan::plan(&snapshot, &load, now);
+        let mut observations = context.observations.take_for_plan(now);
+        observations.full_disks = context.monitor.full_disks(&snapshot);
+        let plan = plan::plan(&snapshot, &observations, now);
         publish(context, plan.waiting);
         if !plan.commands.is_empty() {
-            if carry_out(context, &plan.commands).await == 0 {
-                tokio::time::sleep(REST).await;
+            if commit_all(context, &plan.commands).await == 0 {
+                tokio::time::sleep(RETRY_DELAY).await;
             }
             continue;
         }
@@ -85,40 +85,40 @@ async fn lead(context: &Context) {
                 Ok(()) => Vec::new(),
                 Err(_) => return,
             },
-            () = context.board.news() => Vec::new(),
+            () = context.observations.changed() => Vec::new(),
             () = cluster_time::adjustment_due(context) => Vec::new(),
             () = tokio::time::sleep(wake) => Vec::new(),
-            commands = followed(context, &snapshot) => commands,
+            commands = autoscale(context, &snapshot) => commands,
         };
-        carry_out(context, &commands).await;
+        commit_all(context, &commands).await;
     }
 }
 
-/// Looks at what was measured until counts shall follow it. `state` is the newest.
-async fn followed(context: &Context, state: &State) -> Vec<Command> {
+/// Runs the autoscaler on new measurements until it returns commands. `state` must be current.
+async fn autoscale(context: &Context, state: &State) -> Vec<Command> {
     loop {
-        // The rest first: the plan before this has just looked.
-        tokio::time::sleep(LOOK_EVERY).await;
-        context.board.measured().await;
+        // Sleeps first, because the previous plan has just used the measurements.
+        tokio::time::sleep(AUTOSCALE_INTERVAL).await;
+        context.observations.measured().await;
         let now = context.now();
-        let commands = plan::rescale(state, &context.board.look(now), now);
+        let commands = plan::rescale(state, &context.observations.take_for_plan(now), now);
         if !commands.is_empty() {
             return commands;
         }
     }
 }
 
-/// Commits what was planned; answers how many commands had an effect.
-async fn carry_out(context: &Context, commands: &[Command]) -> usize {
-    let answers = join_all(commands.iter().map(|command| context.act(command))).await;
+/// Commits the commands of a plan, and returns how many took effect.
+async fn commit_all(context: &Context, commands: &[Command]) -> usize {
+    let results = join_all(commands.iter().map(|command| context.propose(command))).await;
     let mut effective = 0;
-    for (command, answer) in commands.iter().zip(answers) {
-        match answer {
+    for (command, result) in commands.iter().zip(results) {
+        match result {
             Ok(_) => effective += 1,
-            Err(Refused::Rejected(rejection)) if rejection.code == Code::Stale => {
-                tracing::debug!(%rejection, "a planned step was overtaken");
+            Err(CommandError::Rejected(rejection)) if rejection.code == Code::Stale => {
+                tracing::debug!(%rejection, "a planned command is outdated");
             }
-            Err(error) => tracing::warn!(%error, ?command, "a planned step was not taken"),
+            Err(error) => tracing::warn!(%error, ?command, "a planned command failed"),
         }
     }
     effective
@@ -126,10 +126,10 @@ async fn carry_out(context: &Context, commands: &[Command]) -> usize {
 
 fn publish(context: &Context, waiting: Vec<Waiting>) {
     context.waiting.send_if_modified(|before| {
-        let news = **before != waiting;
-        if news {
+        let changed = **before != waiting;
+        if changed {
             *before = Arc::new(waiting);
         }
-        news
+        changed
     });
 }

@@ -1,13 +1,14 @@
-//! Registry passwords: encrypted in the state, decrypted for the worker that makes an image.
+//! Registry passwords: encrypted in the state, and decrypted for the worker that builds or pulls an
+//! image.
 
+use fleet_local::trust::read_cluster_key;
 use fleet_model::{
     State,
     registry::{Login, Registry},
 };
 use fleet_proto::internal::RegistryAccess;
 
-use super::Context;
-use fleet_local::trust::read_cluster_key;
+use crate::context::Context;
 
 const PURPOSE: &str = "fleet registry password";
 

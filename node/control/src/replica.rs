@@ -1,16 +1,17 @@
-//! How the control process reports a fault of its replica, and what it refuses meanwhile.
+//! Reports faults of this node's Raft replica, and rejects calls while its state has diverged.
 
 use fleet_model::status::ProblemKind;
+use fleet_raft::{Fault, Handle};
 use tonic::Status;
 use tonic_health::{ServingStatus, server::HealthReporter};
 
-use super::Context;
-use fleet_raft::{Fault, Handle};
+use crate::context::Context;
 
-/// Name in the gRPC health service: not serving while a damaged log restricts the node's vote.
+/// The name in the gRPC health service. It is NOT_SERVING while a damaged log restricts the node's
+/// vote.
 pub const VOTER_SERVICE: &str = "fleet.internal.Raft";
 
-/// Calls that a diverged replica still answers: they repair it or report the fault.
+/// The calls that a diverged replica still serves, because they repair it or report the fault.
 const ALWAYS_SERVED: [&str; 4] = [
     "/fleet.internal.Raft/",
     "/fleet.internal.NodeReports/",
@@ -18,7 +19,7 @@ const ALWAYS_SERVED: [&str; 4] = [
     "/grpc.health.v1.Health/",
 ];
 
-/// Refuses a call that would be answered from a diverged state. Clients then try another node.
+/// Rejects a call that would be served from a diverged state. Clients then try another node.
 pub(super) fn admit(consensus: &Handle, path: &str) -> Result<(), Status> {
     if consensus.has_diverged() && !ALWAYS_SERVED.iter().any(|prefix| path.starts_with(prefix)) {
         return Err(Status::unavailable(

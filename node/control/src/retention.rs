@@ -6,11 +6,11 @@ use std::{
     time::{Duration, SystemTime},
 };
 
+use fleet_blobs::receive::blocking;
 use fleet_model::{Command, State, ids::Digest, plan::copies, retention::Retention};
 use tokio::{sync::watch, time::sleep};
 
-use super::{Context, chore::REST};
-use fleet_blobs::receive::blocking;
+use crate::{context::Context, periodic::RETRY_DELAY};
 
 /// The shortest time between two passes; each reads all builds and releases.
 const MIN_INTERVAL: Duration = Duration::from_millis(100);
@@ -21,7 +21,8 @@ const GRACE: Duration = Duration::from_secs(120);
 pub(super) async fn run(context: Arc<Context>, mut stopped: watch::Receiver<bool>) {
     let mut states = context.state.clone();
     let mut retention = Retention::default();
-    // Local objects that belong, or belonged, to a build. `copies` collects all others.
+    // Local objects that belong or belonged to a build. The module `copies` deletes other unused
+    // objects.
     let mut objects = BTreeSet::new();
     loop {
         let state = context.snapshot();
@@ -41,13 +42,13 @@ pub(super) async fn run(context: Arc<Context>, mut stopped: watch::Receiver<bool
         tokio::select! {
             _ = stopped.changed() => return,
             new = states.wait_for(changed) => if new.is_err() { return },
-            () = sleep(REST), if pending => {}
+            () = sleep(RETRY_DELAY), if pending => {}
         }
     }
 }
 
 async fn delete_builds(context: &Context, state: &State, retention: &mut Retention) {
-    if !context.consensus.leadership().borrow().is_self {
+    if !context.is_leader() {
         return;
     }
     for build in retention.expired(state) {
@@ -55,7 +56,7 @@ async fn delete_builds(context: &Context, state: &State, retention: &mut Retenti
             app: build.app.clone(),
             reference: build.id.to_string(),
         };
-        if let Err(error) = context.act(&command).await {
+        if let Err(error) = context.propose(&command).await {
             tracing::warn!(%error, build = %build.id, "could not delete an expired build");
             return;
         }

@@ -1,4 +1,4 @@
-//! What an ingress routes by, derived from the state.
+//! Derives the route table of the ingress from the state.
 
 use bytes::Bytes;
 use fleet_model::{
@@ -16,25 +16,24 @@ use prost::Message as _;
 use ring::hmac;
 use sha2::{Digest as _, Sha256};
 
-use super::certificates::Opener;
+use crate::certificates::KeyDecryptor;
 
-/// The whole table.
-pub(super) fn full(state: &State, opener: &Opener) -> RouteTable {
+pub(super) fn full(state: &State, decryptor: &KeyDecryptor) -> RouteTable {
     let environments = state.environments.keys();
     RouteTable {
         generation: state.generation,
         environments: environments.filter_map(|key| routes(state, key)).collect(),
-        tls: Some(opener.full(state)),
+        tls: Some(decryptor.full(state)),
     }
 }
 
-/// Whether an ingress that says it holds (`generation`, `digest`) holds `table`.
+/// Returns whether the route version and digest that an ingress reports are those of `table`.
 pub(super) fn is_held(table: &RouteTable, generation: u64, digest: &[u8]) -> bool {
     generation == table.generation && Sha256::digest(table.encode_to_vec()).as_slice() == digest
 }
 
-/// What changed since `base`; `None` when nothing did.
-pub(super) fn delta(state: &State, base: u64, opener: &Opener) -> Option<Routes> {
+/// Returns the changes since route version `base`, if there are any.
+pub(super) fn delta(state: &State, base: u64, decryptor: &KeyDecryptor) -> Option<Routes> {
     if state.generation == base {
         return None;
     }
@@ -55,11 +54,11 @@ pub(super) fn delta(state: &State, base: u64, opener: &Opener) -> Option<Routes>
         generation: state.generation,
         upsert,
         remove,
-        tls: opener.delta(state, base),
+        tls: decryptor.delta(state, base),
     }))
 }
 
-/// Empty: of both releases of a promotion.
+/// Empty if the target includes both releases of a promotion.
 fn release_of(target: &route::Target) -> String {
     target
         .release
@@ -87,21 +86,21 @@ fn routes(state: &State, key: &EnvironmentKey) -> Option<EnvironmentRoutes> {
         service: target.service.to_string(),
     });
     let pools = backends.into_iter().map(|(target, backends)| {
-        let manner = manners.get(&target).cloned().unwrap_or_default();
+        let options = manners.get(&target).cloned().unwrap_or_default();
         ReleasePool {
             release: release_of(&target),
             service: target.service.to_string(),
             backends: backends.into_iter().map(backend).collect(),
-            response_timeout_ms: manner
+            response_timeout_ms: options
                 .timeout
                 .map_or(0, |timeout| u32::try_from(timeout.0).unwrap_or(u32::MAX)),
-            drain_ms: Some(u32::try_from(manner.drain.0).unwrap_or(u32::MAX)),
-            streams_requests: manner.streams_requests,
-            sticky_key: match manner.sticky {
+            drain_ms: Some(u32::try_from(options.drain.0).unwrap_or(u32::MAX)),
+            streams_requests: options.streams_requests,
+            sticky_key: match options.sticky {
                 true => sticky_key(state, key, &target),
                 false => Bytes::new(),
             },
-            admitted: manner.admitted.iter().map(|one| networks(one)).collect(),
+            admitted: options.admitted.iter().map(|one| networks(one)).collect(),
         }
     });
     let active = environment.active.as_ref();
@@ -128,7 +127,7 @@ fn networks(networks: &[Network]) -> Admitted {
     }
 }
 
-/// Nothing where there is no limit.
+/// Returns `None` if no limit is set.
 fn limit(limit: Limit) -> Option<RouteLimit> {
     (limit != Limit::default()).then(|| RouteLimit {
         in_flight: limit.in_flight.unwrap_or_default(),
@@ -149,10 +148,10 @@ fn backend((id, backend): (FrontendId, route::Backend)) -> Backend {
     }
 }
 
-/// Signs the cookies by which clients of a service keep their frontend: the same on every leader
-/// and through promotions, derived from what only the cluster knows, and good for nothing else.
+/// Derives the key that signs the sticky cookies of a service. It comes from a cluster secret, has
+/// no other use, and is the same on every leader and across promotions.
 fn sticky_key(state: &State, key: &EnvironmentKey, target: &route::Target) -> Bytes {
-    // In tests there is a cluster without an operator; its cookies are signed by its name.
+    // Only clusters in tests have no operator token. They use the cluster id instead.
     let secret = state.trust.operator.as_ref();
     let secret = secret.map_or(state.cluster.id.as_str(), |digest| digest.as_str());
     let secret = hmac::Key::new(hmac::HMAC_SHA256, secret.as_bytes());

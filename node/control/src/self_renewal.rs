@@ -10,10 +10,10 @@ use std::{
 };
 
 use anyhow::Context as _;
+use fleet_local::trust::Certified;
 use fleet_trust::NodeKey;
 
-use super::{Context, authority};
-use fleet_local::trust::Certified;
+use crate::{authority, context::Context};
 
 /// The wall clock can step at any time.
 const INTERVAL: Duration = Duration::from_secs(1);

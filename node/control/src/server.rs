@@ -1,9 +1,10 @@
-//! The one gRPC port of a control process: the public API, sessions, consensus and artefacts, all
-//! but the health check behind the guard.
+//! The gRPC server of the control process. One port serves the public API, sessions, Raft and
+//! artefacts, all behind access control.
 
 use std::{sync::Arc, time::Duration};
 
 use anyhow::Context as _;
+use fleet_local::error_details::ErrorDetailsLayer;
 use fleet_proto::internal::{
     blobs_server::BlobsServer,
     membership_server::{Membership, MembershipServer},
@@ -15,15 +16,10 @@ use tonic_health::{
     server::HealthReporter,
 };
 
-use super::{Context, api, guard::Guard, monitor, replica, sessions, workers};
-use fleet_local::error_details::ErrorDetailsLayer;
-
-/// Largest message taken. Uploads come in chunks, lists in pages, and consensus caps its own.
-pub(super) const LARGEST_MESSAGE: usize = 16 * 1024 * 1024;
-
-/// Largest message of services that anybody may call: it is in memory before the caller has shown anything. The
-/// longest is a request to join, for its labels.
-const LARGEST_OF_STRANGERS: usize = 16 * 1024;
+use crate::{
+    access_control::AccessControlLayer, api, context::Context, limits::MAX_ANONYMOUS_MESSAGE_BYTES,
+    monitor, replica, sessions, workers,
+};
 
 /// Binds the API port.
 pub(super) async fn bind(context: &Context) -> anyhow::Result<TcpListener> {
@@ -33,7 +29,7 @@ pub(super) async fn bind(context: &Context) -> anyhow::Result<TcpListener> {
         .with_context(|| format!("failed listening on {address}"))
 }
 
-/// Serves until `stopped` says so.
+/// Serves until `stopped` becomes true.
 pub(super) async fn run(
     context: Arc<Context>,
     listener: TcpListener,
@@ -46,10 +42,11 @@ pub(super) async fn run(
     ));
     tokio::spawn(report_health(context.clone(), health));
     let routes = api::routes(&context)
+        .add_service(membership(api::membership::Service::new(context.clone())))
         .add_service(sessions::workers(context.clone()))
         .add_service(sessions::ingresses(context.clone()))
         .add_service(monitor::service(context.clone()))
-        .add_service(workers::service(context.clone()))
+        .add_service(workers::service::new(context.clone()))
         .add_service(BlobsServer::new(fleet_blobs::server::Service::new(
             context.blobs.clone(),
         )))
@@ -63,21 +60,20 @@ pub(super) async fn run(
         .http2_keepalive_timeout(Some(Duration::from_secs(4)))
         .max_concurrent_streams(1024)
         .layer(ErrorDetailsLayer)
-        .layer(Guard(context.clone()))
+        .layer(AccessControlLayer(context.clone()))
         .add_routes(routes.add_service(health_service))
         .serve_with_incoming_shutdown(incoming, until(stopped))
         .await
         .context("the API server failed")
 }
 
-/// Joining, and what nodes ask about themselves.
-pub(super) fn membership<M: Membership>(service: M) -> MembershipServer<M> {
-    MembershipServer::new(service).max_decoding_message_size(LARGEST_OF_STRANGERS)
+fn membership<M: Membership>(service: M) -> MembershipServer<M> {
+    MembershipServer::new(service).max_decoding_message_size(MAX_ANONYMOUS_MESSAGE_BYTES)
 }
 
 fn health() -> (HealthReporter, HealthServer<impl Health>) {
     let (reporter, service) = tonic_health::server::health_reporter();
-    let service = service.max_decoding_message_size(LARGEST_OF_STRANGERS);
+    let service = service.max_decoding_message_size(MAX_ANONYMOUS_MESSAGE_BYTES);
     (reporter, service)
 }
 
@@ -85,15 +81,14 @@ async fn until(mut stopped: watch::Receiver<bool>) {
     let _ = stopped.wait_for(|stopped| *stopped).await;
 }
 
-/// Serving means: a leader is known, so commands and reads have a chance, and so is who may give
-/// them.
+/// Reports SERVING while this node knows a leader and has the state that authenticates callers.
 async fn report_health(context: Arc<Context>, health: HealthReporter) {
     let mut leadership = context.consensus.leadership();
     let mut state = context.state.clone();
     loop {
-        let founded = context.knows_its_cluster(&state.borrow_and_update());
-        let known = leadership.borrow_and_update().leader.is_some() && founded;
-        let status = if known {
+        let has_state = context.is_own_cluster(&state.borrow_and_update());
+        let ready = leadership.borrow_and_update().leader.is_some() && has_state;
+        let status = if ready {
             tonic_health::ServingStatus::Serving
         } else {
             tonic_health::ServingStatus::NotServing
@@ -101,7 +96,7 @@ async fn report_health(context: Arc<Context>, health: HealthReporter) {
         health.set_service_status("", status).await;
         let changed = tokio::select! {
             changed = leadership.changed() => changed,
-            changed = state.changed(), if !founded => changed,
+            changed = state.changed(), if !has_state => changed,
         };
         if changed.is_err() {
             return;
@@ -125,10 +120,10 @@ mod tests {
 
     use super::*;
 
-    struct Nobody;
+    struct Unimplemented;
 
     #[tonic::async_trait]
-    impl Membership for Nobody {
+    impl Membership for Unimplemented {
         async fn register(
             &self,
             _: Request<RegisterRequest>,
@@ -163,28 +158,29 @@ mod tests {
         }
     }
 
-    /// The answer to a message that claims to be so long and ends there.
-    async fn claimed<S>(service: S, path: &str, length: usize) -> Code
+    /// Sends only the length prefix of a message, and returns the status code.
+    async fn send_length_prefix<S>(service: S, path: &str, length: usize) -> Code
     where
         S: Service<http::Request<Full<Bytes>>, Response = http::Response<Body>, Error = Infallible>,
     {
         let mut message = vec![0_u8];
         message.extend(u32::try_from(length).unwrap().to_be_bytes());
         let request = http::Request::post(path).body(Full::<Bytes>::from(message));
-        let answer = service.oneshot(request.unwrap()).await.unwrap();
-        let status = Status::from_header_map(answer.headers());
+        let response = service.oneshot(request.unwrap()).await.unwrap();
+        let status = Status::from_header_map(response.headers());
         status.unwrap().code()
     }
 
     #[tokio::test]
-    async fn strangers_are_not_waited_for_with_long_messages() {
+    async fn oversized_anonymous_messages_are_rejected_before_they_are_read() {
         for (length, refused) in [
-            (LARGEST_OF_STRANGERS, false),
-            (LARGEST_OF_STRANGERS + 1, true),
+            (MAX_ANONYMOUS_MESSAGE_BYTES, false),
+            (MAX_ANONYMOUS_MESSAGE_BYTES + 1, true),
         ] {
             let path = "/fleet.internal.Membership/Register";
-            let register = claimed(membership(Nobody), path, length).await;
-            let check = claimed(health().1, "/grpc.health.v1.Health/Check", length).await;
+            let register = send_length_prefix(membership(Unimplemented), path, length).await;
+            let check =
+                send_length_prefix(health().1, "/grpc.health.v1.Health/Check", length).await;
             assert_eq!(register == Code::OutOfRange, refused, "{register:?}");
             assert_eq!(check == Code::OutOfRange, refused, "{check:?}");
         }

@@ -1,31 +1,31 @@
-//! Sessions of workers and ingresses with the leader.
+//! The sessions of workers and ingresses with the leader.
 //!
-//! A session lives as long as the leadership it was opened under: a node that no longer leads ends
-//! its sessions and names the leader, if it knows one.
+//! A session lasts at most for one term. A node that loses leadership ends its sessions with an
+//! error that names the new leader, if it is known.
 
+mod frontend_reports;
 mod ingress;
-mod observations;
 mod worker;
 
 use std::sync::Arc;
 
-use fleet_model::{State, ids::NodeId, node::Role};
+use fleet_model::{ids::NodeId, node::Role};
 use fleet_proto::internal::{
     ingress_sessions_server::IngressSessionsServer, worker_sessions_server::WorkerSessionsServer,
 };
-use fleet_trust::Caller;
-use tonic::{Request, Status, metadata::MetadataValue};
-
-use super::{
-    Context,
-    guard::{impostor, stranger},
-};
 use fleet_raft::Leadership;
+use tonic::{Request, Status, Streaming, metadata::MetadataValue};
 
-/// Metadata that names the leader in a refusal.
-const LEADER: &str = "fleet-leader";
+use crate::{
+    access_control::{calling_node, not_a_member, wrong_node_id},
+    context::Context,
+    limits::MAX_MESSAGE_BYTES,
+};
 
-/// How many orders may wait for a slow receiver before the session rests.
+/// The metadata key with the address of the leader.
+const LEADER_METADATA: &str = "fleet-leader";
+
+/// The number of orders buffered for a slow receiver.
 const QUEUE: usize = 16;
 
 /// A worker's first report lists all its frontends, each failed one with up to 24 KiB of output.
@@ -38,87 +38,99 @@ pub(super) fn workers(context: Arc<Context>) -> WorkerSessionsServer<worker::Ses
 
 pub(super) fn ingresses(context: Arc<Context>) -> IngressSessionsServer<ingress::Sessions> {
     IngressSessionsServer::new(ingress::Sessions(context))
-        .max_decoding_message_size(super::server::LARGEST_MESSAGE)
+        .max_decoding_message_size(MAX_MESSAGE_BYTES)
 }
 
-/// The term this node leads in, or the refusal that says who leads. When it returns, everything that earlier
-/// leaders have committed is applied here: what they have told, this one may not take back.
-async fn leading(context: &Context) -> Result<u64, Status> {
+/// An accepted session, whose first message of type `H` has been read from `reports`.
+struct Opened<H, R> {
+    term: u64,
+    node: NodeId,
+    hello: H,
+    reports: Streaming<R>,
+}
+
+/// Accepts a session if this node is the leader and the caller is a member with `role`.
+///
+/// `parse_hello` returns the cluster id and node id that the first report claims, and its content.
+async fn open<H, R>(
+    context: &Context,
+    call: Request<Streaming<R>>,
+    role: Role,
+    parse_hello: impl FnOnce(R) -> Option<(String, u64, H)>,
+) -> Result<Opened<H, R>, Status> {
     let leadership = context.consensus.leadership().borrow().clone();
     if !leadership.is_self {
-        return Err(not_leading(&leadership));
+        return Err(not_leader(&leadership));
     }
-    let sure = context.consensus.leads_still(leadership.term).await;
-    sure.map_err(|error| Status::unavailable(error.to_string()))?;
-    Ok(leadership.term)
+    // Waits until the entries of earlier leaders are applied, so that no order reverts theirs.
+    let term = leadership.term;
+    let confirmed = context.consensus.leads_still(term).await;
+    confirmed.map_err(|error| Status::unavailable(error.to_string()))?;
+
+    let node = NodeId(calling_node(&call)?.name.node);
+    let mut reports = call.into_inner();
+    let Some((cluster, claimed, hello)) = reports.message().await?.and_then(parse_hello) else {
+        return Err(Status::invalid_argument("a session must begin with hello"));
+    };
+    let own = &context.node.identity.cluster_id;
+    if cluster != *own {
+        return Err(Status::permission_denied(format!(
+            "this is cluster {own}, not {cluster}"
+        )));
+    }
+    if claimed != node.0 {
+        return Err(wrong_node_id(node.0));
+    }
+    let state = context.snapshot();
+    let member = state
+        .nodes
+        .get(&node)
+        .ok_or_else(|| not_a_member(&state, node))?;
+    if !member.has(role) {
+        let message = format!(
+            "node {} does not have the role {}",
+            member.name,
+            role.as_str()
+        );
+        return Err(Status::permission_denied(message));
+    }
+    Ok(Opened {
+        term,
+        node,
+        hello,
+        reports,
+    })
 }
 
-fn not_leading(leadership: &Leadership) -> Status {
-    let mut status = Status::failed_precondition("this node does not lead");
+fn not_leader(leadership: &Leadership) -> Status {
+    let mut status = Status::failed_precondition("this node is not the leader");
     let address = leadership
         .leader
         .as_ref()
         .filter(|_| !leadership.is_self)
         .and_then(|peer| MetadataValue::try_from(&peer.address).ok());
     if let Some(address) = address {
-        status.metadata_mut().insert(LEADER, address);
+        status.metadata_mut().insert(LEADER_METADATA, address);
     }
     status
 }
 
-/// Resolves with the refusal to end a session with, once this node no longer leads in `term`.
+/// Waits until this node is no longer the leader of `term`, and returns the status that ends a
+/// session.
 async fn deposed(context: &Context, term: u64) -> Status {
     let mut leadership = context.consensus.leadership();
     let lost = leadership.wait_for(|l| !l.is_self || l.term != term).await;
     match lost {
-        Ok(leadership) => not_leading(&leadership),
+        Ok(leadership) => not_leader(&leadership),
         Err(_) => Status::unavailable("this node is stopping"),
     }
 }
 
-/// Resolves with the refusal to end a session with, once its node was removed from the cluster.
+/// Waits until a node is removed from the cluster, and returns the status that ends its session.
 async fn removed(context: &Context, node: NodeId) -> Status {
     let mut states = context.state.clone();
     match states.wait_for(|state| !state.may_call(node)).await {
-        Ok(state) => stranger(&state, node),
+        Ok(state) => not_a_member(&state, node),
         Err(_) => Status::unavailable("this node is stopping"),
-    }
-}
-
-/// Whose certificate a session was opened with. The guard lets nobody come so far without one.
-pub(super) fn shown<M>(request: &Request<M>) -> Result<u64, Status> {
-    let peer = request.extensions().get::<Caller>();
-    peer.and_then(|caller| caller.peer.as_ref())
-        .map(|peer| peer.name.node)
-        .ok_or_else(|| Status::unauthenticated("a session needs the certificate of a node"))
-}
-
-/// Checks that whoever says hello is who its certificate says and who the cluster knows.
-fn admit(
-    context: &Context,
-    state: &State,
-    shown: u64,
-    cluster: &str,
-    node: u64,
-    role: Role,
-) -> Result<NodeId, Status> {
-    if cluster != context.node.identity.cluster_id {
-        return Err(Status::permission_denied(format!(
-            "this is cluster {}, not {cluster}",
-            context.node.identity.cluster_id
-        )));
-    }
-    if node != shown {
-        return Err(impostor(shown));
-    }
-    let id = NodeId(node);
-    match state.nodes.get(&id) {
-        None => Err(stranger(state, id)),
-        Some(known) if !known.has(role) => Err(Status::permission_denied(format!(
-            "node {} does not have the role {}",
-            known.name,
-            role.as_str()
-        ))),
-        Some(_) => Ok(id),
     }
 }

@@ -3,11 +3,9 @@
 mod connection;
 mod session;
 
-use std::{
-    net::IpAddr,
-    sync::{Arc, OnceLock},
-};
+use std::{net::IpAddr, sync::Arc};
 
+use fleet_local::{ssh, trust::read_cluster_key};
 use fleet_proto::internal::{
     SshBytes,
     ssh_relay_server::{SshRelay, SshRelayServer},
@@ -17,15 +15,7 @@ use futures::{StreamExt as _, stream::BoxStream};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tonic::{Request, Response, Status, Streaming};
 
-use super::Context;
-use fleet_local::{ssh, trust::read_cluster_key};
-
-#[derive(Default)]
-pub(crate) struct Ssh {
-    server: OnceLock<Server>,
-    /// Set once this node listens.
-    pub(super) port: OnceLock<u16>,
-}
+use crate::context::Context;
 
 /// Derived from the cluster key, which all control nodes share and a CA rotation keeps.
 pub(super) fn host_key(context: &Context) -> Result<KeyPair, Status> {
@@ -36,12 +26,12 @@ pub(super) fn host_key(context: &Context) -> Result<KeyPair, Status> {
 
 pub(super) async fn run(context: Arc<Context>) {
     match host_key(&context) {
-        Ok(key) => context.ssh.server.get_or_init(|| Server::new(key)),
+        Ok(key) => context.ssh_server.get_or_init(|| Server::new(key)),
         Err(error) => return tracing::error!(error = error.message(), "SSH is off"),
     };
     if let Some(address) = context.node.settings.ssh_listen {
         let listener = ssh::bind(address).await;
-        context.ssh.port.get_or_init(|| address.port());
+        context.ssh_port.get_or_init(|| address.port());
         ssh::accept(listener, |socket, client| {
             serve(context.clone(), socket, client)
         })
@@ -53,7 +43,7 @@ async fn serve<S>(context: Arc<Context>, stream: S, client: IpAddr)
 where
     S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
 {
-    if let Some(server) = context.ssh.server.get() {
+    if let Some(server) = context.ssh_server.get() {
         let connection = connection::Connection::new(context.clone(), client);
         server.serve(stream, client, connection).await;
     }
@@ -79,7 +69,7 @@ impl SshRelay for Relay {
             .and_then(|address| address.to_str().ok()?.parse().ok())
             .ok_or_else(|| Status::invalid_argument("the client's address is missing"))?;
         // The relay then tries another node.
-        if self.0.ssh.server.get().is_none()
+        if self.0.ssh_server.get().is_none()
             || self.0.consensus.leadership().borrow().leader.is_none()
         {
             return Err(Status::unavailable("this node cannot serve SSH now"));

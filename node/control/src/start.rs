@@ -1,43 +1,43 @@
-//! How a control process comes by its log: founding a cluster, joining one, or going on.
+//! Opens the Raft log. On a node's first start, it also creates, joins or restores the cluster.
 
 use std::sync::Arc;
 
 use anyhow::Context as _;
+use fleet_local::{
+    clock,
+    config::{self, FirstStart, Identity, Settings},
+    trust,
+};
 use fleet_model::{
     Command, State,
     command::{NewAuthority, Recovered, Registration, Restored, TrustChange},
     format::FormatLevel,
     ids::NodeId,
 };
+use fleet_raft::{Consensus, Options, Timers};
 use fleet_trust::ExpectedPeer;
 use tokio::sync::watch;
 
-use super::{
-    Context,
-    authority::{instant, key_digest, operator_digest},
+use crate::{
+    authority::{digest, instant, key_digest},
+    context::Context,
     format, membership,
-    state_machine::Machine,
+    state_machine::ReplicatedState,
 };
-use fleet_local::{
-    clock,
-    config::{self, FirstStart, Identity, Settings},
-    trust,
-};
-use fleet_raft::{Consensus, Options, Timers};
 
-/// Entries between two snapshots of the state.
+/// The number of entries between two snapshots.
 const SNAPSHOT_EVERY: u64 = 10_000;
 
-/// Artefacts that one command may name: 34 bytes each, far below the 512 KiB of a proposal.
-const MOST_HELD: usize = 10_000;
+/// The most artefacts in one command. At 34 bytes each, they stay below the 512 KiB of a proposal.
+const MAX_ARTEFACTS_PER_COMMAND: usize = 10_000;
 
-/// Opens the log of this node, or makes it if this is the node's first start.
+/// Opens the log of this node, or creates it on the first start.
 ///
 /// # Errors
-/// See [`fleet_raft::OpenError`]; a wiped or foreign disk is refused.
+/// See [`fleet_raft::OpenError`]. A wiped disk or that of another node is rejected.
 pub(super) async fn open(
     node: &config::Node,
-    machine: Machine,
+    machine: ReplicatedState,
     state: watch::Receiver<State>,
     clock: &clock::Steady,
 ) -> anyhow::Result<(Consensus, Option<FirstStart>)> {
@@ -45,7 +45,7 @@ pub(super) async fn open(
     let mut first = FirstStart::pending(&paths).context("failed reading the first-start marker")?;
     if matches!(first, Some(FirstStart::Anew { generation }) if generation != node.identity.generation)
     {
-        // Of a recovery that was cut short before this node took its new identity.
+        // The marker belongs to a recovery that was interrupted before it wrote the new identity.
         FirstStart::finish(&paths).context("failed removing the first-start marker")?;
         first = None;
     }
@@ -55,20 +55,19 @@ pub(super) async fn open(
         connect: Some(Arc::new(move |node, endpoint| {
             trust.connect_lazy(endpoint, ExpectedPeer::Node(node))
         })),
-        expelled: Arc::new(move |id| membership::farewell(&state.borrow(), NodeId(id))),
+        expelled: Arc::new(move |id| membership::removal_message(&state.borrow(), NodeId(id))),
         ..options(node)
     };
     let consensus = match first {
         Some(FirstStart::Bootstrap | FirstStart::Join) => {
             Consensus::create(options, machine).await?
         }
-        // A log that begins anew was complete before this node took its identity.
+        // The agent has already written the log of a new epoch.
         Some(FirstStart::Anew { .. }) | None => Consensus::open(options, machine).await?,
     };
     Ok((consensus, first))
 }
 
-/// Of this node's store and how it is served.
 fn options(node: &config::Node) -> Options {
     let settings = &node.settings;
     Options {
@@ -84,8 +83,8 @@ fn options(node: &config::Node) -> Options {
     }
 }
 
-/// Where the store of a node lies and whose it is, in the generation that its identity names. Enough
-/// for a store that nobody serves.
+/// Returns the location and owner of the store for the log epoch of `identity`. These options
+/// suffice for offline access.
 pub(super) fn store(settings: &Settings, identity: &Identity) -> Options {
     let paths = settings.paths();
     Options::new(
@@ -97,19 +96,19 @@ pub(super) fn store(settings: &Settings, identity: &Identity) -> Options {
     )
 }
 
-/// Finishes a first start: the founder votes, makes the cluster and registers itself. Each step is
-/// refused if it was done before, so a crash in between costs nothing.
+/// Completes a first start. The first node bootstraps Raft, creates the cluster and registers
+/// itself. Completed steps are skipped, so it is safe to run again after a crash.
 ///
 /// # Errors
-/// When the log does not take the steps.
+/// If a step cannot be committed.
 pub(super) async fn finish(context: &Context, first: Option<FirstStart>) -> anyhow::Result<()> {
     let Some(first) = first else { return Ok(()) };
     match first {
-        FirstStart::Bootstrap => found(context).await?,
-        FirstStart::Anew { .. } => begin_anew(context).await?,
+        FirstStart::Bootstrap => create_cluster(context).await?,
+        FirstStart::Anew { .. } => start_new_epoch(context).await?,
         FirstStart::Join => {}
     }
-    establish(context).await?;
+    commit_authority(context).await?;
     let paths = context.node.paths();
     match std::fs::remove_file(paths.founding()) {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
@@ -120,44 +119,44 @@ pub(super) async fn finish(context: &Context, first: Option<FirstStart>) -> anyh
     FirstStart::finish(&paths).context("failed removing the first-start marker")
 }
 
-async fn found(context: &Context) -> anyhow::Result<()> {
+async fn create_cluster(context: &Context) -> anyhow::Result<()> {
     use fleet_raft::MembershipError;
     match context.consensus.bootstrap().await {
         Ok(()) | Err(MembershipError::AlreadyBootstrapped) => {}
-        Err(error) => return Err(error).context("failed founding the cluster"),
+        Err(error) => return Err(error).context("failed bootstrapping Raft"),
     }
-    lead(context).await?;
+    wait_for_leadership(context).await?;
     let identity = &context.node.identity;
     let cluster = Command::InitCluster {
         id: identity.cluster_id.clone(),
         name: identity.cluster_name.clone(),
         domain: identity.domain.clone(),
     };
-    once(context, &cluster, context.snapshot().cluster.id.is_empty()).await?;
+    commit_if(context, &cluster, context.snapshot().cluster.id.is_empty()).await?;
     format::raise(context, &context.snapshot(), "fleet", FormatLevel::LATEST)
         .await
         .context("failed setting the format level")?;
     let registration = Command::RegisterNode(registration(&context.node));
     let known = context.snapshot().nodes.contains_key(&context.id());
-    once(context, &registration, !known).await
+    commit_if(context, &registration, !known).await
 }
 
-/// Puts the authority that this node made, and the digest of the operator's token, into the
-/// replicated state, if there is none yet.
-async fn establish(context: &Context) -> anyhow::Result<()> {
+/// Commits the CA that this node has generated and the digest of the operator token, unless the
+/// state already has a CA.
+async fn commit_authority(context: &Context) -> anyhow::Result<()> {
     let paths = context.node.paths();
-    let due = context.snapshot().trust.authorities.is_empty();
-    let Some((certificate, sealed_key)) = trust::Founding::read(&paths)?.filter(|_| due) else {
+    let needed = context.snapshot().trust.authorities.is_empty();
+    let Some((certificate, sealed_key)) = trust::Founding::read(&paths)?.filter(|_| needed) else {
         return Ok(());
     };
-    let token = trust::read_operator_token(&paths).context("the operator's token is lost")?;
+    let token = trust::read_operator_token(&paths).context("failed reading the operator token")?;
     let certified = trust::Certified::read(&paths)?;
     let found = TrustChange::Found {
         authority: NewAuthority {
             certificate: Arc::from(&*certificate),
             sealed_key: sealed_key.into(),
         },
-        operator: operator_digest(token.as_bytes()),
+        operator: digest(token.as_bytes()),
     };
     let issue = TrustChange::Issue {
         node: context.id(),
@@ -165,24 +164,24 @@ async fn establish(context: &Context) -> anyhow::Result<()> {
         expires: instant(certified.expires),
     };
     for change in [issue, found] {
-        once(context, &Command::Trust(Box::new(change)), true).await?;
+        commit_if(context, &Command::Trust(Box::new(change)), true).await?;
     }
     Ok(())
 }
 
-/// Says what the new log is, as its first command: a cluster made of a backup has another id than the
-/// one it was taken of, one that goes on with a survivor has the same.
-async fn begin_anew(context: &Context) -> anyhow::Result<()> {
-    lead(context).await?;
+/// Commits the first command of a new log epoch. A restored cluster has a new id, and a recovered
+/// cluster keeps its id.
+async fn start_new_epoch(context: &Context) -> anyhow::Result<()> {
+    wait_for_leadership(context).await?;
     let state = context.read(false).await?;
     let (identity, generation) = (&context.node.identity, context.node.identity.generation);
-    let due = state.cluster.generation < generation;
+    let needed = state.cluster.generation < generation;
     if state.cluster.id == identity.cluster_id {
         let recover = Command::RecoverCluster(Recovered {
             generation,
             survivor: context.id(),
         });
-        return once(context, &recover, due).await;
+        return commit_if(context, &recover, needed).await;
     }
     let held = context
         .blobs
@@ -194,28 +193,28 @@ async fn begin_anew(context: &Context) -> anyhow::Result<()> {
         generation,
         taken: state.now,
         founder: registration(&context.node),
-        held: held.by_ref().take(MOST_HELD).collect(),
+        held: held.by_ref().take(MAX_ARTEFACTS_PER_COMMAND).collect(),
     });
-    once(context, &restore, due).await?;
+    commit_if(context, &restore, needed).await?;
     for digest in held {
         let node = context.id();
-        once(context, &Command::RecordCopy { digest, node }, true).await?;
+        commit_if(context, &Command::RecordCopy { digest, node }, true).await?;
     }
     Ok(())
 }
 
-/// The only voter leads soon.
-async fn lead(context: &Context) -> anyhow::Result<()> {
+/// Waits for the election, which this node wins as the only voter.
+async fn wait_for_leadership(context: &Context) -> anyhow::Result<()> {
     let mut leadership = context.consensus.leadership();
     let led = leadership.wait_for(|leadership| leadership.is_self).await;
     led.map(|_| ())
-        .context("consensus stopped while making the cluster")
+        .context("consensus stopped while creating the cluster")
 }
 
-async fn once(context: &Context, command: &Command, due: bool) -> anyhow::Result<()> {
-    if due {
-        let done = context.act(command).await;
-        done.map(|_| ()).context("failed making the cluster")
+async fn commit_if(context: &Context, command: &Command, needed: bool) -> anyhow::Result<()> {
+    if needed {
+        let done = context.propose(command).await;
+        done.map(|_| ()).context("failed creating the cluster")
     } else {
         Ok(())
     }

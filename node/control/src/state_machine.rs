@@ -1,7 +1,8 @@
-//! The replicated state behind the consensus room's [`StateMachine`]: bytes in, bytes out.
+//! Implements Raft's [`StateMachine`] with the model: decodes entries, applies them and encodes the
+//! results.
 //!
-//! A batch of committed entries is applied to a working copy and published once, so readers see
-//! the state of a log index, never one between two.
+//! A batch of committed entries is applied to a working copy and published once, so readers never
+//! see a partly applied entry.
 
 mod publisher;
 
@@ -9,28 +10,27 @@ use std::io::{self, Read, Write};
 
 use bytes::Bytes;
 use fleet_model::{Rejection, State, Time, command::Code};
+use fleet_raft::{ApplyError, Committed, RestoreError, SnapshotView, StateMachine};
 use tokio::sync::watch;
 
-use super::codec::{self, DecodeError};
-use fleet_raft::{ApplyError, Committed, RestoreError, SnapshotView, StateMachine};
+use crate::codec::{self, DecodeError};
 
-/// Applies what the cluster agreed on.
 #[derive(Debug)]
-pub struct Machine {
-    /// The one copy that changes; everybody else holds clones, which cost O(1).
+pub struct ReplicatedState {
+    /// The working copy. Readers get clones, which cost O(1).
     state: State,
     published: publisher::Publisher,
 }
 
-impl Machine {
-    /// A machine before its first command, and where its states are published. A receiver always
-    /// holds the newest; a clone of it is a consistent snapshot for as long as it is kept.
+impl ReplicatedState {
+    /// Returns an empty state machine and a receiver of its latest state. A clone of that state is
+    /// a consistent snapshot.
     #[must_use]
     pub fn new() -> (Self, watch::Receiver<State>) {
         Self::of(State::genesis())
     }
 
-    /// A machine that goes on from `state`.
+    /// Returns a state machine that continues from `state`.
     #[must_use]
     pub fn of(state: State) -> (Self, watch::Receiver<State>) {
         let (published, receiver) = publisher::Publisher::new(state.clone());
@@ -84,7 +84,7 @@ fn unreadable(error: &DecodeError) -> Rejection {
     .hint("use a fleet of the same version as the cluster: fleet version")
 }
 
-impl StateMachine for Machine {
+impl StateMachine for ReplicatedState {
     fn apply(&mut self, entries: &[Committed<'_>]) -> Result<Vec<Bytes>, ApplyError> {
         let answers = entries.iter().map(|entry| self.apply_one(entry)).collect();
         self.publish();
@@ -105,7 +105,7 @@ impl StateMachine for Machine {
     }
 }
 
-/// A state that no longer changes.
+/// An immutable snapshot.
 struct View(State);
 
 impl SnapshotView for View {

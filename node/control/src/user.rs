@@ -1,11 +1,12 @@
-//! The user of an API call, for events and releases. The client states it, so it grants no access.
+//! The user of an API call, for events and releases. The client sets it freely, so it grants no
+//! access.
 
 use std::sync::Arc;
 
 use http::HeaderMap;
 use tokio::task::futures::TaskLocalFuture;
 
-/// For clients that state no valid user, such as fleet 0.1.0.
+/// The user of clients that send no valid one, such as fleet 0.1.0.
 const UNKNOWN: &str = "cli";
 
 const MAX_BYTES: usize = 128;

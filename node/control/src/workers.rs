@@ -1,23 +1,15 @@
 //! Calls to workers, through the tunnels that they keep open to this node.
 
-use std::{io, sync::Arc, time::Duration};
+pub(super) mod service;
+
+use std::{sync::Arc, time::Duration};
 
 use fleet_model::ids::NodeId;
-use fleet_proto::internal::{
-    TunnelData,
-    tunnels_server::{Tunnels, TunnelsServer},
-};
-use futures::{StreamExt as _, future::ready, stream::BoxStream};
-use hyper_util::rt::TokioIo;
 use imbl::OrdMap;
-use tokio::{io::DuplexStream, sync::watch, time::timeout};
-use tonic::{
-    Request, Response, Status, Streaming,
-    transport::{Channel, Endpoint},
-};
+use tokio::{sync::watch, time::timeout};
+use tonic::{Status, transport::Channel};
 
-use super::{Context, refusal::unavailable, sessions::shown};
-use fleet_local::tunnel;
+use crate::errors::unavailable;
 
 /// How long a call waits for a worker that is reconnecting.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -66,53 +58,4 @@ impl Workers {
             current && tunnels.remove(&node).is_some()
         });
     }
-}
-
-pub(super) struct Service(Arc<Context>);
-
-pub(super) fn service(context: Arc<Context>) -> TunnelsServer<Service> {
-    TunnelsServer::new(Service(context))
-}
-
-#[tonic::async_trait]
-impl Tunnels for Service {
-    type OpenStream = BoxStream<'static, Result<TunnelData, Status>>;
-
-    async fn open(
-        &self,
-        request: Request<Streaming<TunnelData>>,
-    ) -> Result<Response<Self::OpenStream>, Status> {
-        let (node, context) = (NodeId(shown(&request)?), self.0.clone());
-        let (connection, outgoing, mut receiver) = tunnel::new();
-        let channel = Arc::new(client(connection).await?);
-        tokio::spawn(async move {
-            let mut state = context.state.clone();
-            tokio::select! {
-                _ = receiver.receive(request.into_inner()) => {}
-                () = context.workers.register(node, &channel) => {}
-                // The guard checks only the start of a stream.
-                _ = state.wait_for(|state| !state.may_call(node)) => {}
-            }
-            context.workers.remove(node, &channel);
-        });
-        Ok(Response::new(outgoing.map(Ok).boxed()))
-    }
-}
-
-async fn client(connection: DuplexStream) -> Result<Channel, Status> {
-    let mut connection = Some(TokioIo::new(connection));
-    let connector = tower::service_fn(move |_| {
-        ready(
-            connection
-                .take()
-                .ok_or_else(|| io::Error::other("the tunnel is closed")),
-        )
-    });
-    // The URI is never resolved.
-    Endpoint::from_static("http://worker")
-        .initial_stream_window_size(tunnel::STREAM_WINDOW)
-        .initial_connection_window_size(tunnel::CONNECTION_WINDOW)
-        .connect_with_connector(connector)
-        .await
-        .map_err(|error| unavailable(&format!("cannot open the tunnel: {error}")))
 }

@@ -1,7 +1,8 @@
-//! The account with an authority: made when the first order needs it, its key sealed in the state.
+//! ACME accounts. The first order creates one, and its key is stored encrypted in the state.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
+use fleet_local::trust::{ACCOUNT_KEY, read_cluster_key};
 use fleet_model::{
     acme::{Account as Record, Managed, PATIENCE},
     command::AcmeChange,
@@ -10,48 +11,50 @@ use fleet_trust::{Believing, CertificateDer, Seal};
 use instant_acme::{Account, AccountCredentials, NewAccount};
 
 use super::{
-    Desk,
-    http::{Http, Patience},
-    trouble::Trouble,
+    AcmeClient,
+    error::AcmeError,
+    http::{Http, RetryAfter},
 };
-use fleet_local::trust::{ACCOUNT_KEY, read_cluster_key};
 
-/// What an order speaks to its authority with.
-pub(super) struct Speaker {
+/// An authenticated client of one CA.
+pub(super) struct AccountClient {
     pub(super) account: Account,
-    pub(super) patience: Patience,
+    pub(super) retry_after: RetryAfter,
     pub(super) seal: Seal,
 }
 
-impl Speaker {
-    /// What came of asking the authority.
-    pub(super) fn heard<T>(&self, answer: Result<T, instant_acme::Error>) -> Result<T, Trouble> {
-        answer.map_err(|error| Trouble::of(&error, self.patience.until()))
+impl AccountClient {
+    /// Converts the error of a request, and adds the `Retry-After` of its response.
+    pub(super) fn check<T>(&self, result: Result<T, instant_acme::Error>) -> Result<T, AcmeError> {
+        result.map_err(|error| AcmeError::from_response(&error, self.retry_after.until()))
     }
 
     /// Waits for the `Retry-After` of the last response. instant-acme observes it only between two polls.
     pub(super) async fn wait_before_polling(&self) {
-        let delay = self.patience.remaining().min(PATIENCE);
+        let delay = self.retry_after.remaining().min(PATIENCE);
         tokio::time::sleep(Duration::from_millis(delay.0)).await;
     }
 }
 
-impl Desk {
-    /// The account of a certificate's authority, made if there is none.
-    pub(super) async fn speaker(&self, managed: &Managed) -> Result<Speaker, Trouble> {
+impl AcmeClient {
+    /// Returns a client for the CA of a certificate, and creates the account if necessary.
+    pub(super) async fn account_client(
+        &self,
+        managed: &Managed,
+    ) -> Result<AccountClient, AcmeError> {
         let seal = read_cluster_key(&self.context.node.paths());
-        let seal = seal.map_err(|error| Trouble::Local(error.to_string()))?;
-        let _making = self.accounts.lock().await;
+        let seal = seal.map_err(|error| AcmeError::Local(error.to_string()))?;
+        let _lock = self.accounts.lock().await;
         let record = self.record(managed)?;
-        let patience = Patience::default();
-        let http = Http::new(believing(&record)?, patience.clone());
+        let retry_after = RetryAfter::default();
+        let http = Http::new(connector(&record)?, retry_after.clone());
         let builder = Account::builder_with_http(Box::new(http));
         let account = match &record.sealed {
             Some(sealed) => builder.from_credentials(credentials(&seal, sealed)?).await,
             None => {
                 let contact = format!("mailto:{}", record.email);
                 let contacts = [contact.as_str()];
-                let wanted = NewAccount {
+                let new_account = NewAccount {
                     contact: if record.email.is_empty() {
                         &[]
                     } else {
@@ -60,27 +63,28 @@ impl Desk {
                     terms_of_service_agreed: true,
                     only_return_existing: false,
                 };
-                let made = builder
-                    .create(&wanted, record.directory.to_string(), None)
+                let created = builder
+                    .create(&new_account, record.directory.to_string(), None)
                     .await
-                    .map_err(|error| Trouble::of(&error, patience.until()))?;
-                self.register(&record, &seal, &made.1).await?;
-                Ok(made.0)
+                    .map_err(|error| AcmeError::from_response(&error, retry_after.until()))?;
+                self.register(&record, &seal, &created.1).await?;
+                Ok(created.0)
             }
         };
-        let account = account.map_err(|error| Trouble::of(&error, patience.until()))?;
-        Ok(Speaker {
+        let account =
+            account.map_err(|error| AcmeError::from_response(&error, retry_after.until()))?;
+        Ok(AccountClient {
             account,
-            patience,
+            retry_after,
             seal,
         })
     }
 
-    /// As it is now: another order may have made it.
-    pub(super) fn record(&self, managed: &Managed) -> Result<Record, Trouble> {
+    /// Reads the account from the current state, because another order may have created it.
+    pub(super) fn record(&self, managed: &Managed) -> Result<Record, AcmeError> {
         let state = self.context.state.borrow();
         let record = state.accounts.get(&managed.directory);
-        record.cloned().ok_or(Trouble::Overtaken)
+        record.cloned().ok_or(AcmeError::Outdated)
     }
 
     async fn register(
@@ -88,9 +92,9 @@ impl Desk {
         record: &Record,
         seal: &Seal,
         credentials: &AccountCredentials,
-    ) -> Result<(), Trouble> {
+    ) -> Result<(), AcmeError> {
         let text = serde_json::to_vec(credentials);
-        let text = text.map_err(|error| Trouble::Local(error.to_string()))?;
+        let text = text.map_err(|error| AcmeError::Local(error.to_string()))?;
         self.commit(AcmeChange::Register {
             directory: record.directory.clone(),
             sealed: seal.seal(ACCOUNT_KEY, &text).into(),
@@ -100,33 +104,33 @@ impl Desk {
     }
 }
 
-/// What cannot be opened is as good as forgotten: another account is made.
-fn credentials(seal: &Seal, sealed: &Arc<[u8]>) -> Result<AccountCredentials, Trouble> {
+/// A key that cannot be decrypted is treated like an unknown account, so a new account is created.
+fn credentials(seal: &Seal, sealed: &Arc<[u8]>) -> Result<AccountCredentials, AcmeError> {
     let opened = seal.open(ACCOUNT_KEY, sealed).ok();
     let read = opened.and_then(|text| serde_json::from_slice(&text).ok());
-    read.ok_or_else(|| Trouble::Order {
-        problem: "the account's key cannot be opened".to_owned(),
+    read.ok_or_else(|| AcmeError::Order {
+        problem: "cannot decrypt the key of the ACME account".to_owned(),
         not_before: None,
-        stranger: true,
+        unknown_account: true,
         refused: BTreeSet::new(),
         temporary: false,
     })
 }
 
-/// By whom the authority's own server is believed.
-pub(super) fn believing(record: &Record) -> Result<Believing, Trouble> {
-    let given = record.roots.iter();
-    let mut roots: Vec<_> = given
+/// Returns the root certificates that verify the ACME server.
+pub(super) fn connector(record: &Record) -> Result<Believing, AcmeError> {
+    let configured = record.roots.iter();
+    let mut roots: Vec<_> = configured
         .map(|der| CertificateDer::from(der.to_vec()))
         .collect();
     if roots.is_empty() {
         roots = rustls_native_certs::load_native_certs().certs;
     }
     if roots.is_empty() {
-        return Err(Trouble::of_order(
-            "this node believes no authority: install the package ca-certificates, or name the \
-             directory's with --directory-ca",
+        return Err(AcmeError::order_failed(
+            "this node has no root certificates: install the package ca-certificates, or set the \
+             CA of the directory with --directory-ca",
         ));
     }
-    Believing::new(roots).map_err(|error| Trouble::Local(error.to_string()))
+    Believing::new(roots).map_err(|error| AcmeError::Local(error.to_string()))
 }

@@ -1,5 +1,5 @@
-//! How authorities are spoken to: HTTP/1.1 over TLS, a connection for each request. An order is a
-//! dozen of them in a quarter of a year.
+//! The HTTP client for ACME: HTTP/1.1 over TLS with one connection per request. A certificate needs
+//! only about a dozen requests in three months.
 
 use std::{
     future::Future,
@@ -19,34 +19,33 @@ use http::{
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
-use instant_acme::{BodyWrapper, BytesResponse, Error, HttpClient};
+use instant_acme::{BodyWrapper, BytesResponse, Error, HttpClient, Problem};
 use serde::de::DeserializeOwned;
 
-use super::trouble::worded;
 use crate::authority::instant;
 
-/// For one request with its answer, connecting included.
-const WITHIN: Duration = Duration::from_secs(30);
+/// The time limit of one request, including connecting and the response.
+const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Bytes of an answer: many times a long chain.
-const LARGEST: usize = 1 << 20;
+/// The size limit of a response, far above that of a long certificate chain.
+const MAX_RESPONSE_BYTES: usize = 1 << 20;
 
-/// Speaks to one authority.
+/// A client of one ACME server.
 #[derive(Clone, Debug)]
 pub(super) struct Http {
-    believing: Believing,
-    patience: Patience,
+    connector: Believing,
+    retry_after: RetryAfter,
 }
 
 /// The `Retry-After` of the last response.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Patience(Arc<Mutex<Option<Time>>>);
+pub(super) struct RetryAfter(Arc<Mutex<Option<Time>>>);
 
 impl Http {
-    pub(super) fn new(believing: Believing, patience: Patience) -> Self {
+    pub(super) fn new(connector: Believing, retry_after: RetryAfter) -> Self {
         Self {
-            believing,
-            patience,
+            connector,
+            retry_after,
         }
     }
 
@@ -67,44 +66,50 @@ impl Http {
     /// A 429 or 5xx becomes an error here: instant-acme loses the status of a response without a problem document.
     async fn send(&self, request: Request<BodyWrapper<Bytes>>) -> Result<Response<Bytes>, Error> {
         let failed = |error: HttpError| Error::Other(Box::new(error));
-        self.patience.heed(&HeaderMap::new(), SystemTime::now());
-        let answer = tokio::time::timeout(WITHIN, ask(&self.believing, request)).await;
-        let answer = answer.unwrap_or(Err(HttpError::Silent)).map_err(failed)?;
-        self.patience.heed(answer.headers(), SystemTime::now());
-        let status = answer.status();
+        self.retry_after
+            .update(&HeaderMap::new(), SystemTime::now());
+        let response =
+            tokio::time::timeout(TIMEOUT, send_request_once(&self.connector, request)).await;
+        let response = response
+            .unwrap_or(Err(HttpError::Timeout))
+            .map_err(failed)?;
+        self.retry_after
+            .update(response.headers(), SystemTime::now());
+        let status = response.status();
         if status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS {
-            let problem = serde_json::from_slice(answer.body()).map(|problem| worded(&problem));
+            let problem =
+                serde_json::from_slice(response.body()).map(|problem| format_problem(&problem));
             let text = problem.unwrap_or_else(|_| format!("the ACME server returned {status}"));
             return Err(failed(HttpError::Unavailable(text)));
         }
-        Ok(answer)
+        Ok(response)
     }
 }
 
-impl Patience {
+impl RetryAfter {
     pub(super) fn until(&self) -> Option<Time> {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The time that is left until then.
+    /// Returns the time until the next request is allowed.
     pub(super) fn remaining(&self) -> Millis {
         remaining(self.until())
     }
 
-    fn heed(&self, headers: &HeaderMap, now: SystemTime) {
+    fn update(&self, headers: &HeaderMap, now: SystemTime) {
         let until = headers.get(RETRY_AFTER);
-        let until = until.and_then(|value| asked(value.to_str().ok()?, now));
+        let until = until.and_then(|value| parse_retry_after(value.to_str().ok()?, now));
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = until;
     }
 }
 
-/// The time until a `Retry-After`, which counts by the wall clock.
+/// Returns the time until a `Retry-After` ends, by the wall clock.
 pub(super) fn remaining(until: Option<Time>) -> Millis {
     until.unwrap_or_default().since(instant(SystemTime::now()))
 }
 
-/// Seconds or a date (RFC 9110, 10.2.3).
-fn asked(value: &str, now: SystemTime) -> Option<Time> {
+/// Parses a `Retry-After`, which is a number of seconds or a date (RFC 9110, 10.2.3).
+fn parse_retry_after(value: &str, now: SystemTime) -> Option<Time> {
     if let Ok(seconds) = value.trim().parse() {
         return Some(instant(now).plus(Millis::seconds(seconds)));
     }
@@ -125,16 +130,16 @@ impl HttpClient for Http {
 
 #[derive(Debug, thiserror::Error)]
 enum HttpError {
-    #[error("the authority's address is none that can be asked")]
+    #[error("the URL of the ACME server is not a valid https URL")]
     Address,
-    #[error("the authority cannot be reached from the node that leads")]
+    #[error("the authority cannot be reached from the leader")]
     Connect(#[source] std::io::Error),
-    #[error("the authority did not answer in {} s", WITHIN.as_secs())]
-    Silent,
+    #[error("the authority did not answer in {} s", TIMEOUT.as_secs())]
+    Timeout,
     #[error("{0}")]
     Unavailable(String),
     #[error("the authority did not send a valid response")]
-    Answer(#[source] Box<dyn std::error::Error + Send + Sync>),
+    InvalidResponse(#[source] Box<dyn std::error::Error + Send + Sync>),
 }
 
 /// Whether a later attempt can succeed: no response, 429, 5xx, or an order that is still being processed.
@@ -146,51 +151,68 @@ pub(super) fn is_temporary(error: &Error) -> bool {
     cause.is_some_and(|cause| !matches!(cause, HttpError::Address))
 }
 
-async fn ask(
-    believing: &Believing,
+async fn send_request_once(
+    connector: &Believing,
     request: Request<BodyWrapper<Bytes>>,
 ) -> Result<Response<Bytes>, HttpError> {
     let (mut parts, body) = request.into_parts();
     let (host, port) = server(&parts.uri).ok_or(HttpError::Address)?;
     let authority = parts.uri.authority().ok_or(HttpError::Address)?;
-    let named = HeaderValue::try_from(authority.as_str()).map_err(|_| HttpError::Address)?;
-    parts.headers.insert(HOST, named);
-    // Of the server it is asked by its path alone.
+    let host_header = HeaderValue::try_from(authority.as_str()).map_err(|_| HttpError::Address)?;
+    parts.headers.insert(HOST, host_header);
+    // HTTP/1.1 sends only the path in the request line.
     let path = parts.uri.path_and_query().cloned();
     parts.uri = path
         .unwrap_or_else(|| PathAndQuery::from_static("/"))
         .into();
 
-    let stream = believing.connect(&host, port).await;
+    let stream = connector.connect(&host, port).await;
     let stream = TokioIo::new(stream.map_err(HttpError::Connect)?);
-    let broken = |error: hyper::Error| HttpError::Answer(Box::new(error));
-    let (mut sender, connection) = http1::handshake(stream).await.map_err(broken)?;
+    let invalid = |error: hyper::Error| HttpError::InvalidResponse(Box::new(error));
+    let (mut sender, connection) = http1::handshake(stream).await.map_err(invalid)?;
     let exchange = async {
-        let answer = sender.send_request(Request::from_parts(parts, body)).await;
-        let (head, body) = answer.map_err(broken)?.into_parts();
-        let body = Limited::new(body, LARGEST).collect().await;
-        let body = body.map_err(HttpError::Answer)?.to_bytes();
+        let response = sender.send_request(Request::from_parts(parts, body)).await;
+        let (head, body) = response.map_err(invalid)?.into_parts();
+        let body = Limited::new(body, MAX_RESPONSE_BYTES).collect().await;
+        let body = body.map_err(HttpError::InvalidResponse)?.to_bytes();
         Ok(Response::from_parts(head, body))
     };
     tokio::pin!(exchange);
-    let mut driven = std::pin::pin!(connection);
-    let mut over = false;
+    let mut connection_task = std::pin::pin!(connection);
+    let mut closed = false;
     loop {
         tokio::select! {
-            answer = &mut exchange => return answer,
-            // What it ended with is heard from the exchange.
-            _ = &mut driven, if !over => over = true,
+            response = &mut exchange => return response,
+            // `exchange` reports any error of the connection.
+            _ = &mut connection_task, if !closed => closed = true,
         }
     }
 }
 
-/// Host and port of an address with the scheme `https`.
+/// Returns the host and port of an `https` URI.
 fn server(uri: &Uri) -> Option<(String, u16)> {
     let secure = uri.scheme_str() == Some("https");
-    // An IPv6 address stands in brackets there and not here.
+    // A URI has brackets around an IPv6 address.
     let host = uri.host().filter(|_| secure)?;
     let host = host.trim_start_matches('[').trim_end_matches(']');
     Some((host.to_owned(), uri.port_u16().unwrap_or(443)))
+}
+
+/// Formats a problem document: the last part of its type, and its details.
+pub(super) fn format_problem(problem: &Problem) -> String {
+    let kind = problem.r#type.as_deref().unwrap_or_default();
+    let kind = kind.rsplit(':').next().unwrap_or_default();
+    let own = problem.detail.as_deref().into_iter();
+    let parts = problem.subproblems.iter();
+    let details: Vec<&str> = own
+        .chain(parts.filter_map(|part| part.detail.as_deref()))
+        .collect();
+    match (kind, details.join("; ")) {
+        ("", details) if details.is_empty() => "the authority gave no reason".to_owned(),
+        ("", details) => details,
+        (kind, details) if details.is_empty() => kind.to_owned(),
+        (kind, details) => format!("{kind}: {details}"),
+    }
 }
 
 #[cfg(test)]
@@ -198,7 +220,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_authority_says_in_seconds_or_by_a_date_when_it_will_be_asked_again() {
+    fn retry_after_is_parsed_as_seconds_or_as_a_date() {
         let now = SystemTime::UNIX_EPOCH + Duration::from_secs(1_000_000);
         let table = [
             ("120", Some(Time(1_000_120_000))),
@@ -209,20 +231,20 @@ mod tests {
             ("soon", None),
             ("-1", None),
         ];
-        for (said, expected) in table {
-            assert_eq!(asked(said, now), expected, "{said}");
+        for (value, expected) in table {
+            assert_eq!(parse_retry_after(value, now), expected, "{value}");
         }
-        let patience = Patience::default();
+        let retry_after = RetryAfter::default();
         let mut headers = HeaderMap::new();
         headers.insert(RETRY_AFTER, HeaderValue::from_static("5"));
-        patience.heed(&headers, now);
-        assert_eq!(patience.until(), Some(Time(1_000_005_000)));
-        patience.heed(&HeaderMap::new(), now);
-        assert_eq!(patience.until(), None);
+        retry_after.update(&headers, now);
+        assert_eq!(retry_after.until(), Some(Time(1_000_005_000)));
+        retry_after.update(&HeaderMap::new(), now);
+        assert_eq!(retry_after.until(), None);
     }
 
     #[test]
-    fn only_https_is_asked() {
+    fn only_https_urls_are_accepted() {
         let server = |uri: &'static str| server(&Uri::from_static(uri));
         assert_eq!(server("http://ca.test/dir"), None);
         assert_eq!(

@@ -1,8 +1,8 @@
-//! The two halves of an order: placing it, and taking what it gives. Each can be done again by
-//! another leader.
+//! The two steps of an order: placing it and finalizing it. A new leader can repeat either one.
 
 use std::{collections::BTreeSet, time::Duration};
 
+use fleet_local::trust::WEB_KEY;
 use fleet_model::{
     acme::{Answer, Managed, Method, Order as Ordered, Placed},
     certificate::Certificate,
@@ -15,107 +15,113 @@ use instant_acme::{
 };
 
 use super::{
-    Desk, Work,
-    account::Speaker,
-    http::is_temporary,
+    AcmeClient, PendingOrder,
+    account::AccountClient,
+    error::AcmeError,
+    http::{format_problem, is_temporary},
     renewal_info,
-    trouble::{Trouble, worded},
 };
-use crate::certificates::sealed;
-use fleet_local::trust::WEB_KEY;
+use crate::certificates::encrypt_key;
 
-/// How often an authority is asked how far it is, unless it says itself, and for how long. It looks
-/// from several places, and some have queues.
-const ASKING: RetryPolicy = RetryPolicy::new()
+/// How the CA is polled unless it sends `Retry-After`. The timeout is long because a CA validates
+/// from several locations and may queue orders.
+const POLLING: RetryPolicy = RetryPolicy::new()
     .initial_delay(Duration::from_millis(250))
     .backoff(1.5)
     .timeout(Duration::from_secs(10 * 60));
 
-impl Desk {
-    /// Makes the key, and an order at the authority; what it asks of the hosts is for ingresses.
+impl AcmeClient {
+    /// Places an order and generates its key. Returns the challenge responses for the ingresses.
     pub(super) async fn place(
         &self,
         certificate: &Certificate,
         managed: &Managed,
         order: &Ordered,
-    ) -> Result<AcmeChange, Trouble> {
-        let speaker = self.speaker(managed).await?;
+    ) -> Result<AcmeChange, AcmeError> {
+        let client = self.account_client(managed).await?;
         let identifiers: Vec<_> = order.names.iter().cloned().map(Identifier::Dns).collect();
-        let placed = new_order(&speaker, &identifiers, certificate).await;
-        let mut placed = placed
-            .map_err(|error| Trouble::of_asking(&error, speaker.patience.until(), &order.names))?;
-        let answers = answers(&speaker, &mut placed, managed.method).await?;
+        let placed = new_order(&client, &identifiers, certificate).await;
+        let mut placed = placed.map_err(|error| {
+            AcmeError::from_new_order(&error, client.retry_after.until(), &order.names)
+        })?;
+        let answers = answers(&client, &mut placed, managed.method).await?;
         let key = new_key()?;
         Ok(AcmeChange::Place {
             name: certificate.name.clone(),
             order: order.id,
             placed: PlacedOrder {
                 url: placed.url().to_owned(),
-                sealed_key: speaker.seal.seal(WEB_KEY, &key.to_pkcs8()).into(),
+                sealed_key: client.seal.seal(WEB_KEY, &key.to_pkcs8()).into(),
                 answers,
             },
         })
     }
 
-    /// Lets the authority look, waits for what it says, and takes the certificate. What another
-    /// leader has done of that already is not done again.
+    /// Starts the validation, waits for its result and downloads the certificate. Steps that an
+    /// earlier leader has completed are skipped.
     pub(super) async fn finish(
         &self,
-        work: &Work,
+        pending: &PendingOrder,
         managed: &Managed,
         ordered: &Ordered,
         placed: &Placed,
-    ) -> Result<AcmeChange, Trouble> {
-        let speaker = self.speaker(managed).await?;
-        let key = speaker.seal.open(WEB_KEY, &placed.sealed_key).ok();
+    ) -> Result<AcmeChange, AcmeError> {
+        let client = self.account_client(managed).await?;
+        let key = client.seal.open(WEB_KEY, &placed.sealed_key).ok();
         let key = key.and_then(|key| NodeKey::from_pkcs8(&key).ok());
-        let key = key.ok_or_else(|| Trouble::of_order("the key of the order cannot be opened"))?;
-        let mut order = speaker.heard(speaker.account.order(placed.url.clone()).await)?;
+        let key =
+            key.ok_or_else(|| AcmeError::order_failed("cannot decrypt the key of the order"))?;
+        let mut order = client.check(client.account.order(placed.url.clone()).await)?;
         if order.state().status == OrderStatus::Pending {
-            show(&speaker, &mut order, managed.method).await?;
-            speaker.wait_before_polling().await;
-            let ready = order.poll_ready(&ASKING).await;
+            set_challenges_ready(&client, &mut order, managed.method).await?;
+            client.wait_before_polling().await;
+            let ready = order.poll_ready(&POLLING).await;
             let repeatable = ready.as_ref().is_err_and(is_temporary);
             if !repeatable && !matches!(ready, Ok(OrderStatus::Ready)) {
-                // What is wrong with a host says more than that something is.
-                refusal(&speaker, &placed.url).await?;
+                // The error of a host is more specific than that of the order.
+                check_authorizations(&client, &placed.url).await?;
             }
-            speaker.heard(ready)?;
+            client.check(ready)?;
         }
         match order.state().status {
             OrderStatus::Ready => {
                 let names = ordered.names.iter().map(String::as_str);
                 let request = WebCertificate::request(&key, names);
-                let request = request.map_err(|error| Trouble::of_order(error.to_string()))?;
-                speaker.heard(order.finalize_csr(&request).await)?;
+                let request =
+                    request.map_err(|error| AcmeError::order_failed(error.to_string()))?;
+                client.check(order.finalize_csr(&request).await)?;
             }
             OrderStatus::Invalid => {
-                refusal(&speaker, &placed.url).await?;
-                return Err(Trouble::of_order("the authority gave the order up"));
+                check_authorizations(&client, &placed.url).await?;
+                return Err(AcmeError::order_failed(
+                    "the authority marked the order as invalid",
+                ));
             }
             OrderStatus::Pending | OrderStatus::Processing | OrderStatus::Valid => {}
         }
-        speaker.wait_before_polling().await;
-        let chain = speaker.heard(order.poll_certificate(&ASKING).await)?;
+        client.wait_before_polling().await;
+        let chain = client.check(order.poll_certificate(&POLLING).await)?;
         let given = WebCertificate::given(&chain, &key);
-        let given = given.map_err(|fault| Trouble::of_order(format!("of what came, {fault}")))?;
+        let given = given.map_err(|fault| {
+            AcmeError::order_failed(format!("the issued certificate is unusable: {fault}"))
+        })?;
         Ok(AcmeChange::Issue {
-            name: work.name.clone(),
-            order: work.order,
-            issued: sealed(given, &speaker.seal),
+            name: pending.name.clone(),
+            order: pending.order,
+            issued: encrypt_key(given, &client.seal),
         })
     }
 }
 
 /// Names the certificate that the order replaces (RFC 9773, 5), which can exempt it from rate limits.
 async fn new_order(
-    speaker: &Speaker,
+    client: &AccountClient,
     identifiers: &[Identifier],
     certificate: &Certificate,
 ) -> Result<Order, Error> {
     if let Some(replaced) = renewal_info::identifier(certificate) {
         let order = NewOrder::new(identifiers).replaces(replaced);
-        match speaker.account.new_order(&order).await {
+        match client.account.new_order(&order).await {
             // The server does not know the field, or an earlier order has named the certificate, or
             // the account or all hosts have changed. None of that may prevent a renewal.
             Err(error) if !is_temporary(&error) => {
@@ -124,11 +130,11 @@ async fn new_order(
             placed => return placed,
         }
     }
-    speaker.account.new_order(&NewOrder::new(identifiers)).await
+    client.account.new_order(&NewOrder::new(identifiers)).await
 }
 
-fn new_key() -> Result<NodeKey, Trouble> {
-    NodeKey::generate().map_err(|error| Trouble::Local(error.to_string()))
+fn new_key() -> Result<NodeKey, AcmeError> {
+    NodeKey::generate().map_err(|error| AcmeError::Local(error.to_string()))
 }
 
 fn kind(method: Method) -> ChallengeType {
@@ -138,29 +144,29 @@ fn kind(method: Method) -> ChallengeType {
     }
 }
 
-/// What ingresses shall answer, for the hosts that the authority does not believe to be ours yet.
+/// Returns the challenge responses for the hosts that the CA has not validated yet.
 async fn answers(
-    speaker: &Speaker,
+    client: &AccountClient,
     order: &mut Order,
     method: Method,
-) -> Result<Vec<Answer>, Trouble> {
+) -> Result<Vec<Answer>, AcmeError> {
     let mut answers = Vec::new();
     let mut hosts = order.authorizations();
     while let Some(host) = hosts.next().await {
-        let mut host = speaker.heard(host)?;
+        let mut host = client.check(host)?;
         let name = host.identifier().to_string();
         match host.status {
             AuthorizationStatus::Pending => {}
             AuthorizationStatus::Valid => continue,
             _ => {
-                let problem = format!("the authority refuses {name} at once");
-                return Err(Trouble::of_hosts(problem, [name].into()));
+                let problem = format!("the authority refuses {name} without a challenge");
+                return Err(AcmeError::hosts_refused(problem, [name].into()));
             }
         }
         let Some(challenge) = host.challenge(kind(method)) else {
             let method = method.as_str();
-            return Err(Trouble::of_order(format!(
-                "the authority does not ask {name} by {method}"
+            return Err(AcmeError::order_failed(format!(
+                "the authority does not offer the challenge {method} for {name}"
             )));
         };
         answers.push(Answer {
@@ -172,39 +178,42 @@ async fn answers(
     Ok(answers)
 }
 
-/// Says that every host answers, once for each.
-async fn show(speaker: &Speaker, order: &mut Order, method: Method) -> Result<(), Trouble> {
+/// Tells the CA that each pending challenge is ready for validation.
+async fn set_challenges_ready(
+    client: &AccountClient,
+    order: &mut Order,
+    method: Method,
+) -> Result<(), AcmeError> {
     let mut hosts = order.authorizations();
     while let Some(host) = hosts.next().await {
-        let mut host = speaker.heard(host)?;
+        let mut host = client.check(host)?;
         if host.status != AuthorizationStatus::Pending {
             continue;
         }
         let challenge = host.challenge(kind(method));
         if let Some(mut challenge) = challenge.filter(|c| c.status == ChallengeStatus::Pending) {
-            speaker.heard(challenge.set_ready().await)?;
+            client.check(challenge.set_ready().await)?;
         }
     }
     Ok(())
 }
 
-/// What the authority found at the hosts, as an error in the words for the first; nothing if it found nothing
-/// wrong.
-async fn refusal(speaker: &Speaker, url: &str) -> Result<(), Trouble> {
-    let mut order = speaker.heard(speaker.account.order(url.to_owned()).await)?;
+/// Returns an error if the validation of any host has failed, with the message of the first one.
+async fn check_authorizations(client: &AccountClient, url: &str) -> Result<(), AcmeError> {
+    let mut order = client.check(client.account.order(url.to_owned()).await)?;
     let mut hosts = order.authorizations();
     let (mut refused, mut first) = (BTreeSet::new(), None);
     while let Some(host) = hosts.next().await {
-        let host = speaker.heard(host)?;
+        let host = client.check(host)?;
         let problem = host.challenges.iter().find_map(|c| c.error.as_ref());
         if let Some(problem) = problem {
             let name = host.identifier().to_string();
-            first.get_or_insert_with(|| format!("{name}: {}", worded(problem)));
+            first.get_or_insert_with(|| format!("{name}: {}", format_problem(problem)));
             refused.insert(name);
         }
     }
     match first {
-        Some(problem) => Err(Trouble::of_hosts(problem, refused)),
+        Some(problem) => Err(AcmeError::hosts_refused(problem, refused)),
         None => Ok(()),
     }
 }

@@ -18,16 +18,16 @@ use serde::Deserialize;
 use tokio::time::{Instant, sleep_until};
 
 use super::{
-    Desk,
-    account::believing,
-    http::{Http, Patience},
-    trouble::Trouble,
+    AcmeClient,
+    account::connector,
+    error::AcmeError,
+    http::{Http, RetryAfter},
 };
 
 #[derive(Clone, Copy)]
 struct Schedule {
     next: Instant,
-    /// Temporary errors in a row.
+    /// The number of consecutive temporary errors.
     failures: u32,
 }
 
@@ -62,7 +62,7 @@ impl SuggestedWindow {
     }
 }
 
-/// How the ACME server that issued a certificate identifies it.
+/// Returns the identifier of a certificate at the ACME server that issued it.
 pub(super) fn identifier(certificate: &Certificate) -> Option<CertificateIdentifier<'static>> {
     identifier_of(certificate.issued_by_acme()?.chain.first()?)
 }
@@ -72,11 +72,11 @@ fn identifier_of(der: &[u8]) -> Option<CertificateIdentifier<'static>> {
     Some(CertificateIdentifier::new(key.into(), serial.into()))
 }
 
-impl Desk {
+impl AcmeClient {
     /// Queries one certificate at a time. Returns only when the process stops.
     pub(super) async fn query_renewal_info(&self) {
         let mut states = self.context.state.clone();
-        // By name and generation, so that a renewed certificate is queried at once.
+        // Keyed by name and version, so that a renewed certificate is queried at once.
         let mut schedules = BTreeMap::new();
         loop {
             let state = states.borrow_and_update().clone();
@@ -113,9 +113,9 @@ impl Desk {
     }
 
     async fn query(&self, certificate: &Certificate, managed: &Managed, failures: u32) -> Schedule {
-        let patience = Patience::default();
-        let updated = self.update_window(certificate, managed, &patience).await;
-        if let Err(Trouble::Local(problem) | Trouble::Order { problem, .. }) = &updated {
+        let retry_after = RetryAfter::default();
+        let updated = self.update_window(certificate, managed, &retry_after).await;
+        if let Err(AcmeError::Local(problem) | AcmeError::Order { problem, .. }) = &updated {
             let certificate = &*certificate.name;
             tracing::warn!(
                 certificate,
@@ -125,14 +125,14 @@ impl Desk {
         }
         let failures = match updated {
             Err(
-                Trouble::Local(_)
-                | Trouble::Order {
+                AcmeError::Local(_)
+                | AcmeError::Order {
                     temporary: true, ..
                 },
             ) => failures + 1,
             _ => 0,
         };
-        let interval = query_interval(failures, patience.remaining());
+        let interval = query_interval(failures, retry_after.remaining());
         let next = Instant::now() + Duration::from_millis(interval.0);
         Schedule { next, failures }
     }
@@ -141,18 +141,19 @@ impl Desk {
         &self,
         certificate: &Certificate,
         managed: &Managed,
-        patience: &Patience,
-    ) -> Result<(), Trouble> {
+        retry_after: &RetryAfter,
+    ) -> Result<(), AcmeError> {
         let Some(id) = identifier(certificate) else {
             return Ok(());
         };
-        let http = Http::new(believing(&self.record(managed)?)?, patience.clone());
+        let http = Http::new(connector(&self.record(managed)?)?, retry_after.clone());
         let fetched = fetch(&http, &managed.directory, &id).await;
-        let Some(info) = fetched.map_err(|error| Trouble::of(&error, None))? else {
+        let Some(info) = fetched.map_err(|error| AcmeError::from_response(&error, None))? else {
             return Ok(());
         };
         let window = info.window.parse();
-        let window = window.ok_or_else(|| Trouble::of_order("the suggested window is invalid"))?;
+        let window =
+            window.ok_or_else(|| AcmeError::order_failed("the suggested window is invalid"))?;
         if managed.renewal_window == Some(window) {
             return Ok(());
         }
@@ -196,7 +197,7 @@ yNQwCgYIKoZIzj0EAwIDRwAwRAIge09+S5TZAlw5tgtiVvuERV6cT4mfutXIlwTb
 ";
 
     #[test]
-    fn the_identifier_is_that_of_the_rfc() {
+    fn the_identifier_matches_the_example_of_the_rfc() {
         let der = &fleet_trust::certificates_from_pem(EXAMPLE).unwrap()[0];
         let id = identifier_of(der).unwrap().to_string();
         assert_eq!(id, "aYhba4dGQEHhs3uEe6CuLN4ByNQ.AIdlQyE");

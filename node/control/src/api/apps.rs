@@ -1,149 +1,110 @@
 //! `fleet.v1.Apps`.
 
-use std::sync::Arc;
-
 use fleet_model::{
     Command, State, app::App, environment::LoadedStatus, ids::AppName, rollout::Phase,
 };
 use fleet_proto::v1::{self, AppStatus, WaitGoal, apps_server::Apps};
-use tonic::{Request, Response, Status};
+use tonic::Request;
 
-use super::{actor, instant, message, page, request_id, resolve};
-use crate::{
-    Context,
-    refusal::{refused, unread},
-};
-
-pub(crate) struct Api(pub(super) Arc<Context>);
+use super::{Api, Reply, instant, message, or_empty, page, receipt, reply, request_id, resolve};
 
 #[tonic::async_trait]
 impl Apps for Api {
-    async fn create(
-        &self,
-        request: Request<v1::CreateAppRequest>,
-    ) -> Result<Response<v1::CreateAppResponse>, Status> {
-        let asked = message(request);
-        let id = request_id(&asked.request_id)?;
-        let command = Command::CreateApp {
-            name: asked.name.clone(),
-        };
-        let outcome = self.0.ask(&id, &actor(), &command).await.map_err(refused)?;
-        let state = self.0.read(false).await.map_err(unread)?;
+    async fn create(&self, call: Request<v1::CreateAppRequest>) -> Reply<v1::CreateAppResponse> {
+        let request = message(call);
+        let id = request_id(&request.request_id)?;
+        let name = request.name.clone();
+        let outcome = self.commit(&id, Command::CreateApp { name }).await?;
+        let state = self.0.read(false).await?;
         let created = state
             .apps
             .values()
-            .find(|app| app.name.as_str() == asked.name);
-        Ok(Response::new(v1::CreateAppResponse {
-            receipt: Some(v1::Receipt {
-                log_index: outcome.index,
-                repeated_request: outcome.repeated,
-                app: asked.name.clone(),
-                ..v1::Receipt::default()
-            }),
+            .find(|app| app.name.as_str() == request.name);
+        let mut receipt = receipt::of(&outcome);
+        receipt.app = request.name;
+        reply(v1::CreateAppResponse {
+            receipt: Some(receipt),
             app: created.map(|created| app(&state, created)),
-        }))
+        })
     }
 
-    async fn list(
-        &self,
-        request: Request<v1::ListAppsRequest>,
-    ) -> Result<Response<v1::ListAppsResponse>, Status> {
-        let asked = message(request);
-        let state = self.0.read(asked.stale).await.map_err(unread)?;
+    async fn list(&self, call: Request<v1::ListAppsRequest>) -> Reply<v1::ListAppsResponse> {
+        let request = message(call);
+        let state = self.0.read(request.stale).await?;
         let rows = state
             .apps
             .values()
             .map(|a| (a.name.to_string(), app(&state, a)));
-        let (apps, next_page_token) = page::cut(rows, asked.page_size, &asked.page_token);
-        Ok(Response::new(v1::ListAppsResponse {
+        let (apps, next_page_token) = page::cut(rows, request.page_size, &request.page_token);
+        reply(v1::ListAppsResponse {
             apps,
             next_page_token,
-        }))
+        })
     }
 
-    async fn get(
-        &self,
-        request: Request<v1::GetAppRequest>,
-    ) -> Result<Response<v1::GetAppResponse>, Status> {
-        let asked = message(request);
-        let state = self.0.read(asked.stale).await.map_err(unread)?;
-        let name = resolve::app(&state, &asked.app)?;
-        let found = state.apps.get(&name).map(|found| app(&state, found));
-        Ok(Response::new(v1::GetAppResponse { app: found }))
+    async fn get(&self, call: Request<v1::GetAppRequest>) -> Reply<v1::GetAppResponse> {
+        let request = message(call);
+        let state = self.0.read(request.stale).await?;
+        let name = resolve::app(&state, &request.app)?;
+        let record = state.apps.get(&name).map(|record| app(&state, record));
+        reply(v1::GetAppResponse { app: record })
     }
 
-    async fn delete(
-        &self,
-        request: Request<v1::DeleteAppRequest>,
-    ) -> Result<Response<v1::DeleteAppResponse>, Status> {
-        let asked = message(request);
-        let id = request_id(&asked.request_id)?;
-        let state = self.0.read(false).await.map_err(unread)?;
-        // A repeated request finds the app gone, but what it was answered first stands in the log.
-        let name = match AppName::parse(&asked.app) {
+    async fn delete(&self, call: Request<v1::DeleteAppRequest>) -> Reply<v1::DeleteAppResponse> {
+        let request = message(call);
+        let id = request_id(&request.request_id)?;
+        let state = self.0.read(false).await?;
+        // On a retry the app is already gone, but the state still has the first result.
+        let name = match AppName::parse(&request.app) {
             Ok(name) => name,
-            Err(_) => resolve::app(&state, &asked.app)?,
+            Err(_) => resolve::app(&state, &request.app)?,
         };
         let command = Command::DeleteApp { app: name.clone() };
-        let outcome = self.0.ask(&id, &actor(), &command).await.map_err(refused)?;
-        let state = self.0.afterwards().await;
+        let outcome = self.commit(&id, command).await?;
+        let state = self.0.read_after_commit().await;
         // Its environments are removed together with it.
         let last = state
             .environments_of(&name)
             .find(|_| state.is_deleting(&name));
+        let mut receipt = receipt::of_app(&outcome, &name);
         let gone = WaitGoal::EnvironmentGone;
-        Ok(Response::new(v1::DeleteAppResponse {
-            receipt: Some(v1::Receipt {
-                wait: last.map(|last| resolve::wait(gone, &last.key, "", 0, outcome.index)),
-                log_index: outcome.index,
-                repeated_request: outcome.repeated,
-                app: name.to_string(),
-                ..v1::Receipt::default()
-            }),
-        }))
+        receipt.wait = last.map(|last| receipt::wait(gone, &last.key, "", 0, outcome.index));
+        let receipt = Some(receipt);
+        reply(v1::DeleteAppResponse { receipt })
     }
 
     async fn set_locked(
         &self,
-        request: Request<v1::SetLockedRequest>,
-    ) -> Result<Response<v1::SetLockedResponse>, Status> {
-        let asked = message(request);
-        let id = request_id(&asked.request_id)?;
-        let state = self.0.read(false).await.map_err(unread)?;
-        let app = resolve::app(&state, &asked.app)?;
+        call: Request<v1::SetLockedRequest>,
+    ) -> Reply<v1::SetLockedResponse> {
+        let request = message(call);
+        let id = request_id(&request.request_id)?;
+        let (_, app) = self.target_app(&request.app).await?;
         let command = Command::SetLocked {
             app: app.clone(),
-            on: asked.on,
+            on: request.on,
         };
-        let outcome = self.0.ask(&id, &actor(), &command).await.map_err(refused)?;
-        Ok(Response::new(v1::SetLockedResponse {
-            receipt: Some(v1::Receipt {
-                log_index: outcome.index,
-                repeated_request: outcome.repeated,
-                app: app.to_string(),
-                ..v1::Receipt::default()
-            }),
-        }))
+        let outcome = self.commit(&id, command).await?;
+        let receipt = Some(receipt::of_app(&outcome, &app));
+        reply(v1::SetLockedResponse { receipt })
     }
 
     async fn cancel(
         &self,
-        request: Request<v1::CancelRolloutRequest>,
-    ) -> Result<Response<v1::CancelRolloutResponse>, Status> {
-        let asked = message(request);
-        let id = request_id(&asked.request_id)?;
-        let state = self.0.read(false).await.map_err(unread)?;
-        let key = resolve::environment_or_default(&state, &asked.app, &asked.environment)?;
+        call: Request<v1::CancelRolloutRequest>,
+    ) -> Reply<v1::CancelRolloutResponse> {
+        let request = message(call);
+        let id = request_id(&request.request_id)?;
+        let (_, key) = self.target(&request.app, &request.environment).await?;
         let environment = key.clone();
         let command = Command::CancelRollout { environment };
-        let outcome = self.0.ask(&id, &actor(), &command).await.map_err(refused)?;
-        Ok(Response::new(v1::CancelRolloutResponse {
-            receipt: Some(resolve::of_release(&key, &outcome, WaitGoal::RolloutOver)),
-        }))
+        let outcome = self.commit(&id, command).await?;
+        let receipt = Some(receipt::of_release(&outcome, &key, WaitGoal::RolloutOver));
+        reply(v1::CancelRolloutResponse { receipt })
     }
 }
 
-/// The platform whose manifests this version reads (surface.md, B).
+/// The Convox platform generation whose manifests fleet reads.
 const GENERATION: u32 = 3;
 
 fn app(state: &State, app: &App) -> v1::App {
@@ -159,7 +120,7 @@ fn app(state: &State, app: &App) -> v1::App {
     v1::App {
         name: app.name.to_string(),
         status: status(state, app).into(),
-        release_id: active.map(ToString::to_string).unwrap_or_default(),
+        release_id: or_empty(active),
         release: active
             .and_then(|id| state.release_name(id))
             .unwrap_or_default()
@@ -188,7 +149,7 @@ fn status(state: &State, app: &App) -> AppStatus {
     for environment in state.environments_of(&app.name) {
         match state.rollouts.get(&environment.key).map(|r| &r.phase) {
             Some(Phase::Reverting { .. }) => return AppStatus::Rollback,
-            // The first release there did not come up, and there is none to return to.
+            // The first release of the environment failed, so there is none to roll back to.
             Some(Phase::Failed { .. }) if environment.active.is_none() => {
                 status = AppStatus::Failed;
             }

@@ -1,4 +1,4 @@
-//! What decides the counts of an environment: as it is set, and as the leader explains it.
+//! Converts the autoscaling settings of an environment, and describes the autoscaler's decisions.
 
 mod scaled;
 
@@ -15,17 +15,17 @@ use fleet_model::{
     time::Millis,
 };
 use fleet_proto::v1::{self, set_autoscaling_request::Change};
-use tonic::{Response, Status};
+use tonic::Status;
 
-use super::{instant, resolve};
+use super::{Reply, instant, reply, resolve};
 use crate::{
-    Context, forward,
-    refusal::{invalid, rejected, unread},
+    context::Context,
+    errors::{invalid, rejected},
+    forward,
 };
 
-/// What is to be changed.
-pub(super) fn change(asked: Option<Change>) -> Result<AutoscalingChange, Status> {
-    Ok(match asked {
+pub(super) fn change(request: Option<Change>) -> Result<AutoscalingChange, Status> {
+    Ok(match request {
         Some(Change::Thresholds(thresholds)) => AutoscalingChange::Thresholds {
             down_percent: thresholds.down_percent,
             up_percent: thresholds.up_percent,
@@ -38,7 +38,7 @@ pub(super) fn change(asked: Option<Change>) -> Result<AutoscalingChange, Status>
             AutoscalingChange::GracePeriod(Millis::seconds(seconds.into()))
         }
         Some(Change::Policy(policy)) => AutoscalingChange::Policy(kind(policy)?),
-        Some(Change::Targets(targets)) => AutoscalingChange::Targets(retarget(&targets)),
+        Some(Change::Targets(targets)) => AutoscalingChange::Targets(targets_change(&targets)),
         Some(Change::CooldownSeconds(seconds)) => {
             AutoscalingChange::Cooldown(Millis::seconds(seconds.into()))
         }
@@ -57,9 +57,9 @@ fn kind(policy: i32) -> Result<PolicyKind, Status> {
     }
 }
 
-/// Of an absent target nothing is said, and 0 takes one away.
-fn retarget(targets: &v1::AutoscalingTargets) -> TargetsChange {
-    let change = |asked: Option<u32>| asked.map(|target| Some(target).filter(|t| *t > 0));
+/// An absent target stays unchanged, and 0 removes it.
+fn targets_change(targets: &v1::AutoscalingTargets) -> TargetsChange {
+    let change = |request: Option<u32>| request.map(|target| Some(target).filter(|t| *t > 0));
     TargetsChange {
         cpu_percent: change(targets.cpu_percent),
         memory_percent: change(targets.memory_percent),
@@ -68,20 +68,20 @@ fn retarget(targets: &v1::AutoscalingTargets) -> TargetsChange {
     }
 }
 
-/// What is measured, was decided, and would be next: only the leader knows.
+/// Returns the measurements and the past and next decisions. Only the leader has them.
 pub(super) async fn describe(
     context: &Arc<Context>,
-    asked: v1::DescribeAutoscalingRequest,
-) -> Result<Response<v1::DescribeAutoscalingResponse>, Status> {
+    request: v1::DescribeAutoscalingRequest,
+) -> Reply<v1::DescribeAutoscalingResponse> {
     if let Some(peer) = forward::leader(context).await? {
         let mut client = v1::environments_client::EnvironmentsClient::new(peer);
-        let answer = client.describe_autoscaling(asked).await;
+        let answer = client.describe_autoscaling(request).await;
         return answer.map_err(forward::relayed);
     }
-    let state = context.read(false).await.map_err(unread)?;
-    let key = resolve::environment(&state, &asked.app, &asked.environment)?;
-    let environment = reference::environment(&state, &key).map_err(|r| rejected(&r))?;
-    let only = match asked.release.as_str() {
+    let state = context.read(false).await?;
+    let key = resolve::environment(&state, &request.app, &request.environment)?;
+    let environment = reference::environment(&state, &key).map_err(rejected)?;
+    let only = match request.release.as_str() {
         "" => None,
         release => Some(resolve::loaded(&state, &key, release)?),
     };
@@ -89,25 +89,25 @@ pub(super) async fn describe(
     let settings = &environment.settings;
     let view = View {
         state: &state,
-        load: &context.board.load(),
+        observations: &context.observations.snapshot(),
         environment,
         now,
     };
-    Ok(Response::new(v1::DescribeAutoscalingResponse {
+    reply(v1::DescribeAutoscalingResponse {
         at: Some(instant(now)),
         app: key.app.to_string(),
         environment: key.name.to_string(),
         settings: Some(self::settings(&settings.autoscaling)),
         min: settings.limits.min,
         max: settings.limits.max,
-        releases: view.releases(only.as_ref(), &asked.service),
-    }))
+        releases: view.releases(only.as_ref(), &request.service),
+    })
 }
 
-/// Everything that is looked at.
+/// The inputs of one description.
 struct View<'a> {
     state: &'a State,
-    load: &'a Load,
+    observations: &'a Load,
     environment: &'a Environment,
     now: fleet_model::Time,
 }
@@ -115,12 +115,12 @@ struct View<'a> {
 impl View<'_> {
     fn releases(&self, only: Option<&LoadedKey>, service: &str) -> Vec<v1::ScaledRelease> {
         let loaded = self.state.loaded_in(&self.environment.key);
-        let mut wanted: Vec<_> = loaded
+        let mut selected: Vec<_> = loaded
             .filter(|(key, _)| only.is_none_or(|only| only == *key))
             .collect();
-        wanted.sort_by(|(_, a), (_, b)| (b.loaded, &b.name).cmp(&(a.loaded, &a.name)));
+        selected.sort_by(|(_, a), (_, b)| (b.loaded, &b.name).cmp(&(a.loaded, &a.name)));
         let active = self.environment.active.as_ref();
-        wanted
+        selected
             .into_iter()
             .map(|(key, loaded)| v1::ScaledRelease {
                 name: loaded.name.clone(),
@@ -132,7 +132,6 @@ impl View<'_> {
     }
 }
 
-/// The rules of an environment, as it shows them.
 pub(super) fn settings(autoscaling: &Autoscaling) -> v1::AutoscalingSettings {
     let Autoscaling {
         policy,
@@ -165,15 +164,15 @@ pub(super) fn settings(autoscaling: &Autoscaling) -> v1::AutoscalingSettings {
     }
 }
 
-/// The rule of one service, beside the numbers of the other that its environment has.
-fn own_settings(policy: Policy, environment: &Autoscaling) -> v1::AutoscalingSettings {
-    let mut own = *environment;
-    own.policy = policy.kind();
+/// Returns the settings of the environment, overridden by the policy of one service.
+fn service_settings(policy: Policy, environment: &Autoscaling) -> v1::AutoscalingSettings {
+    let mut merged = *environment;
+    merged.policy = policy.kind();
     match policy {
-        Policy::Step(step) => own.step = step,
-        Policy::Target(target) => own.target = target,
+        Policy::Step(step) => merged.step = step,
+        Policy::Target(target) => merged.target = target,
     }
-    settings(&own)
+    settings(&merged)
 }
 
 fn seconds(span: Millis) -> u32 {

@@ -1,73 +1,80 @@
 //! `fleet.v1.Blobs`: uploads.
 
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
-use fleet_model::ids::Digest;
-use fleet_proto::v1::{self, blobs_server::Blobs, upload_blob_request::Part};
-use tonic::{Request, Response, Status, Streaming};
-
-use super::message;
-use crate::{
-    Context,
-    refusal::{detail, invalid, with_detail},
-};
 use fleet_blobs::{
     receive::{Incoming, blocking},
     store,
 };
+use fleet_model::ids::Digest;
+use fleet_proto::v1::{self, blobs_server::Blobs, upload_blob_request::Part};
+use tonic::{Request, Response, Status, Streaming};
 
-/// How often an upload looks whether another of the same artefact has ended.
-const LOOK_AGAIN: Duration = Duration::from_millis(100);
+use super::{Api, Reply, message, reply};
+use crate::{
+    context::Context,
+    errors::{invalid, with_reason},
+};
 
-pub(crate) struct Api(pub(super) Arc<Context>);
+/// How often an upload checks whether a concurrent upload of the same artefact has ended.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 #[tonic::async_trait]
 impl Blobs for Api {
     async fn upload(
         &self,
-        request: Request<Streaming<v1::UploadBlobRequest>>,
-    ) -> Result<Response<v1::UploadBlobResponse>, Status> {
-        let stored = |error| store_status(&self.0, &error);
-        let mut parts = request.into_inner();
+        call: Request<Streaming<v1::UploadBlobRequest>>,
+    ) -> Reply<v1::UploadBlobResponse> {
+        let to_status = |error| store_status(&self.0, &error);
+        let mut parts = call.into_inner();
         let header = match parts.message().await?.and_then(|part| part.part) {
             Some(Part::Header(header)) => header,
-            _ => return Err(Status::invalid_argument("an upload begins with its header")),
+            _ => {
+                return Err(Status::invalid_argument(
+                    "an upload must begin with its header",
+                ));
+            }
         };
         let digest = parse(&header.sha256)?;
-        // Confirming starts its grace anew, so that it is not collected before the build names it.
+        // Confirming restarts the grace period, so the blob is not collected before its build
+        // exists.
         loop {
-            if self.0.blobs.confirm(&digest).map_err(stored)? {
-                let size = self.0.blobs.size(&digest).map_err(stored)?;
-                return Ok(answer(&digest, size.unwrap_or(header.size), true));
+            if self.0.blobs.confirm(&digest).map_err(to_status)? {
+                let size = self.0.blobs.size(&digest).map_err(to_status)?;
+                return Ok(response(&digest, size.unwrap_or(header.size), true));
             }
             if !self.0.blobs.arriving(&digest) {
                 break;
             }
-            // Somebody else sends the same content: whether they end well or go away shows soon.
-            tokio::time::sleep(LOOK_AGAIN).await;
+            // Another client is uploading the same content. Wait until it finishes or disconnects.
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
-        let fits = |layer| match self.0.blobs.largest(layer) {
-            largest if header.size > largest => Err(stored(store::Error::TooLarge { largest })),
+        let check_size = |layer| match self.0.blobs.largest(layer) {
+            largest if header.size > largest => Err(to_status(store::Error::TooLarge { largest })),
             _ => Ok(()),
         };
         // Only the first chunk shows whether the higher limit of layers applies.
-        fits(true)?;
+        check_size(true)?;
         let remaining = header.size.saturating_sub(header.offset);
-        self.0.blobs.ensure_space(remaining).map_err(stored)?;
+        self.0.blobs.ensure_space(remaining).map_err(to_status)?;
         let mut incoming = Incoming::resume(&self.0.blobs, digest.clone(), header.offset)
             .await
-            .map_err(stored)?;
+            .map_err(to_status)?;
         while let Some(part) = parts.message().await? {
             match part.part {
-                Some(Part::Chunk(chunk)) => incoming.write(chunk).await.map_err(stored)?,
-                _ => return Err(Status::invalid_argument("after the header come chunks")),
+                Some(Part::Chunk(chunk)) => incoming.write(chunk).await.map_err(to_status)?,
+                _ => {
+                    return Err(Status::invalid_argument(
+                        "only chunks may follow the header",
+                    ));
+                }
             }
-            fits(incoming.is_layer())?;
+            check_size(incoming.is_layer())?;
         }
-        fits(incoming.is_layer())?;
+        check_size(incoming.is_layer())?;
         let size = incoming.written();
         if size < header.size {
-            // What came stays: the sender may go on.
+            // The received part is kept, so that the client can resume.
             let hint = "send the rest; it is kept for a day";
             let text = format!("the upload ended after {size} of {} bytes", header.size);
             return Err(invalid(text, hint));
@@ -75,37 +82,34 @@ impl Blobs for Api {
         incoming
             .finish(Some(digest.clone()))
             .await
-            .map_err(stored)?;
-        Ok(answer(&digest, size, false))
+            .map_err(to_status)?;
+        Ok(response(&digest, size, false))
     }
 
-    async fn has(
-        &self,
-        request: Request<v1::HasBlobRequest>,
-    ) -> Result<Response<v1::HasBlobResponse>, Status> {
-        let digest = parse(&message(request).sha256)?;
-        let stored = |error| store_status(&self.0, &error);
+    async fn has(&self, call: Request<v1::HasBlobRequest>) -> Reply<v1::HasBlobResponse> {
+        let digest = parse(&message(call).sha256)?;
+        let to_status = |error| store_status(&self.0, &error);
         // The client skips the upload, so the object must stay until its build is created.
-        self.0.blobs.confirm(&digest).map_err(stored)?;
-        let size = self.0.blobs.size(&digest).map_err(stored)?;
+        self.0.blobs.confirm(&digest).map_err(to_status)?;
+        let size = self.0.blobs.size(&digest).map_err(to_status)?;
         let received = match size {
             Some(_) => 0,
             None => {
                 let store = self.0.blobs.clone();
                 blocking(move || store.received(&digest))
                     .await
-                    .map_err(stored)?
+                    .map_err(to_status)?
             }
         };
-        Ok(Response::new(v1::HasBlobResponse {
+        reply(v1::HasBlobResponse {
             present: size.is_some(),
             size: size.unwrap_or_default(),
             received,
-        }))
+        })
     }
 }
 
-fn answer(digest: &Digest, size: u64, already_there: bool) -> Response<v1::UploadBlobResponse> {
+fn response(digest: &Digest, size: u64, already_there: bool) -> Response<v1::UploadBlobResponse> {
     Response::new(v1::UploadBlobResponse {
         sha256: digest.to_string(),
         size,
@@ -115,7 +119,8 @@ fn answer(digest: &Digest, size: u64, already_there: bool) -> Response<v1::Uploa
 
 pub(super) fn parse(sha256: &str) -> Result<Digest, Status> {
     let hint = "64 lowercase hexadecimal digits";
-    Digest::parse(sha256).ok_or_else(|| invalid(format!("{sha256:?} is no sha256"), hint))
+    Digest::parse(sha256)
+        .ok_or_else(|| invalid(format!("{sha256:?} is not a SHA-256 digest"), hint))
 }
 
 fn store_status(context: &Context, error: &store::Error) -> Status {
@@ -130,17 +135,17 @@ fn store_status(context: &Context, error: &store::Error) -> Status {
         store::Error::Mismatch { .. } => (
             tonic::Code::InvalidArgument,
             "DIGEST_MISMATCH",
-            "what arrived is not what was announced; send it again",
+            "the content does not match its digest; upload it again",
         ),
         store::Error::Gap { .. } => (
             tonic::Code::Unavailable,
             "WRONG_OFFSET",
-            "ask how much is here, and go on there",
+            "call Has for the received size, and resume at that offset",
         ),
         store::Error::TakenOver => (
             tonic::Code::Unavailable,
             "TAKEN_OVER",
-            "somebody else sends the same artefact now",
+            "another client is uploading the same artefact",
         ),
         _ if error.is_disk_full() => (
             tonic::Code::ResourceExhausted,
@@ -153,5 +158,5 @@ fn store_status(context: &Context, error: &store::Error) -> Status {
             "see the log of the node",
         ),
     };
-    with_detail(code, &error.to_string(), &detail(reason, hint))
+    with_reason(code, reason, error.to_string(), hint)
 }

@@ -6,8 +6,9 @@ mod logs;
 
 use std::{collections::BTreeSet, sync::Arc};
 
+use fleet_blobs::archive::{self, Listing};
 use fleet_model::{
-    Command, Detail, State,
+    Command, Detail, Rejection, State,
     build::{Build, BuildStatus},
     command::NewBuild,
     ids::Digest,
@@ -18,32 +19,32 @@ use fleet_model::{
 use fleet_proto::v1::{self, WaitGoal, builds_server::Builds};
 use tonic::{Request, Response, Status};
 
-use super::{actor, instant, message, page, request_id, resolve};
+use super::{Api, Reply, instant, message, or_empty, page, receipt, reply, request_id, resolve};
 use crate::{
-    Context, copies,
-    refusal::{detail, invalid, refused, rejected, unread, with_detail},
+    copies,
+    errors::{failed_precondition, invalid, rejected},
 };
-use fleet_blobs::archive::{self, Listing};
-
-pub(crate) struct Api(pub(crate) Arc<Context>);
 
 #[tonic::async_trait]
 impl Builds for Api {
     async fn create(
         &self,
-        request: Request<v1::CreateBuildRequest>,
-    ) -> Result<Response<v1::CreateBuildResponse>, Status> {
-        let asked = message(request);
-        let id = request_id(&asked.request_id)?;
-        let state = self.0.read(false).await.map_err(unread)?;
-        let app = resolve::app(&state, &asked.app)?;
-        let digest = super::blobs::parse(&asked.sha256)?;
-        let named = asked.environment.as_deref();
-        let key = resolve::environment_or_default(&state, app.as_str(), named.unwrap_or_default())?;
-        let environment = named.map(|_| key.clone());
+        call: Request<v1::CreateBuildRequest>,
+    ) -> Reply<v1::CreateBuildResponse> {
+        let request = message(call);
+        let id = request_id(&request.request_id)?;
+        let (state, app) = self.target_app(&request.app).await?;
+        let digest = super::blobs::parse(&request.sha256)?;
+        let environment_name = request.environment.as_deref();
+        let key = resolve::environment_or_default(
+            &state,
+            app.as_str(),
+            environment_name.unwrap_or_default(),
+        )?;
+        let environment = environment_name.map(|_| key.clone());
         let size = self.obtain(&state, &digest).await?;
-        let source = self.inspect(&digest, &asked.manifest_path).await?;
-        let options = images::options(asked.options)?;
+        let source = self.inspect(&digest, &request.manifest_path).await?;
+        let options = images::options(request.options)?;
         let selection = images::accept(
             &state,
             &BuildInput {
@@ -59,138 +60,114 @@ impl Builds for Api {
         }
         let command = Command::CreateBuild(NewBuild {
             app: app.clone(),
-            name: asked.name,
-            message: asked.message,
+            name: request.name,
+            message: request.message,
             digest,
             size,
             manifest: Arc::new(selection.manifest),
             holder: self.0.id(),
             environment: environment.as_ref().map(|key| key.name.clone()),
-            description: asked.description,
+            description: request.description,
             images: selection.images,
             layers,
         });
-        let outcome = self.0.ask(&id, &actor(), &command).await.map_err(refused)?;
-        let state = self.0.read(false).await.map_err(unread)?;
-        let Detail::Build { id, name, release } = outcome.detail else {
-            return Err(Status::internal("a build was answered with something else"));
+        let outcome = self.commit(&id, command).await?;
+        let state = self.0.read(false).await?;
+        let Detail::Build { id, name, release } = &outcome.detail else {
+            return Err(Status::internal("unexpected result of creating a build"));
         };
         let wait = v1::WaitTarget {
             goal: WaitGoal::BuildAvailable.into(),
             app: app.to_string(),
             release: id.to_string(),
-            since_index: outcome.index.saturating_sub(1),
+            since_index: receipt::before(&outcome),
             ..v1::WaitTarget::default()
         };
-        Ok(Response::new(v1::CreateBuildResponse {
+        reply(v1::CreateBuildResponse {
             receipt: Some(v1::Receipt {
-                log_index: outcome.index,
-                repeated_request: outcome.repeated,
-                app: app.to_string(),
-                environment: environment.map_or_else(String::new, |key| key.name.to_string()),
-                release: name,
-                release_id: release
-                    .as_ref()
-                    .map(ToString::to_string)
-                    .unwrap_or_default(),
+                environment: or_empty(environment.map(|key| key.name)),
+                release: name.clone(),
+                release_id: or_empty(release.as_ref()),
                 wait: Some(wait),
                 notices: [source.warnings, selection.notices].concat(),
-                ..v1::Receipt::default()
+                ..receipt::of_app(&outcome, &app)
             }),
-            build: state.builds.get(&id).map(|found| build(&state, found)),
-            release_id: release.map(|id| id.to_string()).unwrap_or_default(),
-        }))
+            build: state.builds.get(id).map(|record| build(&state, record)),
+            release_id: or_empty(release.as_ref()),
+        })
     }
 
-    async fn check(
-        &self,
-        request: Request<v1::CheckBuildRequest>,
-    ) -> Result<Response<v1::CheckBuildResponse>, Status> {
-        let state = self.0.read(false).await.map_err(unread)?;
+    async fn check(&self, call: Request<v1::CheckBuildRequest>) -> Reply<v1::CheckBuildResponse> {
+        let state = self.0.read(false).await?;
         let context = self.0.clone();
         let checked =
-            tokio::task::spawn_blocking(move || check::check(&context, &state, message(request)));
+            tokio::task::spawn_blocking(move || check::check(&context, &state, message(call)));
         let checked = checked
             .await
             .map_err(|_| Status::internal("checking the build panicked"))?;
         checked.map(Response::new)
     }
 
-    async fn list(
-        &self,
-        request: Request<v1::ListBuildsRequest>,
-    ) -> Result<Response<v1::ListBuildsResponse>, Status> {
-        let asked = message(request);
-        let state = self.0.read(asked.stale).await.map_err(unread)?;
-        let app = resolve::app(&state, &asked.app)?;
-        let mut builds: Vec<&Build> = state.builds.values().filter(|b| b.app == app).collect();
-        builds.sort_by(|a, b| (b.created, &b.id).cmp(&(a.created, &a.id)));
+    async fn list(&self, call: Request<v1::ListBuildsRequest>) -> Reply<v1::ListBuildsResponse> {
+        let request = message(call);
+        let state = self.0.read(request.stale).await?;
+        let app = resolve::app(&state, &request.app)?;
+        let builds = state.builds.values().filter(|build| build.app == app);
         // Newest first, so the key counts down.
-        let rows = builds.into_iter().map(|found| {
-            let key = page::key(u64::MAX - found.created.0);
-            (format!("{key}{}", found.id), build(&state, found))
+        let rows = builds.map(|record| {
+            let key = page::key(u64::MAX - record.created.0);
+            (format!("{key}{}", record.id), build(&state, record))
         });
-        let mut rows: Vec<_> = rows.collect();
-        rows.sort_by(|(a, _), (b, _)| a.cmp(b));
+
         let (builds, next_page_token) =
-            page::cut(rows.into_iter(), asked.page_size, &asked.page_token);
-        Ok(Response::new(v1::ListBuildsResponse {
+            page::cut(page::sorted(rows), request.page_size, &request.page_token);
+        reply(v1::ListBuildsResponse {
             builds,
             next_page_token,
-        }))
+        })
     }
 
-    async fn get(
-        &self,
-        request: Request<v1::GetBuildRequest>,
-    ) -> Result<Response<v1::GetBuildResponse>, Status> {
-        let asked = message(request);
-        let state = self.0.read(asked.stale).await.map_err(unread)?;
-        let app = resolve::app(&state, &asked.app)?;
-        let found = reference::build(&state, &app, &asked.build).map_err(|r| rejected(&r))?;
-        Ok(Response::new(v1::GetBuildResponse {
-            build: Some(build(&state, found)),
-        }))
+    async fn get(&self, call: Request<v1::GetBuildRequest>) -> Reply<v1::GetBuildResponse> {
+        let request = message(call);
+        let state = self.0.read(request.stale).await?;
+        let app = resolve::app(&state, &request.app)?;
+        let record = reference::build(&state, &app, &request.build).map_err(rejected)?;
+        reply(v1::GetBuildResponse {
+            build: Some(build(&state, record)),
+        })
     }
 
     type LogsStream = logs::Lines;
 
-    async fn logs(
-        &self,
-        request: Request<v1::BuildLogsRequest>,
-    ) -> Result<Response<Self::LogsStream>, Status> {
-        let lines = logs::follow(&self.0, message(request)).await?;
-        Ok(Response::new(lines))
+    async fn logs(&self, call: Request<v1::BuildLogsRequest>) -> Reply<Self::LogsStream> {
+        let lines = logs::follow(&self.0, message(call)).await?;
+        reply(lines)
     }
 
     async fn destroy(
         &self,
-        request: Request<v1::DestroyBuildRequest>,
-    ) -> Result<Response<v1::DestroyBuildResponse>, Status> {
-        let asked = message(request);
-        let id = request_id(&asked.request_id)?;
-        let state = self.0.read(false).await.map_err(unread)?;
-        let app = resolve::app(&state, &asked.app)?;
+        call: Request<v1::DestroyBuildRequest>,
+    ) -> Reply<v1::DestroyBuildResponse> {
+        let request = message(call);
+        let id = request_id(&request.request_id)?;
+        let (_, app) = self.target_app(&request.app).await?;
         let command = Command::DestroyBuild {
             app: app.clone(),
-            reference: asked.build,
+            reference: request.build,
         };
-        let outcome = self.0.ask(&id, &actor(), &command).await.map_err(refused)?;
-        let (build_id, name) = match outcome.detail {
-            Detail::Build { id, name, .. } => (id.to_string(), name),
+        let outcome = self.commit(&id, command).await?;
+        let (build_id, name) = match &outcome.detail {
+            Detail::Build { id, name, .. } => (id.to_string(), name.clone()),
             _ => Default::default(),
         };
-        Ok(Response::new(v1::DestroyBuildResponse {
+        reply(v1::DestroyBuildResponse {
             receipt: Some(v1::Receipt {
-                log_index: outcome.index,
-                repeated_request: outcome.repeated,
-                app: app.to_string(),
                 release: name.clone(),
-                ..v1::Receipt::default()
+                ..receipt::of_app(&outcome, &app)
             }),
             build_id,
             name,
-        }))
+        })
     }
 }
 
@@ -198,20 +175,21 @@ impl Api {
     /// Returns the size of an uploaded object. It is fetched first if the upload went to another
     /// control node.
     async fn obtain(&self, state: &State, digest: &Digest) -> Result<u64, Status> {
-        // Its grace begins anew: it must be here when the command that refers to it is committed.
-        let (store, asked) = (self.0.blobs.clone(), digest.clone());
-        let here = fleet_blobs::receive::blocking(move || store.confirm(&asked)).await;
-        if !here.map_err(|error| unreadable(digest, &error))? {
-            // In a task of its own: a large layer takes longer than the client waits before it retries.
+        // Restarts the grace period: the blob must still exist when the command is committed.
+        let (store, request) = (self.0.blobs.clone(), digest.clone());
+        let present = fleet_blobs::receive::blocking(move || store.confirm(&request)).await;
+        if !present.map_err(|error| unreadable(digest, &error))? {
+            // In a separate task: a large layer takes longer than the client waits before it
+            // retries.
             let (context, state, wanted) = (self.0.clone(), state.clone(), digest.clone());
             tokio::spawn(async move { copies::fetch(&context, &state, &wanted).await })
                 .await
                 .map_err(|_| Status::internal("fetching the artefact panicked"))?
                 .map_err(|error| {
                     let hint = "upload it again: fleet release create does both";
-                    let detail = detail("BLOB_MISSING", hint);
-                    let message = format!("the artefact {digest} is not here: {error}");
-                    with_detail(tonic::Code::FailedPrecondition, &message, &detail)
+
+                    let message = format!("the artefact {digest} is not on this node: {error}");
+                    failed_precondition("BLOB_MISSING", message, hint)
                 })?;
         }
         let size = self.0.blobs.size(digest);
@@ -219,7 +197,7 @@ impl Api {
             .ok_or_else(|| missing(digest))
     }
 
-    /// Reads the artefact without trusting it.
+    /// Reads the manifest and file list of an artefact, which is untrusted input.
     async fn inspect(&self, digest: &Digest, manifest: &str) -> Result<Source, Status> {
         let (store, digest) = (self.0.blobs.clone(), digest.clone());
         let manifest = manifest.trim_start_matches("./").to_owned();
@@ -243,7 +221,7 @@ fn inspect(store: &fleet_blobs::Store, digest: &Digest, wanted: &str) -> Result<
     let inspection = archive::inspect(file, &archive::Limits::default()).map_err(|error| {
         invalid(
             error.to_string(),
-            "make the archive anew without that entry",
+            "create the archive again without that entry",
         )
     })?;
     let name = inspection.manifest_name;
@@ -253,7 +231,7 @@ fn inspect(store: &fleet_blobs::Store, digest: &Digest, wanted: &str) -> Result<
         return Err(invalid(text, hint));
     }
     let report = fleet_manifest::report(&inspection.manifest);
-    if let Some(problem) = check::combine(&check::manifest_problems(&name, &report)) {
+    if let Some(problem) = combine(&check::manifest_problems(&name, &report)) {
         return Err(invalid(problem.message, &problem.hint.unwrap_or_default()));
     }
     let mut manifest = report.manifest;
@@ -272,7 +250,7 @@ fn inspect(store: &fleet_blobs::Store, digest: &Digest, wanted: &str) -> Result<
 }
 
 fn missing(digest: &Digest) -> Status {
-    Status::failed_precondition(format!("the artefact {digest} is not here"))
+    Status::failed_precondition(format!("the artefact {digest} is not on this node"))
 }
 
 fn unreadable(digest: &Digest, error: &fleet_blobs::store::Error) -> Status {
@@ -281,7 +259,7 @@ fn unreadable(digest: &Digest, error: &fleet_blobs::store::Error) -> Status {
 }
 
 fn build(state: &State, build: &Build) -> v1::Build {
-    // The one made with the build; those made of it later are younger.
+    // The oldest release is the one that was created with the build.
     let release = state
         .releases
         .values()
@@ -311,11 +289,28 @@ fn build(state: &State, build: &Build) -> v1::Build {
         size: build.size,
         loaded_in: loaded_in.into_iter().collect(),
         commit: String::new(),
-        images: images::shown(build),
+        images: images::to_api(build),
         manifest: build.manifest.text.clone(),
-        release_id: release
-            .map(|release| release.id.to_string())
-            .unwrap_or_default(),
+        release_id: or_empty(release.map(|release| &release.id)),
         description: described.unwrap_or(&build.message).to_owned(),
     }
+}
+
+/// The most problems in one error status, which is sent in a header of limited size.
+const MAX_COMBINED: usize = 10;
+
+/// Combines problems into one rejection, for calls that cannot return a list.
+fn combine(problems: &[Rejection]) -> Option<Rejection> {
+    let [first, _, ..] = problems else {
+        return problems.first().cloned();
+    };
+    let mut message = format!("found {} problems", problems.len());
+    for problem in problems.iter().take(MAX_COMBINED) {
+        message += &format!("\n- {}", problem.message);
+        message.extend(problem.hint.iter().flat_map(|hint| ["\n  hint: ", hint]));
+    }
+    if problems.len() > MAX_COMBINED {
+        message += &format!("\nand {} more", problems.len() - MAX_COMBINED);
+    }
+    Some(Rejection::new(first.code, message))
 }

@@ -1,10 +1,9 @@
-//! `fleet.v1.Certificates`. What is in a certificate is read here; whether it is taken is decided when
-//! the command is applied.
+//! `fleet.v1.Certificates`. The handlers parse certificates; `apply` decides whether to accept
+//! them.
 
 mod acme;
 
-use std::sync::Arc;
-
+use fleet_local::trust::read_cluster_key;
 use fleet_model::{
     Command, Rejection, State,
     certificate::Certificate,
@@ -12,162 +11,137 @@ use fleet_model::{
 };
 use fleet_proto::v1::{self, certificates_server::Certificates};
 use fleet_trust::{Blocks, CertificateDer, Faulty, WebCertificate, certificates_to_pem, issuer_of};
-use tonic::{Request, Response, Status};
+use tonic::{Request, Status};
 
-use super::{actor, environments::uncovered, instant, message, request_id};
+use super::{Api, Reply, environments::uncovered, instant, message, receipt, reply, request_id};
 use crate::{
-    Context,
-    certificates::sealed,
-    context::Done,
-    refusal::{detail, refused, rejected, unread, with_detail},
+    certificates::encrypt_key,
+    errors::{rejected, with_reason},
 };
-use fleet_local::trust::read_cluster_key;
-
-pub(crate) struct Api(pub(super) Arc<Context>);
 
 #[tonic::async_trait]
 impl Certificates for Api {
     async fn add(
         &self,
-        request: Request<v1::AddCertificateRequest>,
-    ) -> Result<Response<v1::AddCertificateResponse>, Status> {
-        let asked = message(request);
-        let id = request_id(&asked.request_id)?;
-        let change = match &asked.acme {
-            Some(_) => CertificateChange::Acme(AcmeChange::Manage(acme::managed(&asked)?)),
-            None => self.brought(&asked)?,
+        call: Request<v1::AddCertificateRequest>,
+    ) -> Reply<v1::AddCertificateResponse> {
+        let request = message(call);
+        let id = request_id(&request.request_id)?;
+        let change = match &request.acme {
+            Some(_) => CertificateChange::Acme(AcmeChange::Manage(acme::managed(&request)?)),
+            None => self.uploaded(&request)?,
         };
-        let done = self.change(&id, change).await?;
-        let state = self.0.afterwards().await;
-        let added = state.certificates.get(&*asked.name);
-        let notices = added.map(|added| doubts(&state, added));
-        Ok(Response::new(v1::AddCertificateResponse {
+        let command = Command::Certificate(Box::new(change));
+        let outcome = self.commit(&id, command).await?;
+        let state = self.0.read_after_commit().await;
+        let added = state.certificates.get(&*request.name);
+        let notices = added.map(|added| warnings(&state, added));
+        reply(v1::AddCertificateResponse {
             receipt: Some(v1::Receipt {
                 notices: notices.unwrap_or_default(),
-                ..receipt(&done)
+                ..receipt::of(&outcome)
             }),
-            certificate: added.map(|added| shown(&state, added)),
-        }))
+            certificate: added.map(|added| to_api(&state, added)),
+        })
     }
 
     async fn list(
         &self,
-        request: Request<v1::ListCertificatesRequest>,
-    ) -> Result<Response<v1::ListCertificatesResponse>, Status> {
-        let state = self.0.read(message(request).stale).await.map_err(unread)?;
+        call: Request<v1::ListCertificatesRequest>,
+    ) -> Reply<v1::ListCertificatesResponse> {
+        let state = self.0.read(message(call).stale).await?;
         let all = state.certificates.values();
-        Ok(Response::new(v1::ListCertificatesResponse {
-            certificates: all.map(|one| shown(&state, one)).collect(),
-        }))
+        reply(v1::ListCertificatesResponse {
+            certificates: all.map(|one| to_api(&state, one)).collect(),
+        })
     }
 
     async fn get(
         &self,
-        request: Request<v1::GetCertificateRequest>,
-    ) -> Result<Response<v1::GetCertificateResponse>, Status> {
-        let asked = message(request);
-        let state = self.0.read(asked.stale).await.map_err(unread)?;
-        let Some(found) = state.certificates.get(&*asked.name) else {
+        call: Request<v1::GetCertificateRequest>,
+    ) -> Reply<v1::GetCertificateResponse> {
+        let request = message(call);
+        let state = self.0.read(request.stale).await?;
+        let Some(certificate) = state.certificates.get(&*request.name) else {
             let names = state.certificates.keys().map(|name| &**name);
             let code = Code::UnknownCertificate;
-            let unknown = Rejection::unknown(code, "certificate", &asked.name, names);
-            return Err(rejected(&unknown));
+            let unknown = Rejection::unknown(code, "certificate", &request.name, names);
+            return Err(rejected(unknown));
         };
-        let chain = found.issued.iter().flat_map(|issued| &issued.chain);
+        let chain = certificate.issued.iter().flat_map(|issued| &issued.chain);
         let chain: Vec<_> = chain
             .map(|der| CertificateDer::from(der.to_vec()))
             .collect();
-        Ok(Response::new(v1::GetCertificateResponse {
-            certificate: Some(shown(&state, found)),
+        reply(v1::GetCertificateResponse {
+            certificate: Some(to_api(&state, certificate)),
             chain: certificates_to_pem(&chain),
-        }))
+        })
     }
 
     async fn remove(
         &self,
-        request: Request<v1::RemoveCertificateRequest>,
-    ) -> Result<Response<v1::RemoveCertificateResponse>, Status> {
-        let asked = message(request);
-        let id = request_id(&asked.request_id)?;
-        let name = asked.name.into();
-        let done = self.change(&id, CertificateChange::Remove { name }).await?;
-        Ok(Response::new(v1::RemoveCertificateResponse {
-            receipt: Some(receipt(&done)),
-        }))
+        call: Request<v1::RemoveCertificateRequest>,
+    ) -> Reply<v1::RemoveCertificateResponse> {
+        let request = message(call);
+        let id = request_id(&request.request_id)?;
+        let name = request.name.into();
+        let command = Command::Certificate(Box::new(CertificateChange::Remove { name }));
+        let receipt = Some(receipt::of(&self.commit(&id, command).await?));
+        reply(v1::RemoveCertificateResponse { receipt })
     }
 }
 
 impl Api {
-    fn brought(&self, asked: &v1::AddCertificateRequest) -> Result<CertificateChange, Status> {
+    fn uploaded(&self, request: &v1::AddCertificateRequest) -> Result<CertificateChange, Status> {
         let blocks = Blocks {
-            certificate: asked.certificate.to_vec(),
-            chain: asked.chain.to_vec(),
-            key: asked.private_key.to_vec(),
+            certificate: request.certificate.to_vec(),
+            chain: request.chain.to_vec(),
+            key: request.private_key.to_vec(),
         };
-        let read = WebCertificate::read(&blocks).map_err(|faulty| bad(&faulty))?;
+        let parsed = WebCertificate::read(&blocks).map_err(|error| bad_certificate(&error))?;
         let seal = read_cluster_key(&self.0.node.paths()).map_err(|error| {
-            tracing::error!(%error, "a key cannot be sealed");
-            Status::internal("this node cannot seal keys: see its log")
+            tracing::error!(%error, "cannot read the cluster key");
+            Status::internal("this node cannot encrypt keys; see its log")
         })?;
         Ok(CertificateChange::Add(NewCertificate {
-            name: asked.name.as_str().into(),
-            issued: sealed(read, &seal),
-            replace: asked.replace,
-            force: asked.force,
+            name: request.name.as_str().into(),
+            issued: encrypt_key(parsed, &seal),
+            replace: request.replace,
+            force: request.force,
         }))
-    }
-
-    async fn change(
-        &self,
-        request: &fleet_model::ids::RequestId,
-        change: CertificateChange,
-    ) -> Result<Done, Status> {
-        let command = Command::Certificate(Box::new(change));
-        self.0
-            .ask(request, &actor(), &command)
-            .await
-            .map_err(refused)
     }
 }
 
-/// What is good for some clients and hosts, and not for others.
-fn doubts(state: &State, added: &Certificate) -> Vec<String> {
+/// Returns warnings about hosts that the certificate does not cover, and about a missing chain.
+fn warnings(state: &State, added: &Certificate) -> Vec<String> {
     let uncovered = state
         .served_by(&added.name)
         .filter_map(|environment| uncovered(state, &environment.key, &added.name));
-    let mut doubts: Vec<String> = uncovered.collect();
+    let mut warnings: Vec<String> = uncovered.collect();
     if let Some(issued) = &added.issued
-        && let [alone] = &*issued.chain
-        && issuer_of(alone) != issued.common_name
+        && let [leaf] = &*issued.chain
+        && issuer_of(leaf) != issued.common_name
     {
-        let issuer = issuer_of(alone);
-        doubts.push(format!(
-            "it came without the certificate of {issuer:?}, which signed it: clients that do not know that \
-             one refuse it (certbot writes both into fullchain.pem)"
+        let issuer = issuer_of(leaf);
+        warnings.push(format!(
+            "the chain lacks the certificate of the issuer {issuer:?}, so clients that do not have \
+             it will reject this one (certbot writes both into fullchain.pem)"
         ));
     }
-    doubts
+    warnings
 }
 
-fn bad(faulty: &Faulty) -> Status {
-    let detail = detail("BAD_CERTIFICATE", faulty.hint());
-    with_detail(tonic::Code::InvalidArgument, &faulty.to_string(), &detail)
+fn bad_certificate(error: &Faulty) -> Status {
+    let code = tonic::Code::InvalidArgument;
+    with_reason(code, "BAD_CERTIFICATE", error.to_string(), error.hint())
 }
 
-fn receipt(done: &Done) -> v1::Receipt {
-    v1::Receipt {
-        log_index: done.index,
-        repeated_request: done.repeated,
-        ..v1::Receipt::default()
-    }
-}
-
-fn shown(state: &State, certificate: &Certificate) -> v1::Certificate {
+fn to_api(state: &State, certificate: &Certificate) -> v1::Certificate {
     let users = state.served_by(&certificate.name);
     let environments = users
         .map(|environment| environment.key.to_string())
         .collect();
-    let acme = acme::shown(state, certificate);
+    let acme = acme::to_api(state, certificate);
     let Some(issued) = certificate.issued.as_deref() else {
         return v1::Certificate {
             name: certificate.name.to_string(),

@@ -2,76 +2,66 @@
 
 mod backup;
 
-use std::sync::Arc;
-
 use fleet_model::{Command, State, format::FormatLevel, ids::EnvironmentName, node::Role};
 use fleet_proto::v1::{self, cluster_server::Cluster};
-use tonic::{Request, Response, Status};
+use tonic::{Code, Request, Status};
 
-use super::{actor, message, problems, request_id, resolve};
+use super::{Api, Reply, message, problems, receipt, reply, request_id, resolve};
 use crate::{
-    Context,
-    authority::fingerprints,
-    codec, format, membership, monitor,
-    refusal::{detail, refused, unread, with_detail},
+    authority::fingerprints, backup::hex, codec, errors::with_reason, format, membership,
+    user::actor,
 };
-
-pub(crate) struct Api(pub(super) Arc<Context>);
 
 #[tonic::async_trait]
 impl Cluster for Api {
     async fn upgrade(
         &self,
-        _request: Request<v1::UpgradeClusterRequest>,
-    ) -> Result<Response<v1::UpgradeClusterResponse>, Status> {
-        let state = self.0.read(false).await.map_err(unread)?;
-        let raised = format::raise(&self.0, &state, &actor(), FormatLevel::LATEST).await;
-        raised.map_err(refused)?;
+        _call: Request<v1::UpgradeClusterRequest>,
+    ) -> Reply<v1::UpgradeClusterResponse> {
+        let state = self.0.read(false).await?;
+        format::raise(&self.0, &state, &actor(), FormatLevel::LATEST).await?;
         let format_level = FormatLevel::LATEST.0;
-        Ok(Response::new(v1::UpgradeClusterResponse { format_level }))
+        reply(v1::UpgradeClusterResponse { format_level })
     }
 
     async fn get_config(
         &self,
-        request: Request<v1::GetConfigRequest>,
-    ) -> Result<Response<v1::GetConfigResponse>, Status> {
-        let asked = message(request);
-        let state = self.0.read(asked.stale).await.map_err(unread)?;
-        let config = Some(config(&state, &asked.app)?);
-        Ok(Response::new(v1::GetConfigResponse { config }))
+        call: Request<v1::GetConfigRequest>,
+    ) -> Reply<v1::GetConfigResponse> {
+        let request = message(call);
+        let state = self.0.read(request.stale).await?;
+        let config = Some(config(&state, &request.app)?);
+        reply(v1::GetConfigResponse { config })
     }
 
     async fn set_config(
         &self,
-        request: Request<v1::SetConfigRequest>,
-    ) -> Result<Response<v1::SetConfigResponse>, Status> {
-        let asked = message(request);
-        let id = request_id(&asked.request_id)?;
-        if asked.domain.is_some() {
-            return Err(with_detail(
-                tonic::Code::Unimplemented,
-                "the domain of a cluster is chosen when it is made",
-                &detail("NOT_IN_THIS_VERSION", "fleet node init --domain DOMAIN"),
-            ));
+        call: Request<v1::SetConfigRequest>,
+    ) -> Reply<v1::SetConfigResponse> {
+        let request = message(call);
+        let id = request_id(&request.request_id)?;
+        if request.domain.is_some() {
+            let message = "the domain of a cluster cannot be changed after its creation";
+            let (code, hint) = (Code::Unimplemented, "fleet node init --domain DOMAIN");
+            return Err(with_reason(code, "NOT_IN_THIS_VERSION", message, hint));
         }
-        let state = self.0.read(false).await.map_err(unread)?;
-        let app = resolve::app(&state, &asked.app)?;
-        let name = asked.default_environment.unwrap_or_default();
+        let (state, app) = self.target_app(&request.app).await?;
+        let name = request.default_environment.unwrap_or_default();
         let key = resolve::environment(&state, app.as_str(), &name)?;
         let environment: EnvironmentName = key.name.clone();
         let command = Command::SetDefaultEnvironment { app, environment };
-        let outcome = self.0.ask(&id, &actor(), &command).await.map_err(refused)?;
-        let state = self.0.read(false).await.map_err(unread)?;
-        Ok(Response::new(v1::SetConfigResponse {
-            receipt: Some(resolve::receipt(&outcome, &key)),
+        let outcome = self.commit(&id, command).await?;
+        let state = self.0.read(false).await?;
+        reply(v1::SetConfigResponse {
+            receipt: Some(receipt::of_environment(&outcome, &key)),
             config: Some(config(&state, key.app.as_str())?),
-        }))
+        })
     }
 
     async fn status(
         &self,
-        _request: Request<v1::ClusterStatusRequest>,
-    ) -> Result<Response<v1::ClusterStatusResponse>, Status> {
+        _call: Request<v1::ClusterStatusRequest>,
+    ) -> Reply<v1::ClusterStatusResponse> {
         let state = self.0.snapshot();
         let leadership = self.0.consensus.leadership().borrow().clone();
         let matched = self.0.consensus.members().matched;
@@ -85,10 +75,9 @@ impl Cluster for Api {
         let members = state.nodes_with(Role::Control).map(member).collect();
         let hash = codec::hash(&state);
         let leader = leadership.leader;
-        let found = monitor::problems(&self.0);
-        let found: Vec<_> = found.iter().map(|p| problems::show(&state, p)).collect();
+        let problems = problems::current(&self.0, &state);
         let applied = *self.0.consensus.applied().borrow();
-        Ok(Response::new(v1::ClusterStatusResponse {
+        reply(v1::ClusterStatusResponse {
             cluster_id: state.cluster.id.clone(),
             node_id: self.0.id().0,
             leader_id: leader.as_ref().map_or(0, |peer| peer.id),
@@ -97,16 +86,16 @@ impl Cluster for Api {
             committed_index: applied,
             applied_index: applied,
             snapshot_index: self.0.consensus.snapshot_index().unwrap_or_default(),
-            state_hash: hash.iter().map(|byte| format!("{byte:02x}")).collect(),
+            state_hash: hex(&hash),
             route_generation: state.generation,
             members,
             format_level: state.format_level().0,
-            problems: found.iter().map(|p| p.message.clone()).collect(),
-            problem_details: found,
+            problems: problems.iter().map(|p| p.message.clone()).collect(),
+            problem_details: problems,
             version: fleet_local::version::get().to_owned(),
             supported_format_level: FormatLevel::LATEST.0,
             authorities: fingerprints(&state)
-                .map(|(_, print)| print.to_string())
+                .map(|(_, fingerprint)| fingerprint.to_string())
                 .collect(),
             rotation: rotation(&state),
             generation: state.cluster.generation,
@@ -115,37 +104,38 @@ impl Cluster for Api {
                 .origin
                 .map(|origin| origin.cluster)
                 .unwrap_or_default(),
-        }))
+        })
     }
 
     type BackupStream = backup::Parts;
 
-    async fn backup(
-        &self,
-        request: Request<v1::BackupRequest>,
-    ) -> Result<Response<Self::BackupStream>, Status> {
-        let parts = backup::take(&self.0, message(request).with_artefacts).await?;
-        Ok(Response::new(parts))
+    async fn backup(&self, call: Request<v1::BackupRequest>) -> Reply<Self::BackupStream> {
+        let parts = backup::take(&self.0, message(call).with_artefacts).await?;
+        reply(parts)
     }
 
     async fn set_backup_schedule(
         &self,
-        request: Request<v1::SetBackupScheduleRequest>,
-    ) -> Result<Response<v1::SetBackupScheduleResponse>, Status> {
-        backup::set_schedule(&self.0, message(request)).await?;
-        Ok(Response::new(v1::SetBackupScheduleResponse {}))
+        call: Request<v1::SetBackupScheduleRequest>,
+    ) -> Reply<v1::SetBackupScheduleResponse> {
+        let request = message(call);
+        let id = request_id(&request.request_id)?;
+        let schedule = request.schedule.map(backup::schedule);
+        let command = Command::SetBackupSchedule { schedule };
+        self.commit(&id, command).await?;
+        reply(v1::SetBackupScheduleResponse {})
     }
 
     async fn list_backups(
         &self,
-        request: Request<v1::ListBackupsRequest>,
-    ) -> Result<Response<v1::ListBackupsResponse>, Status> {
-        let state = self.0.read(message(request).stale).await.map_err(unread)?;
-        Ok(Response::new(backup::list(&state)))
+        call: Request<v1::ListBackupsRequest>,
+    ) -> Reply<v1::ListBackupsResponse> {
+        let state = self.0.read(message(call).stale).await?;
+        reply(backup::list(&state))
     }
 }
 
-/// How far the replacement of the authority is.
+/// Describes the progress of a CA rotation.
 fn rotation(state: &State) -> String {
     let Some(rotation) = &state.trust.rotation else {
         return String::new();
@@ -155,7 +145,7 @@ fn rotation(state: &State) -> String {
     let awaited: Vec<_> = awaited.iter().filter_map(name).collect();
     let stage = rotation.stage.as_str();
     match awaited.as_slice() {
-        [] => format!("{stage}: every live node has gone along"),
+        [] => format!("{stage}: every live node has confirmed"),
         names => format!("{stage}: waiting for {}", names.join(", ")),
     }
 }

@@ -1,4 +1,4 @@
-//! Environments as the API shows them.
+//! Converts environments to API messages.
 
 use std::sync::Arc;
 
@@ -16,10 +16,10 @@ use fleet_proto::v1::{
     self, EnvironmentStatus, PreviousReleaseState, RolloutPhase, RolloutStrategy,
 };
 
-use super::{autoscaling, instant};
-use crate::{Context, forward};
+use super::{autoscaling, instant, or_empty};
+use crate::{context::Context, forward};
 
-/// A row of `env list`.
+/// Returns a row of `env list`.
 pub(super) fn environment(state: &State, environment: &Environment) -> v1::Environment {
     let key = &environment.key;
     let active = environment.active.as_ref();
@@ -28,7 +28,7 @@ pub(super) fn environment(state: &State, environment: &Environment) -> v1::Envir
         name: key.name.to_string(),
         status: status(state, environment).into(),
         active_release: active.map(|id| name_of(state, id)).unwrap_or_default(),
-        active_release_id: active.map(ToString::to_string).unwrap_or_default(),
+        active_release_id: or_empty(active),
         loaded_releases: state.loaded_in(key).count() as u32,
         certificate: environment.settings.certificate.clone(),
         created: Some(instant(environment.created)),
@@ -48,14 +48,14 @@ fn status(state: &State, environment: &Environment) -> EnvironmentStatus {
     }
 }
 
-/// All of `env describe`.
+/// Returns the output of `env describe`.
 pub(super) fn description(
     state: &State,
-    found: &Environment,
+    environment: &Environment,
     waiting: Vec<v1::Waiting>,
     ssh_port: Option<u16>,
 ) -> v1::EnvironmentDescription {
-    let key = &found.key;
+    let key = &environment.key;
     let mut releases: Vec<_> = state.loaded_in(key).collect();
     releases.sort_by(|(_, a), (_, b)| (b.loaded, &b.name).cmp(&(a.loaded, &a.name)));
     let rollout = state
@@ -63,31 +63,31 @@ pub(super) fn description(
         .get(key)
         .filter(|rollout| !rollout.phase.over());
     v1::EnvironmentDescription {
-        environment: Some(environment(state, found)),
-        whitelist: found.settings.whitelist.clone(),
-        recycling: found.settings.recycling,
-        maintenance: found.settings.maintenance,
-        no_redirect: !found.settings.redirect,
-        requests: limit(found.settings.requests.all),
-        address_requests: limit(found.settings.requests.address),
-        body_bytes: found.settings.requests.body.unwrap_or_default(),
-        guard_seconds: u32::try_from(found.settings.guard.0 / 1000).unwrap_or(u32::MAX),
-        previous_release: Some(previous(state, found)),
-        autoscaling_min: found.settings.limits.min,
-        autoscaling_max: found.settings.limits.max,
-        tracked_branches: found.settings.tracked_branches.clone(),
+        environment: Some(self::environment(state, environment)),
+        whitelist: environment.settings.whitelist.clone(),
+        recycling: environment.settings.recycling,
+        maintenance: environment.settings.maintenance,
+        no_redirect: !environment.settings.redirect,
+        requests: limit(environment.settings.requests.all),
+        address_requests: limit(environment.settings.requests.address),
+        body_bytes: environment.settings.requests.body.unwrap_or_default(),
+        guard_seconds: u32::try_from(environment.settings.guard.0 / 1000).unwrap_or(u32::MAX),
+        previous_release: Some(previous(state, environment)),
+        autoscaling_min: environment.settings.limits.min,
+        autoscaling_max: environment.settings.limits.max,
+        tracked_branches: environment.settings.tracked_branches.clone(),
         releases: releases
             .into_iter()
-            .map(|(key, l)| loaded(state, found, key, l))
+            .map(|(key, l)| loaded(state, environment, key, l))
             .collect(),
-        endpoints: endpoints(state, found, ssh_port),
+        endpoints: endpoints(state, environment, ssh_port),
         waiting,
         rollout: rollout.map(|rollout| self::rollout(state, rollout)),
-        autoscaling: Some(autoscaling::settings(&found.settings.autoscaling)),
+        autoscaling: Some(autoscaling::settings(&environment.settings.autoscaling)),
     }
 }
 
-/// Nothing where there is no limit.
+/// Returns `None` if no limit is set.
 fn limit(limit: Limit) -> Option<v1::RequestLimit> {
     let Limit { in_flight, rate } = limit;
     (limit != Limit::default()).then(|| v1::RequestLimit {
@@ -108,7 +108,7 @@ fn previous(state: &State, environment: &Environment) -> v1::PreviousRelease {
     v1::PreviousRelease {
         state: status.into(),
         release: id.map(|id| name_of(state, id)).unwrap_or_default(),
-        release_id: id.map(ToString::to_string).unwrap_or_default(),
+        release_id: or_empty(id),
     }
 }
 
@@ -123,7 +123,7 @@ fn loaded(
         .iter()
         .map(|(name, n)| service(state, key, loaded, name, *n))
         .collect();
-    // While a node may run 0.1.0, every node must give the same answer as that version.
+    // While a node may still run 0.1.0, every node must count as that version does.
     let counted = || services.iter().filter(|s| state.is_v2() || !s.pinned);
     let public = loaded
         .manifest
@@ -251,35 +251,35 @@ fn rollout(state: &State, rollout: &Rollout) -> v1::Rollout {
     }
 }
 
-/// The git name of a release; its id if it has none.
+/// Returns the Git name of a release, or its id if it has none.
 pub(super) fn name_of(state: &State, id: &ReleaseId) -> String {
     state.release_name(id).unwrap_or(id.as_str()).to_owned()
 }
 
-/// What the build of a release is called; empty when it has none.
+/// Returns the name of a release's build, or an empty string if it has no build.
 pub(super) fn build_name(state: &State, release: &Release) -> String {
     let build = release.build.as_ref().and_then(|id| state.builds.get(id));
     build.map(|build| build.name.clone()).unwrap_or_default()
 }
 
-/// What goes on in an environment and what it waits for. Only the leader knows: without one, or
-/// when a stale answer will do, nothing is said.
+/// Returns what an environment is waiting for. Only the leader has this list, so it is empty
+/// without a leader, and on a follower if `stale` is set.
 pub(super) async fn waiting_of(
     context: &Arc<Context>,
     key: &EnvironmentKey,
     stale: bool,
 ) -> Vec<v1::Waiting> {
     match forward::leader(context).await {
-        Ok(None) => here(context, key),
+        Ok(None) => local_waiting(context, key),
         Ok(Some(peer)) if !stale => {
             let mut client = v1::environments_client::EnvironmentsClient::new(peer);
-            let asked = v1::DescribeEnvironmentRequest {
+            let request = v1::DescribeEnvironmentRequest {
                 app: key.app.to_string(),
                 environment: key.name.to_string(),
                 stale: true,
             };
-            let answer = client.describe(asked).await.ok();
-            let description = answer.and_then(|answer| answer.into_inner().description);
+            let response = client.describe(request).await.ok();
+            let description = response.and_then(|response| response.into_inner().description);
             description
                 .map(|description| description.waiting)
                 .unwrap_or_default()
@@ -288,17 +288,16 @@ pub(super) async fn waiting_of(
     }
 }
 
-fn here(context: &Context, key: &EnvironmentKey) -> Vec<v1::Waiting> {
+fn local_waiting(context: &Context, key: &EnvironmentKey) -> Vec<v1::Waiting> {
     let waiting = context.waiting.borrow().clone();
     waiting
         .iter()
         .filter(|w| w.environment.as_ref() == Some(key))
-        .map(sentence)
+        .map(waiting_to_api)
         .collect()
 }
 
-/// A wait as the API says it.
-pub(super) fn sentence(waiting: &Waiting) -> v1::Waiting {
+pub(super) fn waiting_to_api(waiting: &Waiting) -> v1::Waiting {
     let reason = match waiting.reason {
         Reason::Starting { .. } => "FRONTENDS_STARTING",
         Reason::NoNode { .. } | Reason::NoNodeForJob { .. } => "NO_NODE",

@@ -1,6 +1,6 @@
 //! `fleet.v1.Environments`.
 
-use std::sync::Arc;
+mod change;
 
 use fleet_model::{
     Command, Detail, State,
@@ -12,355 +12,261 @@ use fleet_model::{
     time::Millis,
 };
 use fleet_proto::v1::{self, WaitGoal, environments_server::Environments};
-use tonic::{Request, Response, Status};
+use tonic::Request;
 
-use super::{actor, autoscaling, describe, message, page, request_id, resolve};
-use crate::{
-    Context,
-    context::Done,
-    refusal::{detail, refused, rejected, unread, with_detail},
+use self::change::{EnvironmentReply, Wait, impl_environment_request, respond};
+use super::{
+    Api, Reply, autoscaling, describe, message, non_empty, page, receipt, reply, request_id,
+    resolve,
 };
+use crate::errors::{failed_precondition, rejected};
 
-pub(crate) struct Api(pub(super) Arc<Context>);
-
-type Answer = Result<Response<v1::EnvironmentResponse>, Status>;
+impl_environment_request! {
+    ActivateRequest, EnvironmentRequest, LoadRequest, SetAutoscalingDesiredRequest,
+    SetAutoscalingLimitsRequest, SetAutoscalingRequest, SetCertificateRequest, SetGuardRequest,
+    SetRequestLimitsRequest, SetWhitelistRequest, SwitchRequest, UnloadRequest,
+}
 
 #[tonic::async_trait]
 impl Environments for Api {
-    async fn create(&self, request: Request<v1::CreateEnvironmentRequest>) -> Answer {
-        let asked = message(request);
-        let state = self.0.read(false).await.map_err(unread)?;
-        let app = resolve::app(&state, &asked.app)?;
-        // All in one, so that it is never open to more than it shall be.
+    async fn create(&self, call: Request<v1::CreateEnvironmentRequest>) -> EnvironmentReply {
+        let request = message(call);
+        let (state, app) = self.target_app(&request.app).await?;
+        // One command, so that the environment never exists without its whitelist and protection.
         let command = Command::CreateEnvironment {
             app: app.clone(),
-            name: asked.name.clone(),
+            name: request.name.clone(),
             wishes: EnvironmentOptions {
-                protected: asked.protected,
-                certificate: asked.certificate,
-                whitelist: asked.whitelist,
+                protected: request.protected,
+                certificate: request.certificate,
+                whitelist: request.whitelist,
             },
         };
-        let outcome = self.commit(&asked.request_id, &command).await?;
-        let key = resolve::environment(&state, app.as_str(), &asked.name)?;
-        answer(resolve::receipt(&outcome, &key))
+        let id = request_id(&request.request_id)?;
+        let outcome = self.commit(&id, command).await?;
+        let key = resolve::environment(&state, app.as_str(), &request.name)?;
+        respond(receipt::of_environment(&outcome, &key))
     }
 
     async fn list(
         &self,
-        request: Request<v1::ListEnvironmentsRequest>,
-    ) -> Result<Response<v1::ListEnvironmentsResponse>, Status> {
-        let asked = message(request);
-        let state = self.0.read(asked.stale).await.map_err(unread)?;
-        let app = resolve::app(&state, &asked.app)?;
+        call: Request<v1::ListEnvironmentsRequest>,
+    ) -> Reply<v1::ListEnvironmentsResponse> {
+        let request = message(call);
+        let state = self.0.read(request.stale).await?;
+        let app = resolve::app(&state, &request.app)?;
         let rows = state
             .environments_of(&app)
             .map(|e| (e.key.name.to_string(), describe::environment(&state, e)));
-        let (environments, next_page_token) = page::cut(rows, asked.page_size, &asked.page_token);
-        Ok(Response::new(v1::ListEnvironmentsResponse {
+        let (environments, next_page_token) =
+            page::cut(rows, request.page_size, &request.page_token);
+        reply(v1::ListEnvironmentsResponse {
             environments,
             next_page_token,
-        }))
+        })
     }
 
     async fn describe(
         &self,
-        request: Request<v1::DescribeEnvironmentRequest>,
-    ) -> Result<Response<v1::DescribeEnvironmentResponse>, Status> {
-        let asked = message(request);
-        let state = self.0.read(asked.stale).await.map_err(unread)?;
-        let key = resolve::environment(&state, &asked.app, &asked.environment)?;
-        let found = reference::environment(&state, &key).map_err(|r| rejected(&r))?;
-        let waiting = describe::waiting_of(&self.0, &key, asked.stale).await;
-        let ssh_port = self.0.ssh.port.get().copied();
-        Ok(Response::new(v1::DescribeEnvironmentResponse {
+        call: Request<v1::DescribeEnvironmentRequest>,
+    ) -> Reply<v1::DescribeEnvironmentResponse> {
+        let request = message(call);
+        let state = self.0.read(request.stale).await?;
+        let key = resolve::environment(&state, &request.app, &request.environment)?;
+        let found = reference::environment(&state, &key).map_err(rejected)?;
+        let waiting = describe::waiting_of(&self.0, &key, request.stale).await;
+        let ssh_port = self.0.ssh_port.get().copied();
+        reply(v1::DescribeEnvironmentResponse {
             description: Some(describe::description(&state, found, waiting, ssh_port)),
             log_index: state.index,
-        }))
-    }
-
-    async fn destroy(&self, request: Request<v1::EnvironmentRequest>) -> Answer {
-        let asked = message(request);
-        let key = self.key(&asked.app, &asked.environment).await?;
-        let environment = key.clone();
-        let command = Command::DestroyEnvironment { environment };
-        let outcome = self.commit(&asked.request_id, &command).await?;
-        let wait = resolve::wait(WaitGoal::EnvironmentGone, &key, "", 0, outcome.index);
-        answer(v1::Receipt {
-            wait: Some(wait),
-            ..resolve::receipt(&outcome, &key)
         })
     }
 
-    async fn load(&self, request: Request<v1::LoadRequest>) -> Answer {
-        let asked = message(request);
-        let key = self.key(&asked.app, &asked.environment).await?;
-        let command = Command::Load {
-            environment: key.clone(),
-            reference: asked.release,
-        };
-        let outcome = self.commit(&asked.request_id, &command).await?;
-        answer(resolve::of_release(&key, &outcome, WaitGoal::Loaded))
+    async fn destroy(&self, call: Request<v1::EnvironmentRequest>) -> EnvironmentReply {
+        let (_, environment, change) = self.begin(call).await?;
+        let command = Command::DestroyEnvironment { environment };
+        change
+            .commit(command, Wait::Environment(WaitGoal::EnvironmentGone))
+            .await
     }
 
-    async fn activate(&self, request: Request<v1::ActivateRequest>) -> Answer {
-        let asked = message(request);
-        let key = self.key(&asked.app, &asked.environment).await?;
-        let command = Command::Activate {
-            environment: key.clone(),
-            reference: asked.release,
-            now: asked.now,
+    async fn load(&self, call: Request<v1::LoadRequest>) -> EnvironmentReply {
+        let (request, environment, change) = self.begin(call).await?;
+        let command = Command::Load {
+            environment,
+            reference: request.release,
         };
-        let outcome = self.commit(&asked.request_id, &command).await?;
+        change
+            .commit(command, Wait::Release(WaitGoal::Loaded))
+            .await
+    }
+
+    async fn activate(&self, call: Request<v1::ActivateRequest>) -> EnvironmentReply {
+        let (request, environment, change) = self.begin(call).await?;
+        let command = Command::Activate {
+            environment,
+            reference: request.release,
+            now: request.now,
+        };
+        let outcome = change.submit(command).await?;
         let goal = match outcome.detail {
             Detail::Rollout { .. } => WaitGoal::Active,
-            // It is still active: only the activation of another release was stopped.
+            // The release is already active; the command only stopped the activation of another one.
             _ => WaitGoal::Routed,
         };
-        answer(resolve::of_release(&key, &outcome, goal))
+        respond(change.receipt(&outcome, Wait::Release(goal)))
     }
 
-    async fn deactivate(&self, request: Request<v1::EnvironmentRequest>) -> Answer {
-        let asked = message(request);
-        let key = self.key(&asked.app, &asked.environment).await?;
-        let environment = key.clone();
+    async fn deactivate(&self, call: Request<v1::EnvironmentRequest>) -> EnvironmentReply {
+        let (_, environment, change) = self.begin(call).await?;
         let command = Command::Deactivate { environment };
-        let outcome = self.commit(&asked.request_id, &command).await?;
-        answer(resolve::of_release(&key, &outcome, WaitGoal::Inactive))
+        change
+            .commit(command, Wait::Release(WaitGoal::Inactive))
+            .await
     }
 
-    async fn unload(&self, request: Request<v1::UnloadRequest>) -> Answer {
-        let asked = message(request);
-        let key = self.key(&asked.app, &asked.environment).await?;
-        let state = self.0.read(false).await.map_err(unread)?;
-        let offline = goes_offline(&state, &key, &asked.release);
-        if let Some(warning) = offline.as_ref().filter(|_| asked.refuse_active) {
-            let detail = detail("ACTIVE_RELEASE", "activate another release first");
-            return Err(with_detail(
-                tonic::Code::FailedPrecondition,
-                warning,
-                &detail,
-            ));
+    async fn unload(&self, call: Request<v1::UnloadRequest>) -> EnvironmentReply {
+        let (request, environment, change) = self.begin(call).await?;
+        let state = self.0.read(false).await?;
+        let offline = goes_offline(&state, &environment, &request.release);
+        if let Some(warning) = offline.as_ref().filter(|_| request.refuse_active) {
+            let hint = "activate another release first";
+            return Err(failed_precondition("ACTIVE_RELEASE", warning, hint));
         }
         let command = Command::Unload {
-            environment: key.clone(),
-            reference: asked.release,
+            environment,
+            reference: request.release,
         };
-        let outcome = self.commit(&asked.request_id, &command).await?;
-        let receipt = resolve::of_release(&key, &outcome, WaitGoal::Unloaded);
-        answer(resolve::warn(receipt, offline))
+        let outcome = change.submit(command).await?;
+        let mut receipt = change.receipt(&outcome, Wait::Release(WaitGoal::Unloaded));
+        receipt::warn(&mut receipt, offline);
+        respond(receipt)
     }
 
-    async fn cancel(&self, request: Request<v1::EnvironmentRequest>) -> Answer {
-        let asked = message(request);
-        let key = self.key(&asked.app, &asked.environment).await?;
-        let environment = key.clone();
+    async fn cancel(&self, call: Request<v1::EnvironmentRequest>) -> EnvironmentReply {
+        let (_, environment, change) = self.begin(call).await?;
         let command = Command::CancelRollout { environment };
-        let outcome = self.commit(&asked.request_id, &command).await?;
-        answer(resolve::of_release(&key, &outcome, WaitGoal::RolloutOver))
+        change
+            .commit(command, Wait::Release(WaitGoal::RolloutOver))
+            .await
     }
 
     async fn set_autoscaling_limits(
         &self,
-        request: Request<v1::SetAutoscalingLimitsRequest>,
-    ) -> Answer {
-        let asked = message(request);
-        let key = self.key(&asked.app, &asked.environment).await?;
+        call: Request<v1::SetAutoscalingLimitsRequest>,
+    ) -> EnvironmentReply {
+        let (request, environment, change) = self.begin(call).await?;
+        let (min, max) = (request.min, request.max);
         let command = Command::SetLimits {
-            environment: key.clone(),
-            limits: Limits {
-                min: asked.min,
-                max: asked.max,
-            },
+            environment,
+            limits: Limits { min, max },
         };
-        let outcome = self.commit(&asked.request_id, &command).await?;
-        answer(resolve::receipt(&outcome, &key))
+        change.commit(command, Wait::None).await
     }
 
     async fn set_autoscaling_desired(
         &self,
-        request: Request<v1::SetAutoscalingDesiredRequest>,
-    ) -> Answer {
-        let asked = message(request);
-        let key = self.key(&asked.app, &asked.environment).await?;
+        call: Request<v1::SetAutoscalingDesiredRequest>,
+    ) -> EnvironmentReply {
+        let (request, environment, change) = self.begin(call).await?;
         let command = Command::SetDesired {
-            environment: key.clone(),
-            reference: Some(asked.release).filter(|release| !release.is_empty()),
-            count: asked.count,
+            environment,
+            reference: non_empty(request.release),
+            count: request.count,
         };
-        let outcome = self.commit(&asked.request_id, &command).await?;
-        answer(resolve::of_release(&key, &outcome, WaitGoal::CountReached))
+        change
+            .commit(command, Wait::Release(WaitGoal::CountReached))
+            .await
     }
 
-    async fn set_autoscaling(&self, request: Request<v1::SetAutoscalingRequest>) -> Answer {
-        let asked = message(request);
-        let key = self.key(&asked.app, &asked.environment).await?;
+    async fn set_autoscaling(&self, call: Request<v1::SetAutoscalingRequest>) -> EnvironmentReply {
+        let (request, environment, change) = self.begin(call).await?;
         let command = Command::SetAutoscaling {
-            environment: key.clone(),
-            change: autoscaling::change(asked.change)?,
+            environment,
+            change: autoscaling::change(request.change)?,
         };
-        let outcome = self.commit(&asked.request_id, &command).await?;
-        answer(resolve::receipt(&outcome, &key))
+        change.commit(command, Wait::None).await
     }
 
     async fn describe_autoscaling(
         &self,
-        request: Request<v1::DescribeAutoscalingRequest>,
-    ) -> Result<Response<v1::DescribeAutoscalingResponse>, Status> {
-        autoscaling::describe(&self.0, message(request)).await
+        call: Request<v1::DescribeAutoscalingRequest>,
+    ) -> Reply<v1::DescribeAutoscalingResponse> {
+        autoscaling::describe(&self.0, message(call)).await
     }
 
-    async fn set_protected(&self, request: Request<v1::SwitchRequest>) -> Answer {
-        self.switch(request, |environment, on| Command::SetProtected {
+    async fn set_protected(&self, call: Request<v1::SwitchRequest>) -> EnvironmentReply {
+        let (request, environment, change) = self.begin(call).await?;
+        let on = request.on;
+        let command = Command::SetProtected { environment, on };
+        change.commit(command, Wait::None).await
+    }
+
+    async fn set_recycling(&self, call: Request<v1::SwitchRequest>) -> EnvironmentReply {
+        let (request, environment, change) = self.begin(call).await?;
+        let on = request.on;
+        let command = Command::SetRecycling { environment, on };
+        change.commit(command, Wait::None).await
+    }
+
+    async fn set_certificate(&self, call: Request<v1::SetCertificateRequest>) -> EnvironmentReply {
+        let (request, environment, change) = self.begin(call).await?;
+        let name = request.certificate.as_str().into();
+        let command =
+            Command::Certificate(Box::new(CertificateChange::Choose { environment, name }));
+        let mut receipt = change.receipt(&change.submit(command).await?, Wait::ROUTES);
+        let state = self.0.read_after_commit().await;
+        receipt
+            .notices
+            .extend(uncovered(&state, &change.key, &request.certificate));
+        respond(receipt)
+    }
+
+    async fn set_redirect(&self, call: Request<v1::SwitchRequest>) -> EnvironmentReply {
+        let (request, environment, change) = self.begin(call).await?;
+        let on = request.on;
+        let command =
+            Command::Certificate(Box::new(CertificateChange::Redirect { environment, on }));
+        change.commit(command, Wait::ROUTES).await
+    }
+
+    async fn set_whitelist(&self, call: Request<v1::SetWhitelistRequest>) -> EnvironmentReply {
+        let (request, environment, change) = self.begin(call).await?;
+        let name = request.whitelist.as_str().into();
+        let command = Command::Access(Box::new(AccessChange::Choose { environment, name }));
+        change.commit(command, Wait::ROUTES).await
+    }
+
+    async fn set_request_limits(
+        &self,
+        call: Request<v1::SetRequestLimitsRequest>,
+    ) -> EnvironmentReply {
+        let (request, environment, change) = self.begin(call).await?;
+        let command = Command::Access(Box::new(AccessChange::Limit {
             environment,
-            on,
-        })
-        .await
+            all: limit_change(request.requests),
+            address: limit_change(request.address_requests),
+            body: request.body_bytes,
+        }));
+        change.commit(command, Wait::ROUTES).await
     }
 
-    async fn set_recycling(&self, request: Request<v1::SwitchRequest>) -> Answer {
-        self.switch(request, |environment, on| Command::SetRecycling {
-            environment,
-            on,
-        })
-        .await
+    async fn set_guard(&self, call: Request<v1::SetGuardRequest>) -> EnvironmentReply {
+        let (request, environment, change) = self.begin(call).await?;
+        let guard = Millis::seconds(request.seconds.into());
+        let command = Command::SetGuard { environment, guard };
+        change.commit(command, Wait::None).await
     }
 
-    async fn set_certificate(&self, request: Request<v1::SetCertificateRequest>) -> Answer {
-        let asked = message(request);
-        let key = self.key(&asked.app, &asked.environment).await?;
-        let outcome = self
-            .choose(&asked.request_id, &key, &asked.certificate)
-            .await?;
-        let state = self.0.afterwards().await;
-        answer(v1::Receipt {
-            notices: uncovered(&state, &key, &asked.certificate)
-                .into_iter()
-                .collect(),
-            ..resolve::routed(&outcome, &key)
-        })
-    }
-
-    async fn set_redirect(&self, request: Request<v1::SwitchRequest>) -> Answer {
-        self.switch(request, |environment, on| {
-            Command::Certificate(Box::new(CertificateChange::Redirect { environment, on }))
-        })
-        .await
-    }
-
-    async fn set_whitelist(&self, request: Request<v1::SetWhitelistRequest>) -> Answer {
-        let asked = message(request);
-        let key = self.key(&asked.app, &asked.environment).await?;
-        let outcome = self
-            .admit(&asked.request_id, &key, &asked.whitelist)
-            .await?;
-        answer(resolve::routed(&outcome, &key))
-    }
-
-    async fn set_request_limits(&self, request: Request<v1::SetRequestLimitsRequest>) -> Answer {
-        let asked = message(request);
-        let key = self.key(&asked.app, &asked.environment).await?;
-        let limit = AccessChange::Limit {
-            environment: key.clone(),
-            all: limit_change(asked.requests),
-            address: limit_change(asked.address_requests),
-            body: asked.body_bytes,
-        };
-        let command = Command::Access(Box::new(limit));
-        let outcome = self.commit(&asked.request_id, &command).await?;
-        answer(resolve::routed(&outcome, &key))
-    }
-
-    async fn set_guard(&self, request: Request<v1::SetGuardRequest>) -> Answer {
-        let asked = message(request);
-        let key = self.key(&asked.app, &asked.environment).await?;
-        let command = Command::SetGuard {
-            environment: key.clone(),
-            guard: Millis::seconds(u64::from(asked.seconds)),
-        };
-        let outcome = self.commit(&asked.request_id, &command).await?;
-        answer(resolve::receipt(&outcome, &key))
-    }
-
-    async fn set_maintenance(&self, request: Request<v1::SwitchRequest>) -> Answer {
-        self.switch(request, |environment, on| Command::SetMaintenance {
-            environment,
-            on,
-        })
-        .await
+    async fn set_maintenance(&self, call: Request<v1::SwitchRequest>) -> EnvironmentReply {
+        let (request, environment, change) = self.begin(call).await?;
+        let on = request.on;
+        let command = Command::SetMaintenance { environment, on };
+        change.commit(command, Wait::ROUTES).await
     }
 }
 
-impl Api {
-    /// The environment a mutation means. Names are resolved on the state as applied here: whether
-    /// they still mean something is decided when the command is applied.
-    async fn key(&self, app: &str, environment: &str) -> Result<EnvironmentKey, Status> {
-        if app.is_empty()
-            || !self
-                .0
-                .snapshot()
-                .apps
-                .keys()
-                .any(|name| name.as_str() == app)
-        {
-            let state = self.0.read(false).await.map_err(unread)?;
-            return resolve::environment(&state, app, environment);
-        }
-        resolve::environment(&self.0.snapshot(), app, environment)
-    }
-
-    async fn commit(&self, request: &str, command: &Command) -> Result<Done, Status> {
-        let id = request_id(request)?;
-        self.0.ask(&id, &actor(), command).await.map_err(refused)
-    }
-
-    async fn choose(
-        &self,
-        request: &str,
-        key: &EnvironmentKey,
-        certificate: &str,
-    ) -> Result<Done, Status> {
-        let choose = CertificateChange::Choose {
-            environment: key.clone(),
-            name: certificate.into(),
-        };
-        self.commit(request, &Command::Certificate(Box::new(choose)))
-            .await
-    }
-
-    async fn admit(
-        &self,
-        request: &str,
-        key: &EnvironmentKey,
-        whitelist: &str,
-    ) -> Result<Done, Status> {
-        let choose = AccessChange::Choose {
-            environment: key.clone(),
-            name: whitelist.into(),
-        };
-        self.commit(request, &Command::Access(Box::new(choose)))
-            .await
-    }
-
-    async fn switch(
-        &self,
-        request: Request<v1::SwitchRequest>,
-        command: impl FnOnce(EnvironmentKey, bool) -> Command + Send,
-    ) -> Answer {
-        let asked = message(request);
-        let key = self.key(&asked.app, &asked.environment).await?;
-        let command = command(key.clone(), asked.on);
-        let outcome = self.commit(&asked.request_id, &command).await?;
-        answer(match command {
-            Command::SetMaintenance { .. } | Command::Certificate(_) => {
-                resolve::routed(&outcome, &key)
-            }
-            _ => resolve::receipt(&outcome, &key),
-        })
-    }
-}
-
-/// A warning if `release` is the active one and can be unloaded.
+/// Returns a warning if `release` is the active one and can be unloaded.
 fn goes_offline(state: &State, key: &EnvironmentKey, release: &str) -> Option<String> {
     let environment = state.environments.get(key)?;
     let release = reference::loaded(state, environment, release).ok()?.release;
@@ -371,8 +277,8 @@ fn goes_offline(state: &State, key: &EnvironmentKey, release: &str) -> Option<St
     })
 }
 
-fn limit_change(asked: Option<v1::RequestLimit>) -> LimitChange {
-    let v1::RequestLimit { in_flight, rate } = asked.unwrap_or_default();
+fn limit_change(limit: Option<v1::RequestLimit>) -> LimitChange {
+    let v1::RequestLimit { in_flight, rate } = limit.unwrap_or_default();
     LimitChange {
         in_flight,
         rate: rate.map(|rate| Rate {
@@ -382,18 +288,12 @@ fn limit_change(asked: Option<v1::RequestLimit>) -> LimitChange {
     }
 }
 
-/// A remark when clients will not believe a certificate at some host of the environment.
+/// Returns a warning if the certificate does not cover every host of the environment.
 pub(super) fn uncovered(state: &State, key: &EnvironmentKey, certificate: &str) -> Option<String> {
     let missing = state.uncovered(key, certificate)?;
     let issued = state.certificates.get(certificate)?.issued.as_deref()?;
     let names = issued.names.join(", ");
     Some(format!(
-        "it is for {names}, and not for {missing} of {key}, which shows the cluster's own certificate"
+        "it is for {names}, and not for {missing} of {key}, which gets the cluster's own certificate"
     ))
-}
-
-fn answer(receipt: v1::Receipt) -> Answer {
-    Ok(Response::new(v1::EnvironmentResponse {
-        receipt: Some(receipt),
-    }))
 }

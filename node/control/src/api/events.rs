@@ -1,6 +1,6 @@
-//! `fleet.v1.Events`: the history.
+//! `fleet.v1.Events`.
 
-use std::{pin::Pin, sync::Arc};
+use std::pin::Pin;
 
 use fleet_model::{
     State,
@@ -10,29 +10,23 @@ use fleet_proto::v1::{self, events_server::Events};
 use futures::Stream;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::{Request, Response, Status};
+use tonic::{Request, Status};
 
-use super::{instant, message, page};
-use crate::{Context, refusal::unread};
+use super::{Api, Reply, instant, message, or_empty, page, reply};
 
-/// Rows of a page when the client does not say.
+/// The default number of events in a page.
 const PAGE: usize = 100;
-/// Events that may wait for a slow follower.
+/// The number of events buffered for a slow client.
 const QUEUE: usize = 64;
-
-pub(crate) struct Api(pub(super) Arc<Context>);
 
 #[tonic::async_trait]
 impl Events for Api {
-    async fn list(
-        &self,
-        request: Request<v1::ListEventsRequest>,
-    ) -> Result<Response<v1::ListEventsResponse>, Status> {
-        let asked = message(request);
-        let state = self.0.read(asked.stale).await.map_err(unread)?;
-        let filter = asked.filter.unwrap_or_default();
-        let before = page::number(&asked.page_token)?.unwrap_or(u64::MAX);
-        let size = match asked.page_size as usize {
+    async fn list(&self, call: Request<v1::ListEventsRequest>) -> Reply<v1::ListEventsResponse> {
+        let request = message(call);
+        let state = self.0.read(request.stale).await?;
+        let filter = request.filter.unwrap_or_default();
+        let before = page::number(&request.page_token)?.unwrap_or(u64::MAX);
+        let size = match request.page_size as usize {
             0 => PAGE,
             size => size.min(fleet_model::event::KEPT),
         };
@@ -46,28 +40,25 @@ impl Events for Api {
         let more = older.next().is_some();
         page.reverse();
         let oldest = page.first().map(|event| event.sequence).filter(|_| more);
-        Ok(Response::new(v1::ListEventsResponse {
+        reply(v1::ListEventsResponse {
             events: page
                 .into_iter()
                 .map(|event| self::event(&state, event))
                 .collect(),
             previous_page_token: oldest.map(page::key).unwrap_or_default(),
             log_index: state.index,
-        }))
+        })
     }
 
     type WatchStream = Pin<Box<dyn Stream<Item = Result<v1::Event, Status>> + Send>>;
 
-    async fn watch(
-        &self,
-        request: Request<v1::WatchEventsRequest>,
-    ) -> Result<Response<Self::WatchStream>, Status> {
-        let asked = message(request);
-        let filter = asked.filter.unwrap_or_default();
-        let (events, following) = mpsc::channel(QUEUE);
+    async fn watch(&self, call: Request<v1::WatchEventsRequest>) -> Reply<Self::WatchStream> {
+        let request = message(call);
+        let filter = request.filter.unwrap_or_default();
+        let (events, receiver) = mpsc::channel(QUEUE);
         let mut states = self.0.state.clone();
         tokio::spawn(async move {
-            let mut after = asked.after_index;
+            let mut after = request.after_index;
             loop {
                 let state = states.borrow_and_update().clone();
                 for event in since(&state, after).filter(|event| matches(event, &filter)) {
@@ -82,11 +73,11 @@ impl Events for Api {
                 }
             }
         });
-        Ok(Response::new(Box::pin(ReceiverStream::new(following))))
+        reply(Box::pin(ReceiverStream::new(receiver)))
     }
 }
 
-/// Events of log entries after `index`, oldest first.
+/// Returns the events of log entries after `index`, oldest first.
 pub(super) fn since(state: &State, index: u64) -> impl Iterator<Item = &Event> {
     let newer = state
         .events
@@ -99,14 +90,14 @@ pub(super) fn since(state: &State, index: u64) -> impl Iterator<Item = &Event> {
 
 fn matches(event: &Event, filter: &v1::EventFilter) -> bool {
     let key = event.environment.as_ref();
-    let fits = |wanted: &str, is: Option<&str>| wanted.is_empty() || is == Some(wanted);
+    let fits = |wanted: &str, actual: Option<&str>| wanted.is_empty() || actual == Some(wanted);
     fits(&filter.app, event.app_name().map(|app| app.as_str()))
         && fits(&filter.environment, key.map(|key| key.name.as_str()))
-        && (fits(&filter.release, Some(&event.subject)) || names(event, &filter.release))
+        && (fits(&filter.release, Some(&event.subject)) || mentions(event, &filter.release))
 }
 
-/// The subject of an event is only one name of its release; its text has both.
-fn names(event: &Event, release: &str) -> bool {
+/// A release has a name and an id. The subject of an event is one of them; its message has both.
+fn mentions(event: &Event, release: &str) -> bool {
     let mut words = event.message.split([' ', '(', ')', ':']);
     matches!(event.kind, Kind::Release | Kind::Rollout) && words.any(|word| word == release)
 }
@@ -136,10 +127,7 @@ fn event(state: &State, event: &Event) -> v1::Event {
         kind: event.kind.as_str().to_owned(),
         actor: event.actor.to_string(),
         text: event.message.clone(),
-        app: event
-            .app_name()
-            .map(ToString::to_string)
-            .unwrap_or_default(),
+        app: or_empty(event.app_name()),
         environment: event
             .environment
             .as_ref()

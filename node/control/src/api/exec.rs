@@ -1,7 +1,5 @@
 //! `fleet.v1.Exec`: relays sessions between clients and workers.
 
-use std::sync::Arc;
-
 use fleet_exec::{client::Responses, tools::Tool};
 use fleet_model::session::environment_for;
 use fleet_proto::v1::{self, exec_response::Kind, exec_server::Exec, session_request};
@@ -9,13 +7,12 @@ use tokio::{sync::mpsc, time::timeout};
 use tokio_stream::{StreamExt as _, wrappers::ReceiverStream};
 use tonic::{Request, Response, Status, Streaming};
 
-use super::{actor, request_id, resolve};
+use super::{Api, Reply, reply, request_id, resolve};
 use crate::{
-    Context, exec,
-    refusal::{invalid, rejected, unread},
+    errors::{invalid, rejected},
+    exec,
+    user::actor,
 };
-
-pub(crate) struct Api(pub(super) Arc<Context>);
 
 #[tonic::async_trait]
 impl Exec for Api {
@@ -23,15 +20,15 @@ impl Exec for Api {
 
     async fn session(
         &self,
-        request: Request<Streaming<v1::ExecRequest>>,
-    ) -> Result<Response<Self::SessionStream>, Status> {
-        let mut requests = request.into_inner();
+        call: Request<Streaming<v1::ExecRequest>>,
+    ) -> Reply<Self::SessionStream> {
+        let mut requests = call.into_inner();
         let (mut target, mut open) = split(requests.message().await?.unwrap_or_default())?;
         let process = match target.process.take() {
             // Reads no state, so sessions continue without a quorum.
             Some(process) if !exec::starts(&open) => process,
             _ => {
-                let request = self.request(target, &open).await?;
+                let request = self.exec_request(target, &open).await?;
                 exec::admit(&self.0, &request, &mut open).await?
             }
         };
@@ -39,29 +36,26 @@ impl Exec for Api {
         let responses = exec::connect(&self.0, &process, open, Box::pin(requests)).await?;
         let (sender, receiver) = mpsc::channel(4);
         tokio::spawn(relay(process, responses, sender));
-        Ok(Response::new(ReceiverStream::new(receiver)))
+        reply(ReceiverStream::new(receiver))
     }
 
-    async fn resolve(
-        &self,
-        request: Request<v1::ExecRequest>,
-    ) -> Result<Response<v1::ExecProcess>, Status> {
-        let (target, mut open) = split(request.into_inner())?;
-        let request = self.request(target, &open).await?;
+    async fn resolve(&self, call: Request<v1::ExecRequest>) -> Reply<v1::ExecProcess> {
+        let (target, mut open) = split(call.into_inner())?;
+        let request = self.exec_request(target, &open).await?;
         let state = self.0.snapshot();
         let process = exec::locate(&state, exec::select(&state, &request, &mut open)?);
-        process.map(Response::new).map_err(|error| rejected(&error))
+        process.map(Response::new).map_err(rejected)
     }
 }
 
 impl Api {
-    async fn request(
+    async fn exec_request(
         &self,
         target: v1::ExecTarget,
         open: &v1::SessionOpen,
     ) -> Result<exec::Request, Status> {
         request_id(&target.request_id)?;
-        let state = self.0.read(false).await.map_err(unread)?;
+        let state = self.0.read(false).await?;
         let mut apps = state.apps.keys().map(|app| app.as_str());
         let app = apps
             .find(|app| *app == target.preferred_app)

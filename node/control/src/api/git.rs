@@ -1,7 +1,5 @@
 //! `fleet.v1.Git`.
 
-use std::sync::Arc;
-
 use fleet_model::{
     Command, State,
     command::GitChange,
@@ -13,29 +11,23 @@ use fleet_proto::{
     WEBHOOK_PATH,
     v1::{self, GitCredential, TrackAction, git_server::Git, update_git_request::Change},
 };
-use tonic::{Request, Response, Status};
+use tonic::{Request, Status};
 
-use super::{actor, message, request_id, resolve};
+use super::{Api, Reply, message, receipt, reply, request_id, resolve};
 use crate::{
-    Context,
+    errors::{invalid_field, rejected},
     git::credentials::Credentials,
-    refusal::{invalid_field, refused, rejected, unread},
 };
-
-pub(crate) struct Api(pub(super) Arc<Context>);
 
 #[tonic::async_trait]
 impl Git for Api {
-    async fn get(
-        &self,
-        request: Request<v1::GetGitRequest>,
-    ) -> Result<Response<v1::GetGitResponse>, Status> {
-        let asked = message(request);
-        let state = self.0.read(asked.stale).await.map_err(unread)?;
-        let app = resolve::app(&state, &asked.app)?;
+    async fn get(&self, call: Request<v1::GetGitRequest>) -> Reply<v1::GetGitResponse> {
+        let request = message(call);
+        let state = self.0.read(request.stale).await?;
+        let app = resolve::app(&state, &request.app)?;
         let credentials = Credentials::of(&self.0, &state, &app)?;
         let remote = state.repository(&app).remote;
-        Ok(Response::new(v1::GetGitResponse {
+        reply(v1::GetGitResponse {
             remote: remote.map(|remote| v1::GitRemote {
                 url: remote.url,
                 host_key: remote.host_key.unwrap_or_default(),
@@ -43,33 +35,26 @@ impl Git for Api {
             public_key: format!("{} fleet-{app}", credentials.deploy_key().public_openssh()),
             webhook_path: format!("{WEBHOOK_PATH}{app}"),
             webhook_secret: credentials.webhook_secret,
-            tracking: tracking(&state, &app, asked.environment)?,
-        }))
+            tracking: tracking(&state, &app, request.environment)?,
+        })
     }
 
-    async fn update(
-        &self,
-        request: Request<v1::UpdateGitRequest>,
-    ) -> Result<Response<v1::UpdateGitResponse>, Status> {
-        let asked = message(request);
-        let id = request_id(&asked.request_id)?;
-        let state = self.0.read(false).await.map_err(unread)?;
-        let app = resolve::app(&state, &asked.app)?;
-        let change = change(&state, &app, asked.change)?;
+    async fn update(&self, call: Request<v1::UpdateGitRequest>) -> Reply<v1::UpdateGitResponse> {
+        let request = message(call);
+        let id = request_id(&request.request_id)?;
+        let (state, app) = self.target_app(&request.app).await?;
+        let change = change(&state, &app, request.change)?;
         let environment = match &change {
             GitChange::Track(name, ..) | GitChange::Untrack(name) => name.to_string(),
             _ => String::new(),
         };
         let command = Command::Git(app.clone(), Box::new(change));
-        let done = self.0.ask(&id, &actor(), &command).await.map_err(refused)?;
+        let outcome = self.commit(&id, command).await?;
         let receipt = Some(v1::Receipt {
-            log_index: done.index,
-            repeated_request: done.repeated,
-            app: app.to_string(),
             environment,
-            ..v1::Receipt::default()
+            ..receipt::of_app(&outcome, &app)
         });
-        Ok(Response::new(v1::UpdateGitResponse { receipt }))
+        reply(v1::UpdateGitResponse { receipt })
     }
 }
 
@@ -82,7 +67,7 @@ fn tracking(
         return Ok(None);
     }
     let key = resolve::environment(state, app.as_str(), &environment)?;
-    reference::environment(state, &key).map_err(|r| rejected(&r))?;
+    reference::environment(state, &key).map_err(rejected)?;
     let tracker = state.repository(app).trackers.remove(&key.name);
     Ok(tracker.map(|tracker| v1::GitTracking {
         environment,
@@ -115,14 +100,14 @@ fn change(state: &State, app: &AppName, change: Option<Change>) -> Result<GitCha
             let branch = BranchName::parse(track.branch.trim_start_matches("refs/heads/"));
             GitChange::Track(
                 environment(&track.environment)?,
-                branch.map_err(|r| rejected(&r))?,
+                branch.map_err(rejected)?,
                 action,
             )
         }
         Change::Untrack(name) => GitChange::Untrack(environment(&name)?),
         Change::SetRemote(remote) => {
             // Checked before it is proposed, so that a password in a URL does not reach the log.
-            let remote = Remote::parse(&remote.url, &remote.host_key).map_err(|r| rejected(&r))?;
+            let remote = Remote::parse(&remote.url, &remote.host_key).map_err(rejected)?;
             GitChange::SetRemote(Some(remote))
         }
         Change::UnsetRemote(_) => GitChange::SetRemote(None),

@@ -10,6 +10,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use fleet_local::trust::{read_cluster_key, read_operator_token};
 use fleet_model::{
     Command, Detail, State,
     command::{Presented, Registration, TrustChange},
@@ -26,83 +27,73 @@ use fleet_proto::internal::{
 use fleet_trust::{Caller, Fingerprint, LIFETIME, Peer, Proof, PublicKey};
 use tonic::{Request, Response, Status};
 
-use super::{message, request_id};
+use super::{Reply, message, reply, request_id};
 use crate::{
-    Context,
-    authority::{SignError, fingerprints, instant, key_digest, secret_digest, sign},
-    context::control_addresses,
+    access_control::{calling_node, not_a_member, wrong_node_id},
+    authority::{SignError, digest, fingerprints, instant, key_digest, sign},
+    context::{Context, control_addresses},
     discovery,
-    guard::{impostor, stranger},
-    guesses::Guesses,
-    refusal::{invalid, refused, rejected, unread},
+    errors::{invalid, rejected},
+    join_rate_limit::JoinRateLimit,
 };
-use fleet_local::trust::{read_cluster_key, read_operator_token};
 
-pub(crate) struct Api {
+pub(crate) struct Service {
     context: Arc<Context>,
-    guesses: Guesses,
+    rate_limit: JoinRateLimit,
 }
 
 #[tonic::async_trait]
-impl Membership for Api {
-    async fn register(
-        &self,
-        request: Request<RegisterRequest>,
-    ) -> Result<Response<RegisterResponse>, Status> {
-        if !self.within_rate_limit(&request) {
+impl Membership for Service {
+    async fn register(&self, call: Request<RegisterRequest>) -> Reply<RegisterResponse> {
+        if !self.within_rate_limit(&call) {
             return Err(Status::resource_exhausted("too many requests to join"));
         }
-        let asked = message(request);
-        let id = request_id(&asked.request_id)?;
-        let key = proven(&asked.public_key, &asked.proof, &asked.request_id)?;
-        let (joining, actor) = joining(&asked, &key)?;
+        let request = message(call);
+        let id = request_id(&request.request_id)?;
+        let key = verified_key(&request.public_key, &request.proof, &request.request_id)?;
+        let (joining, actor) = joining(&request, &key)?;
         self.check_token(&id, &joining.token).await?;
         let control = joining.registration.roles.contains(&Role::Control);
         let check_level = |state: &State| match control {
-            true => format::check_join(state, FormatLevel::reported(asked.format_level)),
+            true => format::check_join(state, FormatLevel::reported(request.format_level)),
             false => Ok(()),
         };
-        check_level(&self.context.snapshot()).map_err(|rejection| rejected(&rejection))?;
+        check_level(&self.context.snapshot()).map_err(rejected)?;
         let command = Command::Trust(Box::new(joining.into()));
         let context = &self.context;
-        let outcome = context.ask(&id, &actor, &command).await.map_err(refused)?;
+        let outcome = context.submit(&id, &actor, &command).await?;
         let Detail::Node(node) = outcome.detail else {
-            return Err(Status::internal("a node was answered with something else"));
+            return Err(Status::internal("unexpected result of registering a node"));
         };
         // The level may have been raised between the first check and the registration.
-        check_level(&context.afterwards().await).map_err(|rejection| {
-            rejected(&rejection.hint(format!("first: fleet node remove {}", asked.name)))
+        check_level(&context.read_after_commit().await).map_err(|rejection| {
+            rejected(rejection.hint(format!("first: fleet node remove {}", request.name)))
         })?;
-        self.admitted(node, &key).await
+        self.register_response(node, &key).await
     }
 
-    async fn leave(
-        &self,
-        request: Request<LeaveRequest>,
-    ) -> Result<Response<LeaveResponse>, Status> {
-        let caller = peer(&request)?;
-        let asked = message(request);
-        // A control node passes on what it was asked.
-        if caller.name.node != asked.node_id && !self.relays(&caller) {
-            return Err(impostor(caller.name.node));
+    async fn leave(&self, call: Request<LeaveRequest>) -> Reply<LeaveResponse> {
+        let caller = calling_node(&call)?;
+        let request = message(call);
+        // A control node can forward the request of another node.
+        if caller.name.node != request.node_id && !self.may_forward(&caller) {
+            return Err(wrong_node_id(caller.name.node));
         }
-        self.let_go(asked).await.map(Response::new)
+        self.remove_node(request).await.map(Response::new)
     }
 
-    async fn trust(
-        &self,
-        request: Request<TrustRequest>,
-    ) -> Result<Response<TrustResponse>, Status> {
-        let peer = peer(&request)?;
-        let asked = message(request);
+    async fn trust(&self, call: Request<TrustRequest>) -> Reply<TrustResponse> {
+        let peer = calling_node(&call)?;
+        let request = message(call);
         // A replica that lags would return outdated authorities and addresses.
-        let state = self.context.read(false).await.map_err(unread)?;
+        let state = self.context.read(false).await?;
         let node = NodeId(peer.name.node);
-        let shown = fingerprints(&state).find(|(_, print)| *print == peer.authority);
+        let shown = fingerprints(&state).find(|(_, fingerprint)| *fingerprint == peer.authority);
         let shown = shown.map_or(0, |(number, _)| number);
-        let believed =
-            |(_, print): &(u64, Fingerprint)| asked.believes.contains(&print.to_string());
-        let believes = fingerprints(&state).filter(believed);
+        let is_trusted = |(_, fingerprint): &(u64, Fingerprint)| {
+            request.believes.contains(&fingerprint.to_string())
+        };
+        let believes = fingerprints(&state).filter(is_trusted);
         let believes: BTreeSet<u64> = believes.map(|(number, _)| number).collect();
         let held = state.trust.held.get(&node);
         if held.is_some_and(|held| held.shown != shown || held.believes != believes) {
@@ -112,10 +103,11 @@ impl Membership for Api {
                 believes,
             };
             let command = Command::Trust(Box::new(confirm));
-            self.context.act(&command).await.map_err(refused)?;
+            self.context.propose(&command).await?;
         }
-        let recorded = asked.address.is_empty() || self.record_address(node, &asked.address).await;
-        Ok(Response::new(TrustResponse {
+        let recorded =
+            request.address.is_empty() || self.record_address(node, &request.address).await;
+        reply(TrustResponse {
             address_pending: !recorded,
             control_addresses: control_addresses(&self.context, &state),
             authorities: authorities(&state),
@@ -123,45 +115,39 @@ impl Membership for Api {
                 .trust
                 .signing()
                 .is_some_and(|(number, _)| number != shown),
-        }))
+        })
     }
 
-    async fn renew(
-        &self,
-        request: Request<RenewRequest>,
-    ) -> Result<Response<RenewResponse>, Status> {
-        let node = NodeId(peer(&request)?.name.node);
-        let asked = message(request);
-        let id = request_id(&asked.request_id)?;
-        let key = proven(&asked.public_key, &asked.proof, &asked.request_id)?;
-        let state = self.context.read(false).await.map_err(unread)?;
+    async fn renew(&self, call: Request<RenewRequest>) -> Reply<RenewResponse> {
+        let node = NodeId(calling_node(&call)?.name.node);
+        let request = message(call);
+        let id = request_id(&request.request_id)?;
+        let key = verified_key(&request.public_key, &request.proof, &request.request_id)?;
+        let state = self.context.read(false).await?;
         let certificate = renewal::issue(&self.context, &state, &id, node, &key).await?;
-        Ok(Response::new(RenewResponse {
+        reply(RenewResponse {
             certificate: Some(certificate),
-        }))
+        })
     }
 
     async fn renew_expired(
         &self,
-        request: Request<RenewExpiredRequest>,
-    ) -> Result<Response<RenewExpiredResponse>, Status> {
-        if !self.within_rate_limit(&request) {
+        call: Request<RenewExpiredRequest>,
+    ) -> Reply<RenewExpiredResponse> {
+        if !self.within_rate_limit(&call) {
             return Err(Status::resource_exhausted("too many renewal requests"));
         }
-        let response = renewal::renew_expired(&self.context, message(request)).await;
+        let response = renewal::renew_expired(&self.context, message(call)).await;
         response.map(Response::new)
     }
 
-    async fn exchange_addresses(
-        &self,
-        request: Request<MemberAddresses>,
-    ) -> Result<Response<MemberAddresses>, Status> {
-        discovery::learn(&self.context, request.get_ref()).await;
-        Ok(Response::new(discovery::known(&self.context)))
+    async fn exchange_addresses(&self, call: Request<MemberAddresses>) -> Reply<MemberAddresses> {
+        discovery::learn(&self.context, call.get_ref()).await;
+        reply(discovery::known(&self.context))
     }
 }
 
-/// A node that asks to join, checked for its form.
+/// A validated request to join.
 struct Joining {
     registration: Registration,
     token: Presented,
@@ -184,8 +170,8 @@ impl From<Joining> for TrustChange {
     }
 }
 
-fn joining(asked: &RegisterRequest, key: &PublicKey) -> Result<(Joining, String), Status> {
-    let roles: BTreeSet<Role> = asked.roles().filter_map(role).collect();
+fn joining(request: &RegisterRequest, key: &PublicKey) -> Result<(Joining, String), Status> {
+    let roles: BTreeSet<Role> = request.roles().filter_map(role).collect();
     if roles.is_empty() {
         return Err(invalid(
             "a node needs a role",
@@ -193,38 +179,30 @@ fn joining(asked: &RegisterRequest, key: &PublicKey) -> Result<(Joining, String)
         ));
     }
     let registration = Registration {
-        name: asked.name.clone(),
-        address: asked.advertise.clone(),
+        name: request.name.clone(),
+        address: request.advertise.clone(),
         roles,
-        labels: asked.labels.clone(),
-        architecture: asked.architecture.clone(),
+        labels: request.labels.clone(),
+        architecture: request.architecture.clone(),
         id: None,
     };
     let token = Presented {
-        id: asked.token_id.as_str().into(),
-        digest: secret_digest(&asked.token_secret),
+        id: request.token_id.as_str().into(),
+        digest: digest(&request.token_secret),
     };
     let joining = Joining {
         registration,
         token,
         key: key_digest(key),
     };
-    Ok((joining, format!("node {}", asked.name)))
+    Ok((joining, format!("node {}", request.name)))
 }
 
-/// The key of a request, if whoever asks has its other half.
-fn proven(key: &[u8], proof: &[u8], request: &str) -> Result<PublicKey, Status> {
+/// Returns the public key of a request if the proof shows that the caller has the private key.
+fn verified_key(key: &[u8], proof: &[u8], request: &str) -> Result<PublicKey, Status> {
     let proof = Proof(proof.to_vec());
     PublicKey::proven(key.to_vec(), &proof, request)
-        .ok_or_else(|| Status::invalid_argument("the proof does not fit the key and the request"))
-}
-
-/// The node that calls. The guard lets nobody else come so far.
-fn peer<M>(request: &Request<M>) -> Result<Arc<Peer>, Status> {
-    let caller = request.extensions().get::<Caller>();
-    caller
-        .and_then(|caller| caller.peer.clone())
-        .ok_or_else(|| Status::unauthenticated("this call needs the certificate of a node"))
+        .ok_or_else(|| Status::invalid_argument("the proof does not match the key and the request"))
 }
 
 fn authorities(state: &State) -> Vec<Bytes> {
@@ -234,18 +212,18 @@ fn authorities(state: &State) -> Vec<Bytes> {
         .collect()
 }
 
-impl Api {
-    pub(super) fn new(context: Arc<Context>) -> Self {
+impl Service {
+    pub(crate) fn new(context: Arc<Context>) -> Self {
         Self {
             context,
-            guesses: Guesses::default(),
+            rate_limit: JoinRateLimit::default(),
         }
     }
 
-    /// Counts a call that needs no certificate.
-    fn within_rate_limit<M>(&self, request: &Request<M>) -> bool {
-        let caller = request.extensions().get::<Caller>();
-        caller.is_some_and(|caller| self.guesses.allow(caller.address.ip(), Instant::now()))
+    /// Counts a call that needs no certificate, and returns false if its address is over the limit.
+    fn within_rate_limit<M>(&self, call: &Request<M>) -> bool {
+        let caller = call.extensions().get::<Caller>();
+        caller.is_some_and(|caller| self.rate_limit.allow(caller.address.ip(), Instant::now()))
     }
 
     /// Returns whether the record of the node has this address now. If not, the node reports it again.
@@ -257,46 +235,42 @@ impl Api {
         let Some(command) = address_change(node, address, members.address(id.0)) else {
             return node.address == address;
         };
-        let result = self.context.act(&command).await;
+        let result = self.context.propose(&command).await;
         if let Err(error) = &result {
             tracing::warn!(%error, node = %id, address, "could not record the address of a node");
         }
         result.is_ok()
     }
 
-    /// Refuses a token that nobody made before it costs an entry of the log. What counts is decided
-    /// when the command is applied; a request that is known gets its first answer there.
-    async fn check_token(&self, request: &RequestId, token: &Presented) -> Result<(), Status> {
-        let state = self.context.read(false).await.map_err(unread)?;
+    /// Rejects an unknown token before it costs a log entry. `apply` makes the final decision, and
+    /// returns the first result for a known request id.
+    async fn check_token(&self, id: &RequestId, token: &Presented) -> Result<(), Status> {
+        let state = self.context.read(false).await?;
         let known = state.trust.tokens.get(&token.id);
-        if state.requests.contains_key(request) || known.is_some_and(|known| known.is(token)) {
+        if state.requests.contains_key(id) || known.is_some_and(|known| known.is(token)) {
             return Ok(());
         }
-        Err(rejected(&Presented::refused()))
+        Err(rejected(Presented::refused()))
     }
 
-    /// What a new node is told. The key must be the one that came with its registration: else
-    /// whoever learnt a request id could be given a certificate without a token.
-    async fn admitted(
-        &self,
-        node: NodeId,
-        key: &PublicKey,
-    ) -> Result<Response<RegisterResponse>, Status> {
+    /// Builds the response for a new node. The key must be the one that it registered with.
+    /// Otherwise a known request id would be enough to get a certificate without a token.
+    async fn register_response(&self, node: NodeId, key: &PublicKey) -> Reply<RegisterResponse> {
         let context = &self.context;
-        let state = context.read(false).await.map_err(unread)?;
+        let state = context.read(false).await?;
         let held = state.trust.held.get(&node);
         let known = state
             .nodes
             .get(&node)
             .filter(|_| held.is_some_and(|held| held.key == key_digest(key)))
-            .ok_or_else(|| stranger(&state, node))?;
+            .ok_or_else(|| not_a_member(&state, node))?;
         let now = SystemTime::now();
         let certificate = sign(context, &state, node.0, &known.roles, key, now)?;
         let (cluster_key, operator_token) = match known.has(Role::Control) {
             true => secrets(context)?,
             false => (String::new(), String::new()),
         };
-        Ok(Response::new(RegisterResponse {
+        reply(RegisterResponse {
             cluster_id: state.cluster.id.clone(),
             node_id: node.0,
             domain: state.cluster.domain.clone(),
@@ -307,18 +281,20 @@ impl Api {
             authorities: authorities(&state),
             cluster_key,
             operator_token,
-        }))
+        })
     }
 
-    /// Whether a node may speak for another that asked it: control nodes share everything.
-    fn relays(&self, caller: &Peer) -> bool {
+    /// Returns whether the caller may act for another node. Control nodes may, because they have
+    /// all secrets anyway.
+    fn may_forward(&self, caller: &Peer) -> bool {
         let state = self.context.snapshot();
         let node = state.nodes.get(&NodeId(caller.name.node));
         node.is_some_and(|node| node.has(Role::Control))
     }
 }
 
-/// What control nodes share: the key that opens the authority's, and the operator's token.
+/// Returns the secrets of control nodes: the cluster key, which decrypts the CA key, and the
+/// operator token.
 fn secrets(context: &Context) -> Result<(String, String), Status> {
     let paths = context.node.paths();
     let seal = read_cluster_key(&paths).map_err(SignError::from)?;

@@ -1,11 +1,9 @@
 //! `fleet.v1.Nodes`.
 
-mod change;
-
-use std::{collections::BTreeMap, sync::Arc};
+use std::collections::BTreeMap;
 
 use fleet_model::{
-    State,
+    Command, State,
     command::NodeChange,
     ids::NodeId,
     node::{Lease, Node, Role, Vote},
@@ -14,12 +12,14 @@ use fleet_model::{
     time::Millis,
 };
 use fleet_proto::v1::{self, CapabilityLevel, NodeRole, NodeState, nodes_server::Nodes};
-use tonic::{Request, Response, Status};
+use tonic::Request;
 
-use super::{instant, message, page, problems, resolve};
-use crate::{Context, forward, membership, monitor, refusal::unread};
+use super::{
+    Api, Reply, instant, message, page, problems, receipt, reply, request_id, resolve, strings,
+};
+use crate::{forward, membership, monitor};
 
-pub(crate) struct Api(pub(super) Arc<Context>);
+type NodeReply = Reply<v1::ChangeNodeResponse>;
 
 /// The live status of all nodes, evaluated once per call.
 struct Health {
@@ -29,116 +29,126 @@ struct Health {
 
 #[tonic::async_trait]
 impl Nodes for Api {
-    async fn list(
-        &self,
-        request: Request<v1::ListNodesRequest>,
-    ) -> Result<Response<v1::ListNodesResponse>, Status> {
-        let asked = message(request);
-        // When a node was last heard is known to the leader alone.
-        if !asked.stale
+    async fn list(&self, call: Request<v1::ListNodesRequest>) -> Reply<v1::ListNodesResponse> {
+        let request = message(call);
+        // Only the leader has the time of a node's last heartbeat.
+        if !request.stale
             && let Some(peer) = forward::leader(&self.0).await?
         {
             let mut client = v1::nodes_client::NodesClient::new(peer);
-            return client.list(asked).await.map_err(forward::relayed);
+            return client.list(request).await.map_err(forward::relayed);
         }
-        let state = self.0.read(asked.stale).await.map_err(unread)?;
+        let state = self.0.read(request.stale).await?;
         let health = self.health(&state);
         let rows = state
             .nodes
             .values()
             .map(|n| (page::key(n.id.0), self.node(&state, &health, n)));
-        let (nodes, next_page_token) = page::cut(rows, asked.page_size, &asked.page_token);
-        Ok(Response::new(v1::ListNodesResponse {
+        let (nodes, next_page_token) = page::cut(rows, request.page_size, &request.page_token);
+        reply(v1::ListNodesResponse {
             nodes,
             next_page_token,
-        }))
+        })
     }
 
     async fn describe(
         &self,
-        request: Request<v1::DescribeNodeRequest>,
-    ) -> Result<Response<v1::DescribeNodeResponse>, Status> {
-        let asked = message(request);
-        if !asked.stale
+        call: Request<v1::DescribeNodeRequest>,
+    ) -> Reply<v1::DescribeNodeResponse> {
+        let request = message(call);
+        if !request.stale
             && let Some(peer) = forward::leader(&self.0).await?
         {
             let mut client = v1::nodes_client::NodesClient::new(peer);
-            return client.describe(asked).await.map_err(forward::relayed);
+            return client.describe(request).await.map_err(forward::relayed);
         }
-        let state = self.0.read(asked.stale).await.map_err(unread)?;
-        let id = resolve::node(&state, &asked.node)?;
-        let found = state.nodes.get(&id);
-        Ok(Response::new(v1::DescribeNodeResponse {
-            description: found.map(|node| self.description(&state, node)),
-        }))
+        let state = self.0.read(request.stale).await?;
+        let id = resolve::node(&state, &request.node)?;
+        let node = state.nodes.get(&id);
+        reply(v1::DescribeNodeResponse {
+            description: node.map(|node| self.description(&state, node)),
+        })
     }
 
-    async fn remove(
-        &self,
-        request: Request<v1::RemoveNodeRequest>,
-    ) -> Result<Response<v1::RemoveNodeResponse>, Status> {
-        let asked = message(request);
-        let change = NodeChange::Remove { force: asked.force };
-        let receipt = self.change(&asked.request_id, &asked.node, change).await?;
-        Ok(Response::new(v1::RemoveNodeResponse {
-            receipt: Some(receipt),
-        }))
-    }
-
-    async fn drain(
-        &self,
-        request: Request<v1::DrainNodeRequest>,
-    ) -> Result<Response<v1::ChangeNodeResponse>, Status> {
-        let asked = message(request);
-        let deadline = asked.deadline_ms.map(Millis);
-        let change = NodeChange::Drain { deadline };
-        let receipt = self.change(&asked.request_id, &asked.node, change).await?;
-        Ok(change::answered(receipt))
-    }
-
-    async fn undrain(
-        &self,
-        request: Request<v1::ChangeNodeRequest>,
-    ) -> Result<Response<v1::ChangeNodeResponse>, Status> {
-        self.changed(message(request), NodeChange::Undrain).await
-    }
-
-    async fn promote(
-        &self,
-        request: Request<v1::ChangeNodeRequest>,
-    ) -> Result<Response<v1::ChangeNodeResponse>, Status> {
-        self.vote(message(request), Vote::Always).await
-    }
-
-    async fn demote(
-        &self,
-        request: Request<v1::ChangeNodeRequest>,
-    ) -> Result<Response<v1::ChangeNodeResponse>, Status> {
-        self.vote(message(request), Vote::Never).await
-    }
-
-    async fn set_moves(
-        &self,
-        request: Request<v1::SetMovesRequest>,
-    ) -> Result<Response<v1::ChangeNodeResponse>, Status> {
-        self.moves(message(request)).await.map(change::answered)
-    }
-
-    async fn set_labels(
-        &self,
-        request: Request<v1::SetNodeLabelsRequest>,
-    ) -> Result<Response<v1::ChangeNodeResponse>, Status> {
-        let asked = message(request);
-        let change = NodeChange::SetLabels {
-            set: asked.set,
-            unset: asked.unset.into_iter().collect(),
+    async fn remove(&self, call: Request<v1::RemoveNodeRequest>) -> Reply<v1::RemoveNodeResponse> {
+        let request = message(call);
+        let change = NodeChange::Remove {
+            force: request.force,
         };
-        let receipt = self.change(&asked.request_id, &asked.node, change).await?;
-        Ok(change::answered(receipt))
+        let response = self.change_node(&request.request_id, &request.node, change);
+        let receipt = response.await?.into_inner().receipt;
+        reply(v1::RemoveNodeResponse { receipt })
+    }
+
+    async fn drain(&self, call: Request<v1::DrainNodeRequest>) -> NodeReply {
+        let request = message(call);
+        let deadline = request.deadline_ms.map(Millis);
+        let change = NodeChange::Drain { deadline };
+        self.change_node(&request.request_id, &request.node, change)
+            .await
+    }
+
+    async fn undrain(&self, call: Request<v1::ChangeNodeRequest>) -> NodeReply {
+        let request = message(call);
+        let change = NodeChange::Undrain;
+        self.change_node(&request.request_id, &request.node, change)
+            .await
+    }
+
+    async fn promote(&self, call: Request<v1::ChangeNodeRequest>) -> NodeReply {
+        let request = message(call);
+        let change = vote(Vote::Always, request.undo);
+        self.change_node(&request.request_id, &request.node, change)
+            .await
+    }
+
+    async fn demote(&self, call: Request<v1::ChangeNodeRequest>) -> NodeReply {
+        let request = message(call);
+        let change = vote(Vote::Never, request.undo);
+        self.change_node(&request.request_id, &request.node, change)
+            .await
+    }
+
+    async fn set_moves(&self, call: Request<v1::SetMovesRequest>) -> NodeReply {
+        let request = message(call);
+        let (id, per_minute) = (request_id(&request.request_id)?, request.per_minute);
+        let outcome = self.commit(&id, Command::SetMoves { per_minute }).await?;
+        let receipt = Some(receipt::of(&outcome));
+        reply(v1::ChangeNodeResponse { receipt })
+    }
+
+    async fn set_labels(&self, call: Request<v1::SetNodeLabelsRequest>) -> NodeReply {
+        let request = message(call);
+        let (set, unset) = (request.set, request.unset.into_iter().collect());
+        let change = NodeChange::SetLabels { set, unset };
+        self.change_node(&request.request_id, &request.node, change)
+            .await
     }
 }
 
 impl Api {
+    async fn change_node(&self, id: &str, name_or_id: &str, change: NodeChange) -> NodeReply {
+        let id = request_id(id)?;
+        let state = self.0.read(false).await?;
+        // The id of a removed node is accepted, so that a retry of the removal gets its first result.
+        let node = resolve::node(&state, name_or_id)
+            .or_else(|unknown| name_or_id.parse().map(NodeId).map_err(|_| unknown))?;
+        let wait = matches!(change, NodeChange::Drain { .. }).then(|| v1::WaitTarget {
+            goal: v1::WaitGoal::NodeDrained.into(),
+            node: node.to_string(),
+            since_index: state.index,
+            ..v1::WaitTarget::default()
+        });
+        let outcome = self
+            .commit(&id, Command::ChangeNode { node, change })
+            .await?;
+        let receipt = Some(v1::Receipt {
+            wait,
+            ..receipt::of(&outcome)
+        });
+        reply(v1::ChangeNodeResponse { receipt })
+    }
+
     fn health(&self, state: &State) -> Health {
         Health {
             problems: monitor::problems(&self.0),
@@ -147,8 +157,8 @@ impl Api {
     }
 
     fn node(&self, state: &State, health: &Health, node: &Node) -> v1::Node {
-        let found = || health.problems.iter().filter(|p| p.node == Some(node.id));
-        let degraded = found().any(|problem| problem.kind.degrades_node());
+        let own_problems = || health.problems.iter().filter(|p| p.node == Some(node.id));
+        let degraded = own_problems().any(|problem| problem.kind.degrades_node());
         let build = |source| Some(self.0.monitor.report(node.id, source)?.build);
         let build = build(Source::Control).or_else(|| build(Source::Agent));
         // Only workers have a lease.
@@ -168,43 +178,34 @@ impl Api {
                 .collect(),
             state: state_of(node, lease, degraded).into(),
             raft_role: membership::raft_role(&self.0, node.id).into(),
-            last_seen: self.0.board.worker_heard(node.id).map(instant),
+            last_seen: self.0.observations.worker_last_seen(node.id).map(instant),
             joined: Some(instant(node.joined)),
             frontends: state.frontends_on(node.id).count() as u32,
             version: version.unwrap_or_default(),
-            problem_details: found().map(|p| problems::show(state, p)).collect(),
+            problem_details: own_problems().map(|p| problems::to_api(state, p)).collect(),
             clock_offset_ms: health.clock_offsets.get(&node.id).copied(),
             labels: node.labels.clone(),
             vote: match node.vote {
                 Vote::Automatic => String::new(),
-                wish => wish.as_str().to_owned(),
+                vote => vote.as_str().to_owned(),
             },
         }
-    }
-
-    async fn vote(
-        &self,
-        asked: v1::ChangeNodeRequest,
-        wish: Vote,
-    ) -> Result<Response<v1::ChangeNodeResponse>, Status> {
-        let wish = if asked.undo { Vote::Automatic } else { wish };
-        self.changed(asked, NodeChange::Vote(wish)).await
     }
 
     fn description(&self, state: &State, node: &Node) -> v1::NodeDescription {
         let facts = node.facts.clone().unwrap_or_default();
         let requested = Requested::on(state, node.id);
-        let ingress = self.0.board.ingress_facts(node.id);
+        let ingress = self.0.observations.ingress_facts(node.id);
         let advisory = facts
             .capabilities
             .iter()
             .filter(|capability| !capability.enforced)
             .map(|c| format!("{} is advisory: {}", c.name, c.detail));
-        let shown = self.node(state, &self.health(state), node);
-        let messages = shown.problem_details.iter().map(|p| p.message.clone());
+        let summary = self.node(state, &self.health(state), node);
+        let messages = summary.problem_details.iter().map(|p| p.message.clone());
         let problems = messages.chain(advisory).collect();
         v1::NodeDescription {
-            node: Some(shown),
+            node: Some(summary),
             hostname: node.name.clone(),
             architecture: node.architecture.clone(),
             kernel: String::new(),
@@ -221,7 +222,7 @@ impl Api {
                 last_seen: Some(instant(facts.heard)),
             }),
             left: match node.draining {
-                true => left(state, node),
+                true => strings(drain::left(state, node.id)),
                 false => Vec::new(),
             },
             drain_until: node.drain_until.map(instant),
@@ -239,9 +240,8 @@ impl Api {
     }
 }
 
-fn left(state: &State, node: &Node) -> Vec<String> {
-    let left = drain::left(state, node.id);
-    left.iter().map(ToString::to_string).collect()
+fn vote(vote: Vote, undo: bool) -> NodeChange {
+    NodeChange::Vote(if undo { Vote::Automatic } else { vote })
 }
 
 pub(super) fn role_of(role: Role) -> NodeRole {

@@ -1,6 +1,6 @@
 //! `fleet.v1.Overview`. Only the leader has rates and waits, but every node answers without one.
 
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
 use fleet_model::{
     State,
@@ -14,82 +14,79 @@ use fleet_model::{
     scaling::Signals,
 };
 use fleet_proto::v1::{self, overview_client::OverviewClient, overview_server::Overview};
-use tonic::{Request, Response, Status, transport::Channel};
+use tonic::{Request, Status, transport::Channel};
 
-use super::{describe, instant, message, problems, resolve};
-use crate::{Context, forward, monitor, refusal::rejected, server::LARGEST_MESSAGE};
+use super::{Api, Reply, describe, instant, message, or_empty, problems, reply, resolve};
+use crate::{errors::rejected, forward, limits::MAX_MESSAGE_BYTES, monitor};
 
 const DEFAULT_LIMIT: u32 = 20;
 const MAX_LIMIT: u32 = 1000;
 
-/// For the leader, and for a quorum. Both together are below the client's timeout.
+/// The time limit for the call to the leader, and again for the quorum read. The sum is below the
+/// client's timeout.
 const TIMEOUT: Duration = Duration::from_secs(2);
-
-pub(crate) struct Api(pub(super) Arc<Context>);
 
 #[tonic::async_trait]
 impl Overview for Api {
     async fn get_overview(
         &self,
-        request: Request<v1::GetOverviewRequest>,
-    ) -> Result<Response<v1::GetOverviewResponse>, Status> {
-        let asked = message(request);
-        let copy = asked.clone();
+        call: Request<v1::GetOverviewRequest>,
+    ) -> Reply<v1::GetOverviewResponse> {
+        let request = message(call);
+        let copy = request.clone();
         let call = |mut leader: OverviewClient<_>| async move { leader.get_overview(copy).await };
-        if let Some(response) = self.ask_leader(asked.stale, call).await {
+        if let Some(response) = self.try_leader(request.stale, call).await {
             return Ok(response);
         }
-        let (state, stale) = self.read(asked.stale).await;
-        let selected = filter(&state, &asked.app, &asked.environment)?;
-        let signals = self.0.board.load().signals;
+        let (state, stale) = self.read_or_stale(request.stale).await;
+        let selected = filter(&state, &request.app, &request.environment)?;
+        let signals = self.0.observations.snapshot().signals;
         let environments = state
             .environments
             .values()
             .filter(|e| selected(Some(&e.key)));
-        let found = monitor::problems(&self.0);
-        Ok(Response::new(v1::GetOverviewResponse {
+
+        reply(v1::GetOverviewResponse {
             environments: environments
                 .map(|e| self.row(&state, &signals, e))
                 .collect(),
-            problems: found.iter().map(|p| problems::show(&state, p)).collect(),
+            problems: problems::current(&self.0, &state),
             stale,
-        }))
+        })
     }
 
-    async fn explain(
-        &self,
-        request: Request<v1::ExplainRequest>,
-    ) -> Result<Response<v1::ExplainResponse>, Status> {
-        let asked = message(request);
-        let copy = asked.clone();
+    async fn explain(&self, call: Request<v1::ExplainRequest>) -> Reply<v1::ExplainResponse> {
+        let request = message(call);
+        let copy = request.clone();
         let call = |mut leader: OverviewClient<_>| async move { leader.explain(copy).await };
-        if let Some(response) = self.ask_leader(asked.stale, call).await {
+        if let Some(response) = self.try_leader(request.stale, call).await {
             return Ok(response);
         }
-        let (state, stale) = self.read(asked.stale).await;
-        let selected = filter(&state, &asked.app, &asked.environment)?;
-        let subject = Subject::find(&state, &asked.subject).map_err(|r| rejected(&r))?;
-        let limit = match asked.limit {
+        let (state, stale) = self.read_or_stale(request.stale).await;
+        let selected = filter(&state, &request.app, &request.environment)?;
+        let subject = Subject::find(&state, &request.subject).map_err(rejected)?;
+        let limit = match request.limit {
             0 => DEFAULT_LIMIT,
             limit => limit.min(MAX_LIMIT),
         };
         let (waiting, problems) = (self.0.waiting.borrow().clone(), monitor::problems(&self.0));
         let current = subject.current(&state, &waiting, &problems, self.0.now());
         let explanations = (current.into_iter().chain(subject.past(&state)))
-            .filter(|found| selected(found.environment.as_ref()))
+            .filter(|item| selected(item.environment.as_ref()))
             .take(limit as usize)
             .map(explanation)
             .collect();
-        Ok(Response::new(v1::ExplainResponse {
+        reply(v1::ExplainResponse {
             explanations,
             stale,
-        }))
+        })
     }
 }
 
 impl Api {
-    /// `None` if this node has to answer. A request that the leader refused is refused here too.
-    async fn ask_leader<T, F: Future<Output = Result<T, Status>>>(
+    /// Forwards a call to the leader. Returns `None` if this node must handle it, including after
+    /// an error: a request that the leader rejected is rejected here too.
+    async fn try_leader<T, F: Future<Output = Result<T, Status>>>(
         &self,
         stale: bool,
         call: impl FnOnce(OverviewClient<Channel>) -> F,
@@ -99,16 +96,16 @@ impl Api {
         }
         let ask = async {
             let leader = OverviewClient::new(forward::leader(&self.0).await.ok()??);
-            call(leader.max_decoding_message_size(LARGEST_MESSAGE))
+            call(leader.max_decoding_message_size(MAX_MESSAGE_BYTES))
                 .await
                 .ok()
         };
         tokio::time::timeout(TIMEOUT, ask).await.ok()?
     }
 
-    /// The state, and whether the response may be outdated or incomplete.
-    async fn read(&self, stale: bool) -> (State, bool) {
-        let leads = self.0.consensus.leadership().borrow().is_self;
+    /// Returns the state, and whether the response may be outdated or incomplete.
+    async fn read_or_stale(&self, stale: bool) -> (State, bool) {
+        let leads = self.0.is_leader();
         let stale = stale || !leads;
         match tokio::time::timeout(TIMEOUT, self.0.read(stale)).await {
             Ok(Ok(state)) => (state, stale),
@@ -130,7 +127,7 @@ impl Api {
         v1::EnvironmentOverview {
             app: key.app.to_string(),
             environment: key.name.to_string(),
-            release_id: active.map(ToString::to_string).unwrap_or_default(),
+            release_id: or_empty(active),
             release: active.map_or(String::new(), |id| describe::name_of(state, id)),
             ready: readiness.ready,
             desired: readiness.desired,
@@ -156,19 +153,19 @@ fn filter<'a>(
     };
     if !selected(None) && !state.environments.keys().any(|key| selected(Some(key))) {
         let key = resolve::environment_or_default(state, app, environment)?;
-        reference::environment(state, &key).map_err(|r| rejected(&r))?;
+        reference::environment(state, &key).map_err(rejected)?;
     }
     Ok(selected)
 }
 
-fn explanation(found: Explanation) -> v1::Explanation {
-    let key = found.environment.as_ref();
+fn explanation(item: Explanation) -> v1::Explanation {
+    let key = item.environment.as_ref();
     v1::Explanation {
-        at: Some(instant(found.at)),
-        current: found.actor.is_none(),
+        at: Some(instant(item.at)),
+        current: item.actor.is_none(),
         app: key.map_or(String::new(), |key| key.app.to_string()),
         environment: key.map_or(String::new(), |key| key.name.to_string()),
-        text: found.text,
-        user: found.actor.unwrap_or_default().to_string(),
+        text: item.text,
+        user: item.actor.unwrap_or_default().to_string(),
     }
 }

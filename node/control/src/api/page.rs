@@ -1,26 +1,26 @@
-//! Pages of lists.
+//! Pagination of lists.
+
+use std::collections::BTreeMap;
 
 use tonic::Status;
 
-use crate::refusal::invalid_field;
+use crate::errors::invalid_field;
 
-/// Rows of a page when the client does not say.
-const DEFAULT: usize = 500;
-/// Most rows of a page.
-const MOST: usize = 5_000;
+const DEFAULT_SIZE: usize = 500;
+const MAX_SIZE: usize = 5_000;
 
-/// Cuts a page out of `rows`: the token is the key of the last row of the page before.
+/// Returns one page of `rows` and the token of the next page, which is the key of the last row.
 ///
-/// Keys are unique and `rows` are in their order, so a page is right whatever came or went since
-/// the page before.
+/// Keys must be unique and `rows` sorted by key. Pages then stay correct when rows are added or
+/// removed between calls.
 pub(super) fn cut<T>(
     rows: impl Iterator<Item = (String, T)>,
     size: u32,
     token: &str,
 ) -> (Vec<T>, String) {
     let size = match size as usize {
-        0 => DEFAULT,
-        size => size.min(MOST),
+        0 => DEFAULT_SIZE,
+        size => size.min(MAX_SIZE),
     };
     let mut rows = rows.filter(|(key, _)| token.is_empty() || key.as_str() > token);
     let (mut page, mut last) = (Vec::new(), String::new());
@@ -32,12 +32,18 @@ pub(super) fn cut<T>(
     (page, if more { last } else { String::new() })
 }
 
-/// A number as a key that sorts like the number.
+pub(super) fn sorted<T>(
+    rows: impl IntoIterator<Item = (String, T)>,
+) -> impl Iterator<Item = (String, T)> {
+    rows.into_iter().collect::<BTreeMap<_, _>>().into_iter()
+}
+
+/// Returns a key that sorts like `number`.
 pub(super) fn key(number: u64) -> String {
     format!("{number:020}")
 }
 
-/// The number of such a key.
+/// Parses a token that was made by [`key`].
 pub(super) fn number(token: &str) -> Result<Option<u64>, Status> {
     if token.is_empty() {
         return Ok(None);
@@ -45,8 +51,8 @@ pub(super) fn number(token: &str) -> Result<Option<u64>, Status> {
     let number = token.parse().map_err(|_| {
         invalid_field(
             "page_token",
-            format!("{token:?} is no page token"),
-            "take it from the page before",
+            format!("{token:?} is not a valid page token"),
+            "use the token of the previous page",
         )
     })?;
     Ok(Some(number))
@@ -57,7 +63,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pages_follow_one_another_without_gap_or_repetition() {
+    fn pages_contain_every_row_once() {
         let rows = || (0..7_u64).map(|n| (key(n), n));
         let (mut token, mut seen) = (String::new(), Vec::new());
         loop {

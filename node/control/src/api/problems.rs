@@ -1,11 +1,12 @@
-//! Problems as the API shows them.
+//! Converts cluster problems to API messages.
 
+use fleet_local::clock;
 use fleet_model::{State, status::Problem};
 use fleet_proto::v1;
 
-use fleet_local::clock;
+use crate::{context::Context, monitor};
 
-pub(super) fn show(state: &State, problem: &Problem) -> v1::Problem {
+pub(super) fn to_api(state: &State, problem: &Problem) -> v1::Problem {
     let unix_ms = clock::unix_ms().saturating_sub(problem.age.0);
     v1::Problem {
         node_id: problem.node.map_or(0, |id| id.0),
@@ -13,4 +14,9 @@ pub(super) fn show(state: &State, problem: &Problem) -> v1::Problem {
         message: problem.message(state),
         since: Some(v1::Instant { unix_ms }),
     }
+}
+
+pub(super) fn current(context: &Context, state: &State) -> Vec<v1::Problem> {
+    let problems = monitor::problems(context);
+    problems.iter().map(|p| to_api(state, p)).collect()
 }

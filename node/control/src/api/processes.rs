@@ -2,8 +2,6 @@
 
 pub(super) mod job;
 
-use std::sync::Arc;
-
 use fleet_images::ImageConfig;
 use fleet_model::{
     Command, Detail, State,
@@ -15,31 +13,25 @@ use fleet_model::{
     plan::{placement::capacity, standby},
 };
 use fleet_proto::v1::{self, ProcessStatus, processes_server::Processes};
-use tonic::{Request, Response, Status};
+use tonic::{Request, Status};
 
-use super::{actor, instant, message, page, request_id, resolve};
-use crate::{
-    Context,
-    context::Done,
-    refusal::{detail, refused, unread, with_detail},
-};
-
-pub(crate) struct Api(pub(super) Arc<Context>);
+use super::{Api, Reply, instant, message, page, receipt, reply, request_id, resolve};
+use crate::errors::not_found;
 
 #[tonic::async_trait]
 impl Processes for Api {
     async fn list(
         &self,
-        request: Request<v1::ListProcessesRequest>,
-    ) -> Result<Response<v1::ListProcessesResponse>, Status> {
-        let asked = message(request);
-        let state = self.0.read(asked.stale).await.map_err(unread)?;
-        let app = resolve::app(&state, &asked.app)?;
-        let environment = match asked.environment.as_str() {
+        call: Request<v1::ListProcessesRequest>,
+    ) -> Reply<v1::ListProcessesResponse> {
+        let request = message(call);
+        let state = self.0.read(request.stale).await?;
+        let app = resolve::app(&state, &request.app)?;
+        let environment = match request.environment.as_str() {
             "" => None,
             name => Some(resolve::environment(&state, app.as_str(), name)?),
         };
-        let release = match (&environment, asked.release.as_str()) {
+        let release = match (&environment, request.release.as_str()) {
             (_, "") => None,
             (Some(key), release) => Some(resolve::loaded(&state, key, release)?.release),
             (None, release) => {
@@ -56,7 +48,7 @@ impl Processes for Api {
                 && release
                     .as_ref()
                     .is_none_or(|release| loaded.release == *release)
-                && (asked.service.is_empty() || service.as_str() == asked.service)
+                && (request.service.is_empty() || service.as_str() == request.service)
         };
         let mut rows: Vec<(String, v1::Process)> = state
             .frontends
@@ -65,81 +57,64 @@ impl Processes for Api {
             .map(|frontend| (sort_key(frontend), process(&state, frontend)))
             .collect();
         for job in state.jobs.all() {
-            if (asked.all || job.end.is_none()) && wanted(&job.release_key(), &job.spec.service) {
+            if (request.all || job.end.is_none()) && wanted(&job.release_key(), &job.spec.service) {
                 // After the frontends of its environment.
                 let key = format!("{}\u{2}{}", job.spec.environment.name, page::key(job.id.0));
                 rows.push((key, job::process(&state, job)));
             }
         }
-        rows.sort_by(|(a, _), (b, _)| a.cmp(b));
+
         let (processes, next_page_token) =
-            page::cut(rows.into_iter(), asked.page_size, &asked.page_token);
-        Ok(Response::new(v1::ListProcessesResponse {
+            page::cut(page::sorted(rows), request.page_size, &request.page_token);
+        reply(v1::ListProcessesResponse {
             processes,
             next_page_token,
-        }))
+        })
     }
 
-    async fn get(
-        &self,
-        request: Request<v1::GetProcessRequest>,
-    ) -> Result<Response<v1::GetProcessResponse>, Status> {
-        let asked = message(request);
-        let state = self.0.read(asked.stale).await.map_err(unread)?;
-        let (id, _) = find(&state, &asked.app, &asked.environment, &asked.id)?;
+    async fn get(&self, call: Request<v1::GetProcessRequest>) -> Reply<v1::GetProcessResponse> {
+        let request = message(call);
+        let state = self.0.read(request.stale).await?;
+        let (id, _) = find(&state, &request.app, &request.environment, &request.id)?;
         let process = match state.frontends.get(&id) {
             Some(frontend) => Some(process(&state, frontend)),
             None => state.jobs.get(id).map(|job| job::explained(&state, job)),
         };
-        Ok(Response::new(v1::GetProcessResponse { process }))
+        reply(v1::GetProcessResponse { process })
     }
 
-    async fn run(
-        &self,
-        request: Request<v1::RunProcessRequest>,
-    ) -> Result<Response<v1::RunProcessResponse>, Status> {
-        let asked = message(request);
-        let state = self.0.read(false).await.map_err(unread)?;
-        let key = resolve::environment_or_default(&state, &asked.app, &asked.environment)?;
-        let command = job::command(&key, &asked)?;
-        let done = self.commit(&asked.request_id, command).await?;
-        let state = self.0.afterwards().await;
-        let job = match &done.detail {
+    async fn run(&self, call: Request<v1::RunProcessRequest>) -> Reply<v1::RunProcessResponse> {
+        let request = message(call);
+        let (_, key) = self.target(&request.app, &request.environment).await?;
+        let command = Command::Job(Box::new(job::command(&key, &request)?));
+        let id = request_id(&request.request_id)?;
+        let outcome = self.commit(&id, command).await?;
+        let state = self.0.read_after_commit().await;
+        let job = match &outcome.detail {
             Detail::Placed(ids) => ids.first().and_then(|id| state.jobs.get(*id)),
             _ => None,
         };
         // Not UNAVAILABLE, which would mean that nothing has changed.
         let job = job.ok_or_else(|| Status::deadline_exceeded("this node lacks the new job"))?;
-        Ok(Response::new(v1::RunProcessResponse {
-            receipt: Some(resolve::receipt(&done, &key)),
+        reply(v1::RunProcessResponse {
+            receipt: Some(receipt::of_environment(&outcome, &key)),
             process: Some(job::explained(&state, job)),
-        }))
+        })
     }
 
-    async fn stop(
-        &self,
-        request: Request<v1::StopProcessRequest>,
-    ) -> Result<Response<v1::StopProcessResponse>, Status> {
-        let asked = message(request);
-        let state = self.0.read(false).await.map_err(unread)?;
-        let (id, key) = find(&state, &asked.app, &asked.environment, &asked.id)?;
-        let done = self.commit(&asked.request_id, JobCommand::Stop(id)).await?;
-        let receipt = Some(resolve::receipt(&done, &key));
-        Ok(Response::new(v1::StopProcessResponse { receipt }))
-    }
-}
-
-impl Api {
-    async fn commit(&self, request: &str, command: JobCommand) -> Result<Done, Status> {
-        let (request, command) = (request_id(request)?, Command::Job(Box::new(command)));
-        self.0
-            .ask(&request, &actor(), &command)
-            .await
-            .map_err(refused)
+    async fn stop(&self, call: Request<v1::StopProcessRequest>) -> Reply<v1::StopProcessResponse> {
+        let request = message(call);
+        let state = self.0.read(false).await?;
+        let (id, key) = find(&state, &request.app, &request.environment, &request.id)?;
+        let command = Command::Job(Box::new(JobCommand::Stop(id)));
+        let id = request_id(&request.request_id)?;
+        let outcome = self.commit(&id, command).await?;
+        let receipt = Some(receipt::of_environment(&outcome, &key));
+        reply(v1::StopProcessResponse { receipt })
     }
 }
 
-/// A frontend or job by name. An empty `environment` matches any.
+/// Finds a frontend or job by name. An empty `environment` matches any.
 fn find(
     state: &State,
     app: &str,
@@ -166,15 +141,11 @@ fn find(
             scope.trim_end_matches('/')
         );
         let hint = format!("list them: fleet ps --all -a {app}");
-        with_detail(
-            tonic::Code::NotFound,
-            &message,
-            &detail("UNKNOWN_PROCESS", &hint),
-        )
+        not_found("UNKNOWN_PROCESS", message, &hint)
     })
 }
 
-/// By environment, release, service and slot; an id at the end makes it unique.
+/// Sorts by environment, release, service and slot. The id makes the key unique.
 fn sort_key(frontend: &Frontend) -> String {
     format!(
         "{}\u{1}{}\u{1}{}\u{1}{:05}\u{1}{}",
@@ -213,11 +184,7 @@ fn process(state: &State, frontend: &Frontend) -> v1::Process {
             })
             .unwrap_or_default(),
         node_id: frontend.node.0,
-        node: state
-            .nodes
-            .get(&frontend.node)
-            .map(|n| n.name.clone())
-            .unwrap_or_default(),
+        node: resolve::node_name(state, frontend.node),
         slot: frontend.slot,
         incarnation: u32::try_from(frontend.incarnation).unwrap_or(u32::MAX),
         address: frontend.observed.address.clone().unwrap_or_default(),

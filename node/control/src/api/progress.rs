@@ -1,9 +1,9 @@
-//! `fleet.v1.Progress`: waiting for what a command began, with every line of what happens meanwhile.
+//! `fleet.v1.Progress`: streams progress lines until the goal of a command is reached or missed.
 
 mod rollout;
 mod routed;
-mod story;
-mod wanted;
+mod steps;
+mod target;
 
 use std::{pin::Pin, sync::Arc};
 
@@ -11,141 +11,134 @@ use fleet_model::{State, event::Event, goal::Progress, report::Waiting};
 use fleet_proto::v1::{
     self, ProgressLine, ProgressOutcome, progress_client::ProgressClient, progress_server,
 };
+use fleet_raft::Leadership;
 use futures::{Stream, StreamExt as _};
 use tokio::sync::{mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::{Request, Response, Status};
+use tonic::{Request, Status};
 
-use self::{story::Story, wanted::Wanted};
-use super::{describe, events, instant, message};
-use crate::{
-    Context,
-    builds::log::Reader,
-    forward,
-    refusal::{unavailable, unread},
-};
-use fleet_raft::Leadership;
+use self::{steps::StartSteps, target::Target};
+use super::{Api, Reply, describe, events, instant, message, reply};
+use crate::{builds::log::Reader, context::Context, errors::leader_changed, forward};
 
-/// Lines that may wait for a slow reader.
+/// The number of lines buffered for a slow client.
 const QUEUE: usize = 64;
 
-pub(crate) struct Api(pub(crate) Arc<Context>);
-
-type Lines = Pin<Box<dyn Stream<Item = Result<ProgressLine, Status>> + Send>>;
+type ProgressStream = Pin<Box<dyn Stream<Item = Result<ProgressLine, Status>> + Send>>;
 
 #[tonic::async_trait]
 impl progress_server::Progress for Api {
-    type WaitStream = Lines;
+    type WaitStream = ProgressStream;
 
-    async fn wait(
-        &self,
-        request: Request<v1::WaitRequest>,
-    ) -> Result<Response<Self::WaitStream>, Status> {
-        let asked = message(request);
-        // What is waited for is in the leader's last plan.
+    async fn wait(&self, call: Request<v1::WaitRequest>) -> Reply<Self::WaitStream> {
+        let request = message(call);
+        // Only the leader's last plan has the reasons for waiting.
         if let Some(peer) = forward::leader(&self.0).await? {
-            let lines = ProgressClient::new(peer).wait(asked).await;
+            let lines = ProgressClient::new(peer).wait(request).await;
             let lines = lines.map_err(forward::relayed)?.into_inner();
             let lines = lines.map(|line| line.map_err(forward::relayed));
-            return Ok(Response::new(Box::pin(lines)));
+            return reply(Box::pin(lines));
         }
-        let state = self.0.read(false).await.map_err(unread)?;
-        let target = asked.target.unwrap_or_default();
+        let state = self.0.read(false).await?;
+        let target = request.target.unwrap_or_default();
         if target.goal() == v1::WaitGoal::Routed {
-            let (lines, following) = mpsc::channel(QUEUE);
-            tokio::spawn(routed::tell(self.0.clone(), state.generation, lines));
-            return Ok(Response::new(Box::pin(ReceiverStream::new(following))));
+            let (lines, receiver) = mpsc::channel(QUEUE);
+            tokio::spawn(routed::send_progress(
+                self.0.clone(),
+                state.generation,
+                lines,
+            ));
+            return reply(Box::pin(ReceiverStream::new(receiver)));
         }
-        let wanted = Wanted::find(&state, &target)?;
-        let log = wanted
+        let goal = Target::find(&state, &target)?;
+        let log = goal
             .build()
             .map(|build| Reader::new(self.0.clone(), build.clone(), target.log_offset));
         let since = match target.since_index {
             0 => state.index,
             since => since,
         };
-        let (lines, following) = mpsc::channel(QUEUE);
-        tokio::spawn(tell(self.0.clone(), wanted, log, since, lines));
-        Ok(Response::new(Box::pin(ReceiverStream::new(following))))
+        let (lines, receiver) = mpsc::channel(QUEUE);
+        tokio::spawn(send_progress(self.0.clone(), goal, log, since, lines));
+        reply(Box::pin(ReceiverStream::new(receiver)))
     }
 }
 
-/// Sends lines until the goal is reached or missed, or this node no longer leads.
-async fn tell(
+/// Sends lines until the goal is reached or missed, or this node loses leadership.
+async fn send_progress(
     context: Arc<Context>,
-    wanted: Wanted,
+    goal: Target,
     mut log: Option<Reader>,
     mut since: u64,
     lines: mpsc::Sender<Result<ProgressLine, Status>>,
 ) {
     let mut states = context.state.clone();
     let mut reports = context.waiting.subscribe();
-    let mut sayings = context.board.sayings();
+    let mut output_changes = context.observations.output_changes();
     let mut leadership = context.consensus.leadership();
     let mut last_wait: Option<(Vec<String>, u32, String)> = None;
-    let mut story = Story::new(&wanted, &context.snapshot(), since);
+    let mut start_steps = StartSteps::new(&goal, &context.snapshot(), since);
     loop {
-        sayings.borrow_and_update();
+        output_changes.borrow_and_update();
         let state = states.borrow_and_update().clone();
         let waiting = reports.borrow_and_update().clone();
-        let progress = wanted.progress(&state, &waiting);
-        let mut news: Vec<ProgressLine> = events::since(&state, since)
-            .filter(|event| wanted.concerns(event))
-            .map(|event| happened(event, &wanted, &progress))
+        let progress = goal.progress(&state, &waiting);
+        let mut new_lines: Vec<ProgressLine> = events::since(&state, since)
+            .filter(|event| goal.concerns(event))
+            .map(|event| event_line(event, &goal, &progress))
             .collect();
-        news.extend(story.steps(&state, &progress));
-        // History and story tell of the same moments; a stable sort keeps cause before effect.
-        news.sort_by_key(|line| line.at.map(|at| at.unix_ms));
+        new_lines.extend(start_steps.new_lines(&state, &progress));
+        // Events and steps can have equal times. The stable sort keeps the cause before the effect.
+        new_lines.sort_by_key(|line| line.at.map(|at| at.unix_ms));
         since = state.index;
-        for line in news {
+        for line in new_lines {
             if lines.send(Ok(line)).await.is_err() {
                 return;
             }
         }
-        // All that a step said comes before the sentence that it has ended.
+        // The output of a build step must precede the final line.
         if let Some(log) = &mut log
-            && said(log, &state, &lines).await.is_err()
+            && send_build_output(log, &state, &lines).await.is_err()
         {
             return;
         }
-        let mut line = end(&context, &state, &progress)
-            .unwrap_or_else(|| still(&context, &state, &wanted, &progress, &waiting));
+        let mut line = final_line(&context, &state, &progress)
+            .unwrap_or_else(|| waiting_line(&context, &state, &goal, &progress, &waiting));
         let now = Some((line.waiting_for.clone(), line.done, line.phase.clone()));
         if line.r#final || last_wait != now {
             last_wait = now;
-            let (node, over) = (&context.node.settings, line.r#final);
-            let promotion = wanted.promotion(&state);
+            let (node, is_final) = (&context.node.settings, line.r#final);
+            let promotion = goal.promotion(&state);
             line.rollout = promotion.and_then(|p| rollout::progress(&state, p, node));
-            if lines.send(Ok(line)).await.is_err() || over {
+            if lines.send(Ok(line)).await.is_err() || is_final {
                 return;
             }
         }
         tokio::select! {
             changed = states.changed() => if changed.is_err() { return },
             _ = reports.changed() => {}
-            _ = sayings.changed(), if log.is_some() => {}
+            _ = output_changes.changed(), if log.is_some() => {}
             () = lines.closed() => return,
             () = deposed(&mut leadership) => {
-                let moved = unavailable("the leader changed; ask again");
-                let _ = lines.send(Err(moved)).await;
+                let _ = lines.send(Err(leader_changed())).await;
                 return;
             }
         }
     }
 }
 
-/// Sends what a build step has said by now; an error when nobody listens any more.
-async fn said(
+/// Sends the new output of a build step. Returns an error if the client has disconnected.
+async fn send_build_output(
     log: &mut Reader,
     state: &State,
     lines: &mpsc::Sender<Result<ProgressLine, Status>>,
 ) -> Result<(), ()> {
     loop {
-        let said = log.next(state).await;
-        if said.is_empty() {
+        let output = log.next(state).await;
+        if output.is_empty() {
             return Ok(());
         }
-        for line in said {
+        for line in output {
             let line = ProgressLine {
                 at: (line.at > 0).then_some(v1::Instant { unix_ms: line.at }),
                 text: line.text,
@@ -159,18 +152,17 @@ async fn said(
     }
 }
 
-/// Resolves once this node no longer leads.
 pub(super) async fn deposed(leadership: &mut watch::Receiver<Leadership>) {
-    // The guard of the answer must not live across an await of the caller.
+    // `is_ok` drops the watch guard, which must not be held across an await of the caller.
     let _ = leadership
         .wait_for(|leadership| !leadership.is_self)
         .await
         .is_ok();
 }
 
-fn happened(event: &Event, wanted: &Wanted, progress: &Progress) -> ProgressLine {
-    let (source, text) = if wanted.tells_steps() {
-        (story::source(event), story::sentence(event))
+fn event_line(event: &Event, goal: &Target, progress: &Progress) -> ProgressLine {
+    let (source, text) = if goal.reports_steps() {
+        (steps::source(event), steps::text(event))
     } else {
         (String::new(), event.message.clone())
     };
@@ -184,19 +176,19 @@ fn happened(event: &Event, wanted: &Wanted, progress: &Progress) -> ProgressLine
     }
 }
 
-fn still(
+fn waiting_line(
     context: &Context,
     state: &State,
-    wanted: &Wanted,
+    goal: &Target,
     progress: &Progress,
     waiting: &[Waiting],
 ) -> ProgressLine {
     let relevant = waiting
         .iter()
-        .filter(|waiting| waiting.environment.as_ref() == wanted.environment());
-    let waiting_for: Vec<String> = match wanted.left(state) {
+        .filter(|waiting| waiting.environment.as_ref() == goal.environment());
+    let waiting_for: Vec<String> = match goal.left(state) {
         Some(left) => left,
-        None => relevant.map(|w| describe::sentence(w).text).collect(),
+        None => relevant.map(|w| describe::waiting_to_api(w).text).collect(),
     };
     let (done, total) = match progress {
         Progress::Pending { done, total, .. } => (*done, *total),
@@ -214,7 +206,7 @@ fn still(
     }
 }
 
-fn end(context: &Context, state: &State, progress: &Progress) -> Option<ProgressLine> {
+fn final_line(context: &Context, state: &State, progress: &Progress) -> Option<ProgressLine> {
     let (outcome, text) = match progress {
         Progress::Pending { .. } => return None,
         Progress::Reached(text) => (ProgressOutcome::Ok, text),

@@ -1,63 +1,57 @@
 //! `fleet.v1.Registries`.
 
-use std::sync::Arc;
-
 use fleet_model::{
     Command,
     command::RegistryChange,
     registry::{self, Login, Registry},
 };
 use fleet_proto::v1::{self, registries_server::Registries};
-use tonic::{Request, Response, Status};
+use tonic::{Request, Status};
 
-use super::{actor, message, request_id};
+use super::{Api, Reply, message, or_empty, receipt, reply, request_id};
 use crate::{
-    Context,
-    refusal::{invalid, refused, rejected, unread},
+    errors::{invalid, rejected},
     registries,
 };
 
-pub(crate) struct Api(pub(super) Arc<Context>);
-
 #[tonic::async_trait]
 impl Registries for Api {
-    async fn add(
-        &self,
-        request: Request<v1::AddRegistryRequest>,
-    ) -> Result<Response<v1::AddRegistryResponse>, Status> {
-        let asked = message(request);
-        let server = server_name(&asked.server)?;
-        let mirrors = asked.mirrors.iter().map(|mirror| server_name(mirror));
+    async fn add(&self, call: Request<v1::AddRegistryRequest>) -> Reply<v1::AddRegistryResponse> {
+        let request = message(call);
+        let server = server_name(&request.server)?;
+        let mirrors = request.mirrors.iter().map(|mirror| server_name(mirror));
         let command = Command::SetRegistry(RegistryChange {
             server: server.clone(),
-            login: self.login(asked.username, &asked.password)?,
+            login: self.login(request.username, &request.password)?,
             mirrors: mirrors.collect::<Result<_, _>>()?,
-            insecure: asked.insecure,
+            insecure: request.insecure,
         });
-        let receipt = Some(self.commit(&asked.request_id, &command).await?);
-        let state = self.0.afterwards().await;
-        let registry = state.registries.get(&server).map(shown);
-        Ok(Response::new(v1::AddRegistryResponse { receipt, registry }))
+        let id = request_id(&request.request_id)?;
+        let receipt = Some(receipt::of(&self.commit(&id, command).await?));
+        let state = self.0.read_after_commit().await;
+        let registry = state.registries.get(&server).map(to_api);
+        reply(v1::AddRegistryResponse { receipt, registry })
     }
 
     async fn list(
         &self,
-        request: Request<v1::ListRegistriesRequest>,
-    ) -> Result<Response<v1::ListRegistriesResponse>, Status> {
-        let state = self.0.read(message(request).stale).await.map_err(unread)?;
-        let registries = state.registries.values().map(shown).collect();
-        Ok(Response::new(v1::ListRegistriesResponse { registries }))
+        call: Request<v1::ListRegistriesRequest>,
+    ) -> Reply<v1::ListRegistriesResponse> {
+        let state = self.0.read(message(call).stale).await?;
+        let registries = state.registries.values().map(to_api).collect();
+        reply(v1::ListRegistriesResponse { registries })
     }
 
     async fn remove(
         &self,
-        request: Request<v1::RemoveRegistryRequest>,
-    ) -> Result<Response<v1::RemoveRegistryResponse>, Status> {
-        let asked = message(request);
-        let server = server_name(&asked.server)?;
+        call: Request<v1::RemoveRegistryRequest>,
+    ) -> Reply<v1::RemoveRegistryResponse> {
+        let request = message(call);
+        let server = server_name(&request.server)?;
         let command = Command::RemoveRegistry { server };
-        let receipt = Some(self.commit(&asked.request_id, &command).await?);
-        Ok(Response::new(v1::RemoveRegistryResponse { receipt }))
+        let id = request_id(&request.request_id)?;
+        let receipt = Some(receipt::of(&self.commit(&id, command).await?));
+        reply(v1::RemoveRegistryResponse { receipt })
     }
 }
 
@@ -78,30 +72,17 @@ impl Api {
             .map(Some)
             .map_err(|error| Status::internal(format!("cannot encrypt the password: {error:#}")))
     }
-
-    async fn commit(&self, request: &str, command: &Command) -> Result<v1::Receipt, Status> {
-        let id = request_id(request)?;
-        let done = self.0.ask(&id, &actor(), command).await.map_err(refused)?;
-        Ok(v1::Receipt {
-            log_index: done.index,
-            repeated_request: done.repeated,
-            ..v1::Receipt::default()
-        })
-    }
 }
 
 /// Checked before it is proposed, so that a password in a URL does not reach the log.
 fn server_name(text: &str) -> Result<String, Status> {
-    registry::server(text).map_err(|rejection| rejected(&rejection))
+    registry::server(text).map_err(rejected)
 }
 
-fn shown(registry: &Registry) -> v1::Registry {
-    let login = registry.login.as_ref();
+fn to_api(registry: &Registry) -> v1::Registry {
     v1::Registry {
         server: registry.server.clone(),
-        username: login
-            .map(|login| login.username.clone())
-            .unwrap_or_default(),
+        username: or_empty(registry.login.as_ref().map(|login| &login.username)),
         mirrors: registry.mirrors.clone(),
         insecure: registry.insecure,
     }

@@ -1,6 +1,4 @@
-//! `fleet.v1.Releases`: what was made in an environment, and how it takes over there.
-
-use std::sync::Arc;
+//! `fleet.v1.Releases`: lists, promotes and rolls back the releases of an environment.
 
 use fleet_model::{
     Command, Detail, State,
@@ -11,194 +9,170 @@ use fleet_model::{
     rollout::Rollout,
 };
 use fleet_proto::v1::{self, WaitGoal, releases_server::Releases};
-use tonic::{Request, Response, Status};
+use tonic::{Request, Status};
 
-use super::{actor, describe, instant, message, page, request_id, resolve};
-use crate::{
-    Context,
-    context::Done,
-    refusal::{refused, rejected, unread},
+use super::{
+    Api, Reply, describe, instant, message, non_empty, or_empty, page, receipt, reply, request_id,
+    resolve, strings,
 };
-
-pub(crate) struct Api(pub(super) Arc<Context>);
+use crate::{context::CommandOutcome, errors::rejected};
 
 #[tonic::async_trait]
 impl Releases for Api {
     async fn list(
         &self,
-        request: Request<v1::ListReleasesRequest>,
-    ) -> Result<Response<v1::ListReleasesResponse>, Status> {
-        let asked = message(request);
-        let state = self.0.read(asked.stale).await.map_err(unread)?;
-        let key = resolve::environment_or_default(&state, &asked.app, &asked.environment)?;
-        let environment = reference::environment(&state, &key).map_err(|r| rejected(&r))?;
+        call: Request<v1::ListReleasesRequest>,
+    ) -> Reply<v1::ListReleasesResponse> {
+        let request = message(call);
+        let state = self.0.read(request.stale).await?;
+        let environment =
+            resolve::existing_environment(&state, &request.app, &request.environment)?;
+        let key = &environment.key;
         // Newest first, so the key counts down.
-        let mut rows: Vec<(String, v1::Release)> = state
-            .releases
-            .values()
-            .filter(|release| release.environment == key)
-            .map(|found| {
-                let age = page::key(u64::MAX - found.created.0);
-                (
-                    format!("{age}{}", found.id),
-                    release(&state, environment, found),
-                )
-            })
-            .collect();
-        rows.sort_by(|(a, _), (b, _)| a.cmp(b));
+        let releases = state.releases.values().filter(|r| r.environment == *key);
+        let rows = releases.map(|record| {
+            let age = page::key(u64::MAX - record.created.0);
+            let sort_key = format!("{age}{}", record.id);
+            (sort_key, release(&state, environment, record))
+        });
+
         let (releases, next_page_token) =
-            page::cut(rows.into_iter(), asked.page_size, &asked.page_token);
-        Ok(Response::new(v1::ListReleasesResponse {
+            page::cut(page::sorted(rows), request.page_size, &request.page_token);
+        reply(v1::ListReleasesResponse {
             releases,
             next_page_token,
-        }))
+        })
     }
 
-    async fn get(
-        &self,
-        request: Request<v1::GetReleaseRequest>,
-    ) -> Result<Response<v1::GetReleaseResponse>, Status> {
-        let asked = message(request);
-        let state = self.0.read(asked.stale).await.map_err(unread)?;
-        let key = resolve::environment_or_default(&state, &asked.app, &asked.environment)?;
-        let environment = reference::environment(&state, &key).map_err(|r| rejected(&r))?;
-        let id =
-            reference::release(&state, environment, &asked.release).map_err(|r| rejected(&r))?;
-        let found = state.releases.get(&id);
-        Ok(Response::new(v1::GetReleaseResponse {
-            release: found.map(|found| in_full(&state, environment, found)),
-        }))
+    async fn get(&self, call: Request<v1::GetReleaseRequest>) -> Reply<v1::GetReleaseResponse> {
+        let request = message(call);
+        let state = self.0.read(request.stale).await?;
+        let environment =
+            resolve::existing_environment(&state, &request.app, &request.environment)?;
+        let id = reference::release(&state, environment, &request.release).map_err(rejected)?;
+        let record = state.releases.get(&id);
+        reply(v1::GetReleaseResponse {
+            release: record.map(|record| release_details(&state, environment, record)),
+        })
     }
 
-    async fn promote(
-        &self,
-        request: Request<v1::PromoteRequest>,
-    ) -> Result<Response<v1::PromoteResponse>, Status> {
-        let asked = message(request);
-        let id = request_id(&asked.request_id)?;
-        let state = self.0.read(false).await.map_err(unread)?;
-        let key = resolve::environment_or_default(&state, &asked.app, &asked.environment)?;
-        let named = Some(asked.release).filter(|release| !release.is_empty());
-        if !asked.force
-            && let Some(rollout) = seen_through(&state, &key, named.as_deref())?
+    async fn promote(&self, call: Request<v1::PromoteRequest>) -> Reply<v1::PromoteResponse> {
+        let request = message(call);
+        let id = request_id(&request.request_id)?;
+        let (state, key) = self.target(&request.app, &request.environment).await?;
+        let named = non_empty(request.release);
+        if !request.force
+            && let Some(rollout) = existing_promotion(&state, &key, named.as_deref())?
         {
-            return Ok(Response::new(attached(&state, &key, rollout)));
+            return reply(attached(&state, &key, rollout));
         }
         let before = state.rollouts.get(&key).map(|rollout| rollout.id);
         let command = Command::Promote {
             environment: key.clone(),
             reference: named,
-            force: asked.force,
+            force: request.force,
         };
-        let outcome = self.0.ask(&id, &actor(), &command).await.map_err(refused)?;
-        let mut receipt = resolve::of_release(&key, &outcome, WaitGoal::Promoted);
+        let outcome = self.commit(&id, command).await?;
+        let mut receipt = receipt::of_release(&outcome, &key, WaitGoal::Promoted);
         let mut attached = false;
         match &outcome.detail {
-            // Somebody else asked for the same in this very moment.
+            // A concurrent request has started the same promotion.
             Detail::Rollout { id, .. } => attached = Some(*id) == before,
             _ => restarted(&state, &key, &outcome, &mut receipt),
         }
-        Ok(Response::new(v1::PromoteResponse {
+        reply(v1::PromoteResponse {
             receipt: Some(receipt),
             attached,
-        }))
+        })
     }
 
-    async fn rollback(
-        &self,
-        request: Request<v1::RollbackRequest>,
-    ) -> Result<Response<v1::RollbackResponse>, Status> {
-        let asked = message(request);
-        let id = request_id(&asked.request_id)?;
-        let state = self.0.read(false).await.map_err(unread)?;
-        let key = resolve::environment_or_default(&state, &asked.app, &asked.environment)?;
+    async fn rollback(&self, call: Request<v1::RollbackRequest>) -> Reply<v1::RollbackResponse> {
+        let request = message(call);
+        let id = request_id(&request.request_id)?;
+        let (_, key) = self.target(&request.app, &request.environment).await?;
         let command = Command::Rollback {
             environment: key.clone(),
-            reference: Some(asked.release).filter(|release| !release.is_empty()),
+            reference: non_empty(request.release),
         };
-        let outcome = self.0.ask(&id, &actor(), &command).await.map_err(refused)?;
+        let outcome = self.commit(&id, command).await?;
         let Detail::RolledBack {
             source,
             copy,
             rollout,
         } = &outcome.detail
         else {
-            return Err(Status::internal(
-                "a rollback was answered with something else",
-            ));
+            return Err(Status::internal("unexpected result of a rollback"));
         };
-        let since = outcome.index.saturating_sub(1);
+        let since = receipt::before(&outcome);
         let mut wait = promoted(&key, copy, *rollout, since);
         if source == copy {
-            // A promotion is being reversed, so its failure is what was asked for.
+            // A promotion is being rolled back, so its failure is the expected outcome.
             wait.set_goal(WaitGoal::RolloutOver);
         }
-        Ok(Response::new(v1::RollbackResponse {
+        reply(v1::RollbackResponse {
             receipt: Some(v1::Receipt {
                 release_id: copy.to_string(),
                 wait: Some(wait),
-                ..resolve::receipt(&outcome, &key)
+                ..receipt::of_environment(&outcome, &key)
             }),
             source_id: source.to_string(),
-        }))
+        })
     }
 
     async fn create_from(
         &self,
-        request: Request<v1::CreateFromRequest>,
-    ) -> Result<Response<v1::CreateFromResponse>, Status> {
-        let asked = message(request);
-        let id = request_id(&asked.request_id)?;
-        let state = self.0.read(false).await.map_err(unread)?;
-        let key = resolve::environment_or_default(&state, &asked.app, &asked.environment)?;
+        call: Request<v1::CreateFromRequest>,
+    ) -> Reply<v1::CreateFromResponse> {
+        let request = message(call);
+        let id = request_id(&request.request_id)?;
+        let (_, key) = self.target(&request.app, &request.environment).await?;
         let command = Command::CreateFrom {
             environment: key.clone(),
-            build_from: asked.build_from,
-            variables_from: asked.variables_from,
+            build_from: request.build_from,
+            variables_from: request.variables_from,
         };
-        let outcome = self.0.ask(&id, &actor(), &command).await.map_err(refused)?;
+        let outcome = self.commit(&id, command).await?;
         let Detail::Release {
             release,
             description,
         } = &outcome.detail
         else {
-            return Err(Status::internal(
-                "a release was answered with something else",
-            ));
+            return Err(Status::internal("unexpected result of creating a release"));
         };
-        Ok(Response::new(v1::CreateFromResponse {
+        reply(v1::CreateFromResponse {
             receipt: Some(v1::Receipt {
                 release_id: release.to_string(),
-                ..resolve::receipt(&outcome, &key)
+                ..receipt::of_environment(&outcome, &key)
             }),
             description: description.clone(),
-        }))
+        })
     }
 }
 
-/// The promotion that is asked for again, if it is one: nothing has to be committed for it.
-fn seen_through<'a>(
+/// Returns the existing promotion of the requested release, if there is one. No command is needed
+/// then.
+fn existing_promotion<'a>(
     state: &'a State,
     key: &EnvironmentKey,
     named: Option<&str>,
 ) -> Result<Option<&'a Rollout>, Status> {
-    let environment = reference::environment(state, key).map_err(|r| rejected(&r))?;
+    let environment = reference::environment(state, key).map_err(rejected)?;
     let wanted = match named {
         None => state.next_release(environment).map(|next| next.id.clone()),
         Some(named) => reference::release(state, environment, named).ok(),
     };
-    let means = |rollout: &&Rollout| {
+    let is_same = |rollout: &&Rollout| {
         wanted
             .as_ref()
             .is_some_and(|wanted| rollout.answers(wanted, environment.active.as_ref()))
     };
-    Ok(state.rollouts.get(key).filter(means))
+    Ok(state.rollouts.get(key).filter(is_same))
 }
 
-/// Nothing is committed: the rollout stands in the log already.
+/// Returns the response for a promotion that is already running or complete.
 fn attached(state: &State, key: &EnvironmentKey, rollout: &Rollout) -> v1::PromoteResponse {
-    let over = rollout.phase.over();
-    let notice = if over {
+    let ended = rollout.phase.over();
+    let notice = if ended {
         "it is already active; to restart its frontends: --force"
     } else {
         "this rollout is already in progress; following it"
@@ -214,25 +188,26 @@ fn attached(state: &State, key: &EnvironmentKey, rollout: &Rollout) -> v1::Promo
             environment: key.name.to_string(),
             release_id: wait.as_ref().map(|w| w.release.clone()).unwrap_or_default(),
             notices: vec![notice.to_owned()],
-            unchanged: over,
+            unchanged: ended,
             wait,
             ..v1::Receipt::default()
         }),
-        attached: !over,
+        attached: !ended,
     }
 }
 
-/// Promoted by force although active: its frontends are replaced by new ones of the same release.
-fn restarted(state: &State, key: &EnvironmentKey, outcome: &Done, receipt: &mut v1::Receipt) {
+/// A forced promotion of the active release restarts its frontends, so the client waits for that.
+fn restarted(
+    state: &State,
+    key: &EnvironmentKey,
+    outcome: &CommandOutcome,
+    receipt: &mut v1::Receipt,
+) {
     let active = state.environments.get(key).and_then(|e| e.active.as_ref());
-    receipt.release_id = active.map(ToString::to_string).unwrap_or_default();
-    receipt.wait = Some(resolve::wait(
-        WaitGoal::Restarted,
-        key,
-        &receipt.release_id,
-        0,
-        outcome.index.saturating_sub(1),
-    ));
+    receipt.release_id = or_empty(active);
+    let since = receipt::before(outcome);
+    let wait = receipt::wait(WaitGoal::Restarted, key, &receipt.release_id, 0, since);
+    receipt.wait = Some(wait);
 }
 
 fn promoted(
@@ -241,7 +216,7 @@ fn promoted(
     rollout: RolloutId,
     since: u64,
 ) -> v1::WaitTarget {
-    resolve::wait(WaitGoal::Promoted, key, release.as_str(), rollout.0, since)
+    receipt::wait(WaitGoal::Promoted, key, release.as_str(), rollout.0, since)
 }
 
 fn release(state: &State, environment: &Environment, release: &Release) -> v1::Release {
@@ -250,7 +225,7 @@ fn release(state: &State, environment: &Environment, release: &Release) -> v1::R
         id: release.id.to_string(),
         app: environment.key.app.to_string(),
         environment: environment.key.name.to_string(),
-        build_id: build.map(ToString::to_string).unwrap_or_default(),
+        build_id: or_empty(build),
         build: describe::build_name(state, release),
         created: Some(instant(release.created)),
         description: release.description.clone(),
@@ -275,16 +250,16 @@ fn release(state: &State, environment: &Environment, release: &Release) -> v1::R
     }
 }
 
-fn in_full(state: &State, environment: &Environment, found: &Release) -> v1::Release {
-    let build = found.build.as_ref().and_then(|id| state.builds.get(id));
+fn release_details(state: &State, environment: &Environment, record: &Release) -> v1::Release {
+    let build = record.build.as_ref().and_then(|id| state.builds.get(id));
     v1::Release {
-        variables: found
+        variables: record
             .variables
             .iter()
             .map(|(name, value)| (name.to_string(), value.to_string()))
             .collect(),
-        masked: environment.masked.iter().map(ToString::to_string).collect(),
+        masked: strings(&environment.masked),
         manifest: build.map(|b| b.manifest.text.clone()).unwrap_or_default(),
-        ..release(state, environment, found)
+        ..release(state, environment, record)
     }
 }

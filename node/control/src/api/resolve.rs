@@ -1,40 +1,40 @@
-//! Names of requests, resolved against a state.
+//! Resolves the names in requests against a state.
 
 use fleet_model::{
-    Detail, Rejection, State,
+    Rejection, State,
     command::Code,
+    environment::Environment,
     ids::{AppName, EnvironmentKey, EnvironmentName, LoadedKey, NodeId},
     reference,
 };
-use fleet_proto::v1;
 use tonic::Status;
 
-use crate::{context::Done, refusal::rejected};
+use crate::errors::rejected;
 
-/// The app meant: the named one, or the only one there is.
+/// Returns the named app, or the only app if `name` is empty.
 pub(super) fn app(state: &State, name: &str) -> Result<AppName, Status> {
     if !name.is_empty() {
         let found = state.apps.keys().find(|app| app.as_str() == name);
         return found
             .cloned()
-            .ok_or_else(|| rejected(&reference::unknown_app(state, name)));
+            .ok_or_else(|| rejected(reference::unknown_app(state, name)));
     }
     let mut apps = state.apps.keys();
     match (apps.next(), apps.next()) {
         (Some(only), None) => Ok(only.clone()),
         (None, _) => Err(rejected(
-            &Rejection::new(Code::UnknownApp, "there is no app yet")
+            Rejection::new(Code::UnknownApp, "there is no app yet")
                 .hint("create one: fleet apps create NAME"),
         )),
         _ => Err(rejected(
-            &Rejection::new(Code::UnknownApp, "there are several apps and none is named")
+            Rejection::new(Code::UnknownApp, "there are several apps and none is named")
                 .hint("name one: -a NAME, or FLEET_APP=NAME")
                 .candidates(state.apps.keys().map(ToString::to_string).collect()),
         )),
     }
 }
 
-/// The key of an environment; whether it exists is the domain's question.
+/// Returns the key of an environment. It does not check that the environment exists.
 pub(super) fn environment(
     state: &State,
     app_name: &str,
@@ -44,7 +44,7 @@ pub(super) fn environment(
     let parsed = EnvironmentName::parse(name).map_err(|_| {
         let names = state.environments_of(&app).map(|e| e.key.name.as_str());
         let kind = format!("environment of {app}");
-        rejected(&Rejection::unknown(
+        rejected(Rejection::unknown(
             Code::UnknownEnvironment,
             &kind,
             name,
@@ -54,7 +54,7 @@ pub(super) fn environment(
     Ok(EnvironmentKey { app, name: parsed })
 }
 
-/// As [`environment`], with the app's default environment where none is named.
+/// Like [`environment`], but an empty `name` selects the default environment of the app.
 pub(super) fn environment_or_default(
     state: &State,
     app_name: &str,
@@ -64,19 +64,15 @@ pub(super) fn environment_or_default(
         return environment(state, app_name, name);
     }
     let app = app(state, app_name)?;
-    let default = state
-        .apps
-        .get(&app)
-        .map(|app| app.default_environment.clone());
-    match default {
-        Some(name) => Ok(EnvironmentKey { app, name }),
-        None => Err(rejected(&reference::unknown_app(state, app.as_str()))),
-    }
+    let unknown = || rejected(reference::unknown_app(state, app.as_str()));
+    let record = state.apps.get(&app).ok_or_else(unknown)?;
+    let name = record.default_environment.clone();
+    Ok(EnvironmentKey { app, name })
 }
 
-/// A node by id or name.
-pub(super) fn node(state: &State, asked: &str) -> Result<NodeId, Status> {
-    let by_id = asked
+/// Finds a node by id or name.
+pub(super) fn node(state: &State, name_or_id: &str) -> Result<NodeId, Status> {
+    let by_id = name_or_id
         .parse()
         .ok()
         .map(NodeId)
@@ -85,95 +81,48 @@ pub(super) fn node(state: &State, asked: &str) -> Result<NodeId, Status> {
         state
             .nodes
             .values()
-            .find(|node| node.name == asked)
+            .find(|node| node.name == name_or_id)
             .map(|node| node.id)
     };
     by_id.or_else(by_name).ok_or_else(|| {
         let names = state.nodes.values().map(|node| node.name.as_str());
-        rejected(&Rejection::unknown(Code::UnknownNode, "node", asked, names))
+        rejected(Rejection::unknown(
+            Code::UnknownNode,
+            "node",
+            name_or_id,
+            names,
+        ))
     })
 }
 
-/// A receipt that names an environment.
-pub(super) fn receipt(done: &Done, key: &EnvironmentKey) -> v1::Receipt {
-    v1::Receipt {
-        log_index: done.index,
-        repeated_request: done.repeated,
-        app: key.app.to_string(),
-        environment: key.name.to_string(),
-        ..v1::Receipt::default()
-    }
-}
-
-/// Adds a warning. It is also a notice, which is all that older clients show.
-pub(super) fn warn(mut receipt: v1::Receipt, warning: Option<String>) -> v1::Receipt {
-    receipt.notices.extend(warning.clone());
-    receipt.warnings.extend(warning);
-    receipt
-}
-
-/// One of a command that every ingress must hear of.
-pub(super) fn routed(done: &Done, key: &EnvironmentKey) -> v1::Receipt {
-    let wait = wait(v1::WaitGoal::Routed, key, "", 0, done.index);
-    v1::Receipt {
-        wait: Some(wait),
-        ..receipt(done, key)
-    }
-}
-
-/// What can be waited for after a command on a release of an environment.
-pub(super) fn wait(
-    goal: v1::WaitGoal,
-    key: &EnvironmentKey,
-    release: &str,
-    rollout: u64,
-    since_index: u64,
-) -> v1::WaitTarget {
-    v1::WaitTarget {
-        goal: goal.into(),
-        app: key.app.to_string(),
-        environment: key.name.to_string(),
-        release: release.to_owned(),
-        rollout,
-        since_index,
-        log_offset: 0,
-        node: String::new(),
-    }
-}
-
-/// The loaded release `asked` means: also one that is just being unloaded or long gone by id.
+/// Resolves a loaded release. An id is accepted even if the release is no longer loaded.
 pub(super) fn loaded(
     state: &State,
     key: &EnvironmentKey,
-    asked: &str,
+    name_or_id: &str,
 ) -> Result<LoadedKey, Status> {
-    if let Some(release) = fleet_model::ids::ReleaseId::parse(asked) {
+    if let Some(release) = fleet_model::ids::ReleaseId::parse(name_or_id) {
         let environment = key.clone();
         return Ok(LoadedKey {
             environment,
             release,
         });
     }
-    let environment = reference::environment(state, key).map_err(|r| rejected(&r))?;
-    reference::loaded(state, environment, asked).map_err(|r| rejected(&r))
+    let environment = reference::environment(state, key).map_err(rejected)?;
+    reference::loaded(state, environment, name_or_id).map_err(rejected)
 }
 
-/// The receipt of a command that named a release, with what can be waited for.
-pub(super) fn of_release(key: &EnvironmentKey, outcome: &Done, goal: v1::WaitGoal) -> v1::Receipt {
-    let (release, name, rollout) = match &outcome.detail {
-        Detail::Loaded { release, name } => (release.to_string(), name.clone(), 0),
-        Detail::Rollout { id, release, name } => {
-            let release = release.as_ref().map(ToString::to_string);
-            (release.unwrap_or_default(), name.clone(), id.0)
-        }
-        _ => Default::default(),
-    };
-    // From before the command on: what it said itself belongs to the story.
-    let since = outcome.index.saturating_sub(1);
-    v1::Receipt {
-        wait: Some(wait(goal, key, &release, rollout, since)),
-        release: name,
-        release_id: release,
-        ..receipt(outcome, key)
-    }
+/// Returns the name of a node, or an empty string if it was removed.
+pub(super) fn node_name(state: &State, id: NodeId) -> String {
+    super::or_empty(state.nodes.get(&id).map(|node| &node.name))
+}
+
+/// Like [`environment_or_default`], but returns the environment, which must exist.
+pub(super) fn existing_environment<'a>(
+    state: &'a State,
+    app: &str,
+    name: &str,
+) -> Result<&'a Environment, Status> {
+    let key = environment_or_default(state, app, name)?;
+    reference::environment(state, &key).map_err(rejected)
 }

@@ -1,135 +1,102 @@
-//! `fleet.v1.Services`: the entries of a manifest, as they run in an environment.
-
-use std::sync::Arc;
+//! `fleet.v1.Services`: lists, scales and restarts the services of an environment.
 
 use fleet_model::{
     Command, Detail, State,
     command::Scale,
     environment::{Environment, Loaded},
     ids::{EnvironmentKey, LoadedKey, ServiceName},
-    manifest, reference, route,
+    manifest, route,
 };
 use fleet_proto::v1::{self, ServiceStatus, WaitGoal, services_server::Services};
-use tonic::{Request, Response, Status};
+use tonic::Request;
 
-use super::{actor, message, request_id, resolve};
-use crate::{
-    Context,
-    context::Done,
-    refusal::{refused, rejected, unread},
-};
+use super::{Api, Reply, message, non_empty, or_empty, receipt, reply, request_id, resolve};
 
-/// Where hosts are reached from outside: the ingress speaks HTTP.
+/// The port that is shown for public services: the default HTTP port of the ingress.
 const PUBLIC_PORT: u32 = 80;
-
-pub(crate) struct Api(pub(super) Arc<Context>);
 
 #[tonic::async_trait]
 impl Services for Api {
     async fn list(
         &self,
-        request: Request<v1::ListServicesRequest>,
-    ) -> Result<Response<v1::ListServicesResponse>, Status> {
-        let asked = message(request);
-        let state = self.0.read(asked.stale).await.map_err(unread)?;
-        let key = resolve::environment_or_default(&state, &asked.app, &asked.environment)?;
-        let environment = reference::environment(&state, &key).map_err(|r| rejected(&r))?;
-        let shown = shown(&state, environment);
-        let services = shown.iter().flat_map(|(loaded_key, loaded)| {
+        call: Request<v1::ListServicesRequest>,
+    ) -> Reply<v1::ListServicesResponse> {
+        let request = message(call);
+        let state = self.0.read(request.stale).await?;
+        let environment =
+            resolve::existing_environment(&state, &request.app, &request.environment)?;
+        let key = &environment.key;
+        let current = current_release(&state, environment);
+        let services = current.iter().flat_map(|(loaded_key, loaded)| {
             let services = loaded.manifest.services.iter();
-            services.map(|(name, found)| {
-                service(&state, environment, (loaded_key, loaded), name, found)
-            })
+            services
+                .map(|(name, spec)| service(&state, environment, (loaded_key, loaded), name, spec))
         });
-        Ok(Response::new(v1::ListServicesResponse {
+        reply(v1::ListServicesResponse {
             services: services.collect(),
             app: key.app.to_string(),
             environment: key.name.to_string(),
-            release_id: shown
-                .map(|(key, _)| key.release.to_string())
-                .unwrap_or_default(),
-        }))
+            release_id: or_empty(current.map(|(key, _)| &key.release)),
+        })
     }
 
-    async fn scale(
-        &self,
-        request: Request<v1::ScaleRequest>,
-    ) -> Result<Response<v1::ServicesResponse>, Status> {
-        let asked = message(request);
-        let key = self.key(&asked.app, &asked.environment).await?;
+    async fn scale(&self, call: Request<v1::ScaleRequest>) -> Reply<v1::ServicesResponse> {
+        let request = message(call);
+        let (_, key) = self.target(&request.app, &request.environment).await?;
         let command = Command::Scale(Scale {
             environment: key.clone(),
-            service: asked.service,
-            count: asked.count,
-            min: asked.min,
-            max: asked.max,
-            cpu_millicores: asked.cpu_millicores,
-            memory_bytes: asked.memory_bytes,
+            service: request.service,
+            count: request.count,
+            min: request.min,
+            max: request.max,
+            cpu_millicores: request.cpu_millicores,
+            memory_bytes: request.memory_bytes,
         });
-        // A change of size starts frontends anew; the goal knows both.
-        self.ask(&asked.request_id, key, &command, WaitGoal::Restarted)
+        self.change_services(&request.request_id, &key, command)
             .await
     }
 
-    async fn restart(
-        &self,
-        request: Request<v1::RestartRequest>,
-    ) -> Result<Response<v1::ServicesResponse>, Status> {
-        let asked = message(request);
-        let key = self.key(&asked.app, &asked.environment).await?;
+    async fn restart(&self, call: Request<v1::RestartRequest>) -> Reply<v1::ServicesResponse> {
+        let request = message(call);
+        let (_, key) = self.target(&request.app, &request.environment).await?;
         let command = Command::Restart {
             environment: key.clone(),
-            service: Some(asked.service).filter(|service| !service.is_empty()),
+            service: non_empty(request.service),
         };
-        self.ask(&asked.request_id, key, &command, WaitGoal::Restarted)
+        self.change_services(&request.request_id, &key, command)
             .await
     }
 }
 
 impl Api {
-    async fn key(&self, app: &str, environment: &str) -> Result<EnvironmentKey, Status> {
-        let state = self.0.read(false).await.map_err(unread)?;
-        resolve::environment_or_default(&state, app, environment)
-    }
-
-    async fn ask(
+    async fn change_services(
         &self,
-        request: &str,
-        key: EnvironmentKey,
-        command: &Command,
-        goal: WaitGoal,
-    ) -> Result<Response<v1::ServicesResponse>, Status> {
-        let id = request_id(request)?;
-        let outcome = self.0.ask(&id, &actor(), command).await.map_err(refused)?;
-        let receipt = receipt(&self.0.snapshot(), &key, &outcome, goal);
-        Ok(Response::new(v1::ServicesResponse {
-            receipt: Some(receipt),
-        }))
+        id: &str,
+        key: &EnvironmentKey,
+        command: Command,
+    ) -> Reply<v1::ServicesResponse> {
+        let outcome = self.commit(&request_id(id)?, command).await?;
+        let state = self.0.snapshot();
+        let active = state.environments.get(key).and_then(|e| e.active.as_ref());
+        let mut receipt = receipt::of_environment(&outcome, key);
+        receipt.release_id = or_empty(active);
+        // Without an active release, there is nothing to wait for.
+        if active.is_some() && matches!(outcome.detail, Detail::Done) {
+            // This goal covers a change of count, and the restart after a change of CPU or memory.
+            let (goal, since) = (WaitGoal::Restarted, receipt::before(&outcome));
+            receipt.wait = Some(receipt::wait(goal, key, &receipt.release_id, 0, since));
+        }
+        let receipt = Some(receipt);
+        reply(v1::ServicesResponse { receipt })
     }
 }
 
-fn receipt(state: &State, key: &EnvironmentKey, outcome: &Done, goal: WaitGoal) -> v1::Receipt {
-    let active = state.environments.get(key).and_then(|e| e.active.as_ref());
-    let release_id = active.map(ToString::to_string).unwrap_or_default();
-    let since = outcome.index.saturating_sub(1);
-    // Nothing active: nothing was to do and there is nothing to wait for.
-    let wait = matches!(outcome.detail, Detail::Done)
-        .then(|| resolve::wait(goal, key, &release_id, 0, since))
-        .filter(|wait| !wait.release.is_empty());
-    v1::Receipt {
-        wait,
-        release_id,
-        ..resolve::receipt(outcome, key)
-    }
-}
-
-/// The release whose services are meant: the active one, else what was loaded last.
-fn shown<'a>(
+/// Returns the active release, or else the one that was loaded last.
+fn current_release<'a>(
     state: &'a State,
     environment: &'a Environment,
 ) -> Option<(&'a LoadedKey, &'a Loaded)> {
     let active = environment.active.as_ref();
-    // An active one before all others, then by age.
     state
         .loaded_in(&environment.key)
         .max_by_key(|(key, loaded)| (Some(&key.release) == active, loaded.loaded, &key.release))
@@ -143,7 +110,7 @@ fn service(
     service: &manifest::Service,
 ) -> v1::Service {
     let settings = &environment.settings;
-    let by_hand = settings.scale.get(name).copied().unwrap_or_default();
+    let overrides = settings.scale.get(name).copied().unwrap_or_default();
     let bounds = loaded.bounds(name, settings);
     let desired = loaded.desired.get(name).copied().unwrap_or(0);
     let healthy = |f: &&fleet_model::frontend::Frontend| f.service == *name && f.healthy();
@@ -180,8 +147,8 @@ fn service(
         desired,
         running,
         agent: service.agent,
-        cpu_millicores: by_hand.cpu_millicores.or(cpu).unwrap_or_default(),
-        memory_bytes: by_hand.memory_bytes.or(memory).unwrap_or_default(),
+        cpu_millicores: overrides.cpu_millicores.or(cpu).unwrap_or_default(),
+        memory_bytes: overrides.memory_bytes.or(memory).unwrap_or_default(),
         gpu: 0,
         min: bounds.min,
         max: bounds.max,

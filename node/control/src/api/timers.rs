@@ -1,7 +1,5 @@
 //! `fleet.v1.Timers`.
 
-use std::sync::Arc;
-
 use fleet_model::{
     Command, Detail, State,
     command::TimerCommand,
@@ -11,91 +9,73 @@ use fleet_model::{
     timer::{self, ActiveTimer},
 };
 use fleet_proto::v1::{self, ProcessStatus, timers_server::Timers};
-use tonic::{Request, Response, Status};
+use tonic::{Request, Status};
 
-use super::{actor, instant, message, page, processes, request_id, resolve};
-use crate::{
-    Context,
-    refusal::{invalid_field, refused, rejected, unread},
-};
-
-pub(crate) struct Api(pub(super) Arc<Context>);
+use super::{Api, Reply, instant, message, page, processes, receipt, reply, request_id, resolve};
+use crate::errors::{invalid_field, rejected};
 
 #[tonic::async_trait]
 impl Timers for Api {
-    async fn list(
-        &self,
-        request: Request<v1::ListTimersRequest>,
-    ) -> Result<Response<v1::ListTimersResponse>, Status> {
-        let asked = message(request);
-        let state = self.0.read(asked.stale).await.map_err(unread)?;
-        let key = resolve::environment_or_default(&state, &asked.app, &asked.environment)?;
+    async fn list(&self, call: Request<v1::ListTimersRequest>) -> Reply<v1::ListTimersResponse> {
+        let request = message(call);
+        let state = self.0.read(request.stale).await?;
+        let key = resolve::environment_or_default(&state, &request.app, &request.environment)?;
         let history = history(&state, &key);
         let timers = timer::active(&state, &key)
-            .map(|timer| shown(timer, &history))
+            .map(|timer| to_api(timer, &history))
             .collect();
-        Ok(Response::new(v1::ListTimersResponse { timers }))
+        reply(v1::ListTimersResponse { timers })
     }
 
-    async fn run(
-        &self,
-        request: Request<v1::RunTimerRequest>,
-    ) -> Result<Response<v1::RunTimerResponse>, Status> {
-        let asked = message(request);
-        let id = request_id(&asked.request_id)?;
-        let state = self.0.read(false).await.map_err(unread)?;
-        let key = resolve::environment_or_default(&state, &asked.app, &asked.environment)?;
+    async fn run(&self, call: Request<v1::RunTimerRequest>) -> Reply<v1::RunTimerResponse> {
+        let request = message(call);
+        let id = request_id(&request.request_id)?;
+        let (_, key) = self.target(&request.app, &request.environment).await?;
         let command = Command::Timer(TimerCommand::Run {
             environment: key.clone(),
-            name: TimerName::parse(&asked.name).map_err(|error| {
+            name: TimerName::parse(&request.name).map_err(|error| {
                 invalid_field("name", error.to_string(), "list the timers: fleet timers")
             })?,
         });
-        let done = self.0.ask(&id, &actor(), &command).await.map_err(refused)?;
-        let Detail::Placed(jobs) = done.detail else {
+        let outcome = self.commit(&id, command).await?;
+        let Detail::Placed(jobs) = &outcome.detail else {
             return Err(Status::internal("the timer returned no jobs"));
         };
-        let state = self.0.read(false).await.map_err(unread)?;
+        let state = self.0.read(false).await?;
         let runs = jobs
             .iter()
             .filter_map(|id| run(&state, state.jobs.get(*id)?));
-        Ok(Response::new(v1::RunTimerResponse {
+        reply(v1::RunTimerResponse {
             runs: runs.collect(),
-            receipt: Some(v1::Receipt {
-                log_index: done.index,
-                repeated_request: done.repeated,
-                app: key.app.to_string(),
-                environment: key.name.to_string(),
-                ..v1::Receipt::default()
-            }),
-        }))
+            receipt: Some(receipt::of_environment(&outcome, &key)),
+        })
     }
 
     async fn history(
         &self,
-        request: Request<v1::TimerHistoryRequest>,
-    ) -> Result<Response<v1::TimerHistoryResponse>, Status> {
-        let asked = message(request);
-        let state = self.0.read(asked.stale).await.map_err(unread)?;
-        let key = resolve::environment_or_default(&state, &asked.app, &asked.environment)?;
+        call: Request<v1::TimerHistoryRequest>,
+    ) -> Reply<v1::TimerHistoryResponse> {
+        let request = message(call);
+        let state = self.0.read(request.stale).await?;
+        let key = resolve::environment_or_default(&state, &request.app, &request.environment)?;
         let mut runs = history(&state, &key);
-        if !asked.name.is_empty() {
-            runs.retain(|run| run.timer == asked.name);
+        if !request.name.is_empty() {
+            runs.retain(|run| run.timer == request.name);
             // A timer that was removed can still have a history.
             if runs.is_empty() {
-                timer::find(&state, &key, &asked.name).map_err(|error| rejected(&error))?;
+                timer::find(&state, &key, &request.name).map_err(rejected)?;
             }
         }
         let rows = runs.into_iter().map(|run| (sort_key(&run), run));
-        let (runs, next_page_token) = page::cut(rows, asked.page_size, &asked.page_token);
-        Ok(Response::new(v1::TimerHistoryResponse {
+        let (runs, next_page_token) = page::cut(rows, request.page_size, &request.page_token);
+        reply(v1::TimerHistoryResponse {
             runs,
             next_page_token,
-        }))
+        })
     }
 }
 
-fn shown(timer: ActiveTimer<'_>, history: &[v1::TimerRun]) -> v1::Timer {
+fn to_api(timer: ActiveTimer<'_>, history: &[v1::TimerRun]) -> v1::Timer {
     let runs = history
         .iter()
         .filter(|run| run.timer == timer.name.as_str());

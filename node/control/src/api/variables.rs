@@ -10,31 +10,28 @@ use fleet_model::{
     release::differing,
 };
 use fleet_proto::v1::{self, variables_server::Variables};
-use tonic::{Request, Response, Status};
+use tonic::{Request, Status};
 
-use super::{actor, message, request_id, resolve};
-use crate::{
-    Context,
-    refusal::{refused, rejected, unread},
+use super::{
+    Api, Reply, message, non_empty, or_empty, receipt, reply, request_id, resolve, strings,
 };
-
-pub(crate) struct Api(pub(super) Arc<Context>);
+use crate::errors::rejected;
 
 #[tonic::async_trait]
 impl Variables for Api {
     async fn list(
         &self,
-        request: Request<v1::ListVariablesRequest>,
-    ) -> Result<Response<v1::ListVariablesResponse>, Status> {
-        let asked = message(request);
-        let state = self.0.read(asked.stale).await.map_err(unread)?;
-        let key = resolve::environment_or_default(&state, &asked.app, &asked.environment)?;
-        let environment = reference::environment(&state, &key).map_err(|r| rejected(&r))?;
-        let (release, variables) = match asked.release.as_str() {
+        call: Request<v1::ListVariablesRequest>,
+    ) -> Reply<v1::ListVariablesResponse> {
+        let request = message(call);
+        let state = self.0.read(request.stale).await?;
+        let environment =
+            resolve::existing_environment(&state, &request.app, &request.environment)?;
+        let key = &environment.key;
+        let (release, variables) = match request.release.as_str() {
             "" => (environment.newest.clone(), &environment.variables),
             named => {
-                let id =
-                    reference::release(&state, environment, named).map_err(|r| rejected(&r))?;
+                let id = reference::release(&state, environment, named).map_err(rejected)?;
                 let found = state.releases.get(&id);
                 let found = found.ok_or_else(|| Status::not_found("the release is gone"))?;
                 (Some(id), &found.variables)
@@ -43,7 +40,7 @@ impl Variables for Api {
         let active = environment
             .active
             .as_ref()
-            .filter(|_| asked.release.is_empty());
+            .filter(|_| request.release.is_empty());
         let active = active.and_then(|id| state.releases.get(id));
         let pending: BTreeSet<_> = active
             .into_iter()
@@ -53,122 +50,114 @@ impl Variables for Api {
             let value = active?.variables.get(*name)?;
             Some((name.to_string(), value.to_string()))
         };
-        Ok(Response::new(v1::ListVariablesResponse {
+        reply(v1::ListVariablesResponse {
             running: pending.iter().filter_map(running).collect(),
-            pending: pending.iter().map(ToString::to_string).collect(),
+            pending: strings(&pending),
             app: key.app.to_string(),
             environment: key.name.to_string(),
-            release_id: release
-                .as_ref()
-                .map(ToString::to_string)
-                .unwrap_or_default(),
+            release_id: or_empty(release.as_ref()),
             variables: variables
                 .iter()
                 .map(|(k, v)| (k.to_string(), v.to_string()))
                 .collect(),
-            masked: environment.masked.iter().map(ToString::to_string).collect(),
-        }))
+            masked: strings(&environment.masked),
+        })
     }
 
     async fn set(
         &self,
-        request: Request<v1::SetVariablesRequest>,
-    ) -> Result<Response<v1::ChangeVariablesResponse>, Status> {
-        let asked = message(request);
-        let state = self.0.read(false).await.map_err(unread)?;
-        let key = resolve::environment_or_default(&state, &asked.app, &asked.environment)?;
+        call: Request<v1::SetVariablesRequest>,
+    ) -> Reply<v1::ChangeVariablesResponse> {
+        let request = message(call);
+        let (_, key) = self.target(&request.app, &request.environment).await?;
         let change = VariableChange {
-            set: asked
+            set: request
                 .variables
                 .iter()
                 .map(|(k, v)| (k.as_str().into(), v.as_str().into()))
                 .collect(),
-            unset: names(&asked.unset),
-            replace: asked.replace,
-            base: base(asked.release),
+            unset: names(&request.unset),
+            replace: request.replace,
+            base: non_empty(request.release),
         };
-        self.change(&asked.request_id, key, change).await
+        self.change_variables(&request.request_id, key, change)
+            .await
     }
 
     async fn unset(
         &self,
-        request: Request<v1::UnsetVariablesRequest>,
-    ) -> Result<Response<v1::ChangeVariablesResponse>, Status> {
-        let asked = message(request);
-        let state = self.0.read(false).await.map_err(unread)?;
-        let key = resolve::environment_or_default(&state, &asked.app, &asked.environment)?;
+        call: Request<v1::UnsetVariablesRequest>,
+    ) -> Reply<v1::ChangeVariablesResponse> {
+        let request = message(call);
+        let (_, key) = self.target(&request.app, &request.environment).await?;
         let change = VariableChange {
-            unset: names(&asked.names),
-            base: base(asked.release),
+            unset: names(&request.names),
+            base: non_empty(request.release),
             ..VariableChange::default()
         };
-        self.change(&asked.request_id, key, change).await
+        self.change_variables(&request.request_id, key, change)
+            .await
     }
 
     async fn mask(
         &self,
-        request: Request<v1::MaskVariablesRequest>,
-    ) -> Result<Response<v1::MaskVariablesResponse>, Status> {
-        let asked = message(request);
-        let id = request_id(&asked.request_id)?;
-        let state = self.0.read(false).await.map_err(unread)?;
-        let key = resolve::environment_or_default(&state, &asked.app, &asked.environment)?;
+        call: Request<v1::MaskVariablesRequest>,
+    ) -> Reply<v1::MaskVariablesResponse> {
+        let request = message(call);
+        let id = request_id(&request.request_id)?;
+        let (_, key) = self.target(&request.app, &request.environment).await?;
         let command = Command::SetMasked {
             environment: key.clone(),
-            set: names(&asked.mask),
-            unset: names(&asked.unmask),
+            set: names(&request.mask),
+            unset: names(&request.unmask),
         };
-        let outcome = self.0.ask(&id, &actor(), &command).await.map_err(refused)?;
-        Ok(Response::new(v1::MaskVariablesResponse {
-            receipt: Some(resolve::receipt(&outcome, &key)),
-        }))
+        let outcome = self.commit(&id, command).await?;
+        let receipt = Some(receipt::of_environment(&outcome, &key));
+        reply(v1::MaskVariablesResponse { receipt })
     }
 }
 
 impl Api {
-    async fn change(
+    async fn change_variables(
         &self,
-        request: &str,
+        id: &str,
         key: EnvironmentKey,
         change: VariableChange,
-    ) -> Result<Response<v1::ChangeVariablesResponse>, Status> {
-        let id = request_id(request)?;
+    ) -> Reply<v1::ChangeVariablesResponse> {
+        let id = request_id(id)?;
         let state = self.0.snapshot();
-        // A retry gets its first answer, whatever has been set since.
+        // A retry must get its first result, even if other variables were set since.
         if !state.requests.contains_key(&id) {
-            change.check_size(&state, &key).map_err(|r| rejected(&r))?;
+            change.check_size(&state, &key).map_err(rejected)?;
         }
         let command = Command::SetVariables {
             environment: key.clone(),
             change,
         };
-        let outcome = self.0.ask(&id, &actor(), &command).await.map_err(refused)?;
+        let outcome = self.commit(&id, command).await?;
         let Detail::Variables {
             release,
             description,
             forked_inactive,
         } = &outcome.detail
         else {
-            return Err(Status::internal(
-                "a change was answered with something else",
-            ));
+            return Err(Status::internal("unexpected result of changing variables"));
         };
         let state = self.0.snapshot();
         let warning = forked_inactive
             .as_ref()
             .and_then(|base| other_code(&state, &key, base));
-        let receipt = v1::Receipt {
-            release_id: release.to_string(),
-            ..resolve::receipt(&outcome, &key)
-        };
-        Ok(Response::new(v1::ChangeVariablesResponse {
-            receipt: Some(resolve::warn(receipt, warning)),
+        let mut receipt = receipt::of_environment(&outcome, &key);
+        receipt.release_id = release.to_string();
+        receipt::warn(&mut receipt, warning);
+        reply(v1::ChangeVariablesResponse {
+            receipt: Some(receipt),
             description: description.clone(),
-        }))
+        })
     }
 }
 
-/// A warning if promoting a change of variables would also deploy other code.
+/// Returns a warning if promoting a change of variables would also deploy different code.
 fn other_code(state: &State, key: &EnvironmentKey, base: &ReleaseId) -> Option<String> {
     let active = state.environments.get(key)?.active.as_ref()?;
     let build = |id| state.releases.get(id).map(|release| &release.build);
@@ -181,11 +170,6 @@ fn other_code(state: &State, key: &EnvironmentKey, base: &ReleaseId) -> Option<S
     })
 }
 
-fn names(asked: &[String]) -> BTreeSet<Arc<str>> {
-    asked.iter().map(|name| name.as_str().into()).collect()
-}
-
-/// The release that a change is based on, if one is named.
-fn base(asked: String) -> Option<String> {
-    Some(asked).filter(|release| !release.is_empty())
+fn names(names: &[String]) -> BTreeSet<Arc<str>> {
+    names.iter().map(|name| name.as_str().into()).collect()
 }

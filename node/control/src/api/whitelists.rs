@@ -1,7 +1,5 @@
 //! `fleet.v1.Whitelists`.
 
-use std::sync::Arc;
-
 use fleet_model::{
     Command, Rejection, State,
     access::{MOST_RULES, Whitelist},
@@ -9,75 +7,74 @@ use fleet_model::{
     network::Network,
 };
 use fleet_proto::v1::{self, whitelists_server::Whitelists};
-use tonic::{Request, Response, Status};
+use tonic::{Request, Status};
 
-use super::{actor, instant, message, request_id};
-use crate::{
-    Context,
-    refusal::{refused, rejected, unread},
-};
+use super::{Api, Reply, instant, message, receipt, reply, request_id, strings};
+use crate::errors::rejected;
 
-pub(crate) struct Api(pub(super) Arc<Context>);
-
-type Answer = Result<Response<v1::WhitelistResponse>, Status>;
+type WhitelistReply = Reply<v1::WhitelistResponse>;
 
 #[tonic::async_trait]
 impl Whitelists for Api {
-    async fn create(&self, request: Request<v1::WhitelistRequest>) -> Answer {
-        let asked = message(request);
-        let name = asked.name.as_str().into();
+    async fn create(&self, call: Request<v1::WhitelistRequest>) -> WhitelistReply {
+        let request = message(call);
+        let name = request.name.as_str().into();
         let change = AccessChange::Create { name };
-        self.change(&asked.request_id, &asked.name, change).await
+        self.change_whitelist(&request.request_id, &request.name, change)
+            .await
     }
 
     async fn list(
         &self,
-        request: Request<v1::ListWhitelistsRequest>,
-    ) -> Result<Response<v1::ListWhitelistsResponse>, Status> {
-        let state = self.0.read(message(request).stale).await.map_err(unread)?;
+        call: Request<v1::ListWhitelistsRequest>,
+    ) -> Reply<v1::ListWhitelistsResponse> {
+        let state = self.0.read(message(call).stale).await?;
         let all = state.whitelists.values();
-        Ok(Response::new(v1::ListWhitelistsResponse {
-            whitelists: all.map(|one| shown(&state, one)).collect(),
-        }))
+        reply(v1::ListWhitelistsResponse {
+            whitelists: all.map(|one| to_api(&state, one)).collect(),
+        })
     }
 
-    async fn get(&self, request: Request<v1::GetWhitelistRequest>) -> Answer {
-        let asked = message(request);
-        let state = self.0.read(asked.stale).await.map_err(unread)?;
-        let found = known(&state, &asked.name)?;
-        Ok(Response::new(v1::WhitelistResponse {
-            whitelist: Some(shown(&state, found)),
+    async fn get(&self, call: Request<v1::GetWhitelistRequest>) -> WhitelistReply {
+        let request = message(call);
+        let state = self.0.read(request.stale).await?;
+        let whitelist = find(&state, &request.name)?;
+        reply(v1::WhitelistResponse {
+            whitelist: Some(to_api(&state, whitelist)),
             ..v1::WhitelistResponse::default()
-        }))
+        })
     }
 
-    async fn allow(&self, request: Request<v1::WhitelistRuleRequest>) -> Answer {
-        let asked = message(request);
-        let name = asked.name.as_str().into();
-        let network = Network::typed(&asked.network).map_err(|r| rejected(&r))?;
+    async fn allow(&self, call: Request<v1::WhitelistRuleRequest>) -> WhitelistReply {
+        let request = message(call);
+        let name = request.name.as_str().into();
+        let network = Network::typed(&request.network).map_err(rejected)?;
         let change = AccessChange::Allow { name, network };
-        self.change(&asked.request_id, &asked.name, change).await
+        self.change_whitelist(&request.request_id, &request.name, change)
+            .await
     }
 
-    async fn revoke(&self, request: Request<v1::WhitelistRuleRequest>) -> Answer {
-        let asked = message(request);
-        let name = asked.name.as_str().into();
-        let network = Network::typed(&asked.network).map_err(|r| rejected(&r))?;
+    async fn revoke(&self, call: Request<v1::WhitelistRuleRequest>) -> WhitelistReply {
+        let request = message(call);
+        let name = request.name.as_str().into();
+        let network = Network::typed(&request.network).map_err(rejected)?;
         let change = AccessChange::Revoke { name, network };
-        self.change(&asked.request_id, &asked.name, change).await
+        self.change_whitelist(&request.request_id, &request.name, change)
+            .await
     }
 
-    async fn destroy(&self, request: Request<v1::WhitelistRequest>) -> Answer {
-        let asked = message(request);
-        let name = asked.name.as_str().into();
+    async fn destroy(&self, call: Request<v1::WhitelistRequest>) -> WhitelistReply {
+        let request = message(call);
+        let name = request.name.as_str().into();
         let change = AccessChange::Destroy { name };
-        self.change(&asked.request_id, &asked.name, change).await
+        self.change_whitelist(&request.request_id, &request.name, change)
+            .await
     }
 }
 
 impl Api {
-    async fn change(&self, request: &str, name: &str, change: AccessChange) -> Answer {
-        let id = request_id(request)?;
+    async fn change_whitelist(&self, id: &str, name: &str, change: AccessChange) -> WhitelistReply {
+        let id = request_id(id)?;
         let rule = match &change {
             AccessChange::Allow { network, .. } | AccessChange::Revoke { network, .. } => {
                 network.to_string()
@@ -89,44 +86,43 @@ impl Api {
             _ => None,
         };
         let command = Command::Access(Box::new(change));
-        let done = self.0.ask(&id, &actor(), &command).await.map_err(refused)?;
-        let state = self.0.afterwards().await;
-        let found = state.whitelists.get(name);
-        let mut rules = found.iter().flat_map(|found| &found.rules);
-        let still = revoked.and_then(|network| rules.find(|rule| rule.covers(&network)));
-        let still = still.map(|rule| format!("its rule {rule} still allows that"));
-        Ok(Response::new(v1::WhitelistResponse {
+        let outcome = self.commit(&id, command).await?;
+        let state = self.0.read_after_commit().await;
+        let whitelist = state.whitelists.get(name);
+        let mut rules = whitelist.iter().flat_map(|whitelist| &whitelist.rules);
+        let covering = revoked.and_then(|network| rules.find(|rule| rule.covers(&network)));
+        let covering = covering.map(|rule| format!("its rule {rule} still allows that"));
+        reply(v1::WhitelistResponse {
             receipt: Some(v1::Receipt {
-                notices: still.into_iter().collect(),
-                log_index: done.index,
-                repeated_request: done.repeated,
+                notices: covering.into_iter().collect(),
+
                 wait: Some(v1::WaitTarget {
                     goal: v1::WaitGoal::Routed.into(),
-                    since_index: done.index,
+                    since_index: outcome.index,
                     ..v1::WaitTarget::default()
                 }),
-                ..v1::Receipt::default()
+                ..receipt::of(&outcome)
             }),
-            whitelist: found.map(|found| shown(&state, found)),
+            whitelist: whitelist.map(|whitelist| to_api(&state, whitelist)),
             rule,
-        }))
+        })
     }
 }
 
-/// The whitelist of a name, or the refusal with the nearest names.
-fn known<'a>(state: &'a State, name: &str) -> Result<&'a Whitelist, Status> {
+/// Finds a whitelist by name. The error suggests similar names.
+fn find<'a>(state: &'a State, name: &str) -> Result<&'a Whitelist, Status> {
     state.whitelists.get(name).ok_or_else(|| {
         let names = state.whitelists.keys().map(|name| &**name);
         let code = Code::UnknownWhitelist;
-        rejected(&Rejection::unknown(code, "whitelist", name, names))
+        rejected(Rejection::unknown(code, "whitelist", name, names))
     })
 }
 
-fn shown(state: &State, whitelist: &Whitelist) -> v1::Whitelist {
+fn to_api(state: &State, whitelist: &Whitelist) -> v1::Whitelist {
     let users = state.admitted_by(&whitelist.name);
     v1::Whitelist {
         name: whitelist.name.clone(),
-        rules: whitelist.rules.iter().map(ToString::to_string).collect(),
+        rules: strings(&whitelist.rules),
         most_rules: MOST_RULES as u32,
         read_only: whitelist.read_only,
         environments: users.map(ToString::to_string).collect(),

@@ -1,7 +1,8 @@
-//! A build step has ended on a worker: that is committed, once what it made is here.
+//! Commits the result of a build step after its objects have been uploaded to this node.
 
 use std::time::Duration;
 
+use fleet_blobs::{receive::blocking, store};
 use fleet_model::{
     Command,
     build::BuildStep,
@@ -10,49 +11,47 @@ use fleet_model::{
     plan::copies,
 };
 use fleet_proto::internal::{BuildEnded, Object, build_ended::End};
+use fleet_raft::MAX_PROPOSAL_BYTES;
 use prost::Message as _;
 use tonic::Status;
 
-use crate::{Context, context::Refused, convert::Stored};
-use fleet_blobs::{receive::blocking, store};
-use fleet_raft::MAX_PROPOSAL_BYTES;
+use crate::{context::Context, convert::Stored, errors::CommandError};
 
-/// Rest before what found no quorum is proposed again.
+/// The delay before a proposal that found no quorum is repeated.
 const RETRY: Duration = Duration::from_millis(200);
 
-/// Commits what `node` reports.
+/// Commits the result that `node` reports.
 ///
 /// # Errors
-/// The refusal that ends its session, so that it sends everything anew.
+/// The status that ends the worker's session, which makes the worker send everything again.
 pub(crate) async fn settle(
     context: &Context,
     node: NodeId,
     ended: BuildEnded,
 ) -> Result<(), Status> {
-    let report = understood(context, node, ended)
+    let report = parse(context, node, ended)
         .map(|report| with_orphaned_layers(context, report))
         .map(within_limit)
-        .ok_or_else(|| Status::invalid_argument("the end of a build step is unreadable"))?;
-    while is_news(context, &report) {
-        let made = match &report.end {
+        .ok_or_else(|| Status::invalid_argument("the result of a build step is invalid"))?;
+    while is_awaited(context, &report) {
+        let artefact = match &report.end {
             Built::Artefact { digest, .. } => Some(digest),
             Built::Images | Built::Failed { .. } => None,
         };
-        for digest in made
+        for digest in artefact
             .into_iter()
             .chain(report.log.as_ref().map(|log| &log.0))
             .chain(report.layers.iter().map(|layer| &layer.0))
         {
-            if !is_here(context, digest).await? {
-                let text =
-                    format!("{digest}, which a build step is said to have made, is not here");
+            if !confirm_object(context, digest).await? {
+                let text = format!("object {digest} of a build step is missing on this node");
                 return Err(Status::failed_precondition(text));
             }
         }
-        match context.act(&Command::ReportBuild(report.clone())).await {
-            Ok(_) | Err(Refused::Rejected(_)) => break,
+        match context.propose(&Command::ReportBuild(report.clone())).await {
+            Ok(_) | Err(CommandError::Rejected(_)) => break,
             Err(error) => {
-                tracing::debug!(%error, %node, "the end of a build step waits for a quorum");
+                tracing::debug!(%error, %node, "the result of a build step waits for a quorum");
                 tokio::time::sleep(RETRY).await;
             }
         }
@@ -60,7 +59,8 @@ pub(crate) async fn settle(
     Ok(())
 }
 
-/// Adds the layers that the worker did not send because a build had them that is now destroyed.
+/// Adds the layers that the worker skipped because they belonged to a build that has since been
+/// destroyed.
 fn with_orphaned_layers(context: &Context, mut report: BuildReport) -> BuildReport {
     let state = context.snapshot();
     let stored = copies::layers(&state);
@@ -92,29 +92,29 @@ fn within_limit(report: BuildReport) -> BuildReport {
     }
 }
 
-/// Whether anybody still waits for this very attempt.
-fn is_news(context: &Context, report: &BuildReport) -> bool {
+/// Returns whether the build still waits for this attempt.
+fn is_awaited(context: &Context, report: &BuildReport) -> bool {
     let state = context.snapshot();
     let due = state
         .builds
         .get(&report.build)
         .and_then(|build| build.due());
-    let of = |step: &BuildStep| (step.node, step.attempt);
-    due.is_some_and(|step| of(step) == (Some(report.node), report.attempt))
+    let attempt_of = |step: &BuildStep| (step.node, step.attempt);
+    due.is_some_and(|step| attempt_of(step) == (Some(report.node), report.attempt))
 }
 
-/// Looking starts its grace before collection anew.
-async fn is_here(context: &Context, digest: &Digest) -> Result<bool, Status> {
+/// Checks that an object exists, and restarts its grace period before garbage collection.
+async fn confirm_object(context: &Context, digest: &Digest) -> Result<bool, Status> {
     let (blobs, digest) = (context.blobs.clone(), digest.clone());
-    let here = blocking(move || blobs.confirm(&digest)).await;
-    here.map_err(|error: store::Error| Status::internal(error.to_string()))
+    let present = blocking(move || blobs.confirm(&digest)).await;
+    present.map_err(|error: store::Error| Status::internal(error.to_string()))
 }
 
-fn understood(context: &Context, node: NodeId, ended: BuildEnded) -> Option<BuildReport> {
-    let kept = |object: Object| Some((Digest::parse(&object.digest)?, object.size));
+fn parse(context: &Context, node: NodeId, ended: BuildEnded) -> Option<BuildReport> {
+    let object_of = |object: Object| Some((Digest::parse(&object.digest)?, object.size));
     let end = match ended.end? {
         End::Artefact(object) => {
-            let (digest, size) = kept(object)?;
+            let (digest, size) = object_of(object)?;
             Built::Artefact { digest, size }
         }
         End::OnlyImages(_) => Built::Images,
@@ -128,13 +128,17 @@ fn understood(context: &Context, node: NodeId, ended: BuildEnded) -> Option<Buil
         node,
         attempt: ended.attempt,
         holder: context.id(),
-        log: ended.log.and_then(kept),
+        log: ended.log.and_then(object_of),
         end,
         images: ended
             .images
             .into_iter()
             .map(|image| Stored::from_stored(image).ok())
             .collect::<Option<_>>()?,
-        layers: ended.layers.into_iter().map(kept).collect::<Option<_>>()?,
+        layers: ended
+            .layers
+            .into_iter()
+            .map(object_of)
+            .collect::<Option<_>>()?,
     })
 }

@@ -1,5 +1,5 @@
-//! Reads what a build step said: from the leader's memory while it runs, afterwards from the log
-//! that is kept with the artefact. Both have the same offsets.
+//! Reads the output of a build step: from the leader's memory while it runs, and read_after_commit from
+//! the log that is stored with the artefact. Both use the same offsets.
 
 use std::{
     fs::File,
@@ -7,25 +7,25 @@ use std::{
     sync::Arc,
 };
 
+use fleet_blobs::{receive::blocking, store};
 use fleet_model::{
     State,
     build::{Blob, Build},
     ids::{BuildId, Digest},
 };
 
-use crate::{Context, copies};
-use fleet_blobs::{receive::blocking, store};
+use crate::{context::Context, copies};
 
-/// Bytes read at once.
-const PIECE: u64 = 64 << 10;
+/// The number of bytes in one read.
+const CHUNK_BYTES: u64 = 64 << 10;
 
-/// One line, as its step wrote it.
+/// One line of a build step's output.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Line {
     /// Milliseconds since 1970, by the clock of the worker.
     pub(crate) at: u64,
     pub(crate) text: String,
-    /// Where the next line begins.
+    /// The offset of the next line.
     pub(crate) end: u64,
 }
 
@@ -45,13 +45,16 @@ impl Reader {
         }
     }
 
-    /// The next lines; none when there are none now. With `state` in which the step has ended, none
-    /// means that there will be none.
+    /// Returns the next lines that are available. If the step has ended in `state`, an empty result
+    /// means the end of the log.
     pub(crate) async fn next(&mut self, state: &State) -> Vec<Line> {
-        let kept = state.builds.get(&self.build).and_then(|b| b.log.clone());
-        let (begin, data) = match kept {
-            None => self.context.board.said(&self.build, self.offset),
-            Some(log) => match self.kept(state, &log).await {
+        let stored = state.builds.get(&self.build).and_then(|b| b.log.clone());
+        let (begin, data) = match stored {
+            None => self
+                .context
+                .observations
+                .read_output(&self.build, self.offset),
+            Some(log) => match self.stored(state, &log).await {
                 Ok(data) => (self.offset, data.into()),
                 Err(error) => {
                     tracing::warn!(%error, build = %self.build, "the log of a build cannot be read");
@@ -66,7 +69,7 @@ impl Reader {
         lines
     }
 
-    async fn kept(&self, state: &State, log: &Blob) -> Result<Vec<u8>, ReadError> {
+    async fn stored(&self, state: &State, log: &Blob) -> Result<Vec<u8>, ReadError> {
         if !self.context.blobs.has(&log.digest) {
             copies::fetch(&self.context, state, &log.digest).await?;
         }
@@ -78,7 +81,7 @@ impl Reader {
 
 #[derive(Debug, thiserror::Error)]
 enum ReadError {
-    #[error("it could not be copied here: {0}")]
+    #[error("cannot copy it to this node: {0}")]
     Copy(#[from] copies::CopyError),
     #[error(transparent)]
     Store(#[from] store::Error),
@@ -88,26 +91,26 @@ fn read(store: &fleet_blobs::Store, digest: &Digest, offset: u64) -> Result<Vec<
     let Some(file) = store.open_unverified(digest)? else {
         return Ok(Vec::new());
     };
-    piece(file, offset).map_err(|source| store::Error::Source { source })
+    read_chunk(file, offset).map_err(|source| store::Error::Source { source })
 }
 
-fn piece(mut file: File, offset: u64) -> std::io::Result<Vec<u8>> {
+fn read_chunk(mut file: File, offset: u64) -> std::io::Result<Vec<u8>> {
     file.seek(SeekFrom::Start(offset))?;
     let mut data = Vec::new();
-    file.take(PIECE).read_to_end(&mut data)?;
+    file.take(CHUNK_BYTES).read_to_end(&mut data)?;
     Ok(data)
 }
 
-/// Whether anything was or will be said by a step of this build.
+/// Returns whether the build has a step, and therefore a log.
 pub(crate) fn is_logged(build: &Build) -> bool {
     build.due().is_some() || build.log.is_some()
 }
 
-/// The whole lines of `data`, which begins at `begin`.
+/// Returns the complete lines of `data`, which starts at offset `begin`.
 fn lines(begin: u64, data: &[u8]) -> Vec<Line> {
     let mut end = begin;
-    let whole = data.split_inclusive(|byte| *byte == b'\n');
-    whole
+    let raw_lines = data.split_inclusive(|byte| *byte == b'\n');
+    raw_lines
         .filter_map(|raw| {
             end += raw.len() as u64;
             let raw = raw.strip_suffix(b"\n")?;
@@ -116,7 +119,7 @@ fn lines(begin: u64, data: &[u8]) -> Vec<Line> {
         .collect()
 }
 
-/// Time, stream and text, as the holder writes them.
+/// Parses a line in the supervisor's format: time, stream and text.
 fn line(raw: &[u8], end: u64) -> Line {
     let mut parts = raw.splitn(3, |byte| *byte == b' ');
     let time = parts
@@ -138,7 +141,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lines_lose_their_stamp_and_unfinished_ones_wait() {
+    fn prefixes_are_removed_and_incomplete_lines_are_skipped() {
         let data = b"1970-01-01T00:00:01.500Z out a b\n1970-01-01T00:00:02.000Z err \nodd\n1970";
         let read = lines(10, data);
         let expected = [(1_500, "a b", 43), (2_000, "", 73), (0, "odd", 77)];

@@ -7,7 +7,7 @@ use fleet_model::{Entry, command::NewCertificate};
 
 use super::*;
 
-/// A cluster, and the key that its keys are sealed with.
+/// A state and its cluster key.
 struct Cluster {
     state: State,
     seal: Seal,
@@ -32,13 +32,13 @@ impl Cluster {
         self.state.apply(entry).unwrap();
     }
 
-    /// Adds or replaces one; answers its open key.
+    /// Adds or replaces a certificate, and returns its unencrypted key.
     fn add(&mut self, name: &str) -> Vec<u8> {
-        let made = OwnIssuer::found("shop.test", SystemTime::now()).unwrap();
-        let key = made.key.clone();
+        let generated = OwnIssuer::found("shop.test", SystemTime::now()).unwrap();
+        let key = generated.key.clone();
         self.change(CertificateChange::Add(NewCertificate {
             name: name.into(),
-            issued: sealed(made, &self.seal),
+            issued: encrypt_key(generated, &self.seal),
             replace: true,
             force: false,
         }));
@@ -55,7 +55,7 @@ impl Cluster {
     }
 }
 
-/// What an ingress makes of a change.
+/// Applies a change as an ingress does.
 fn changed(before: &ServedTls, change: TlsChange) -> ServedTls {
     let all = before.certificates.iter().cloned().chain(change.upsert);
     let mut by_name: BTreeMap<String, ServedCertificate> =
@@ -69,13 +69,13 @@ fn changed(before: &ServedTls, change: TlsChange) -> ServedTls {
 }
 
 #[test]
-fn changes_lead_to_the_whole() {
+fn applying_deltas_gives_the_full_configuration() {
     let mut cluster = Cluster::new();
-    let opener = Opener(Some(cluster.seal.clone()));
-    let (mut held, mut base) = (opener.full(&cluster.state), cluster.state.generation);
+    let decryptor = KeyDecryptor(Some(cluster.seal.clone()));
+    let (mut applied, mut base) = (decryptor.full(&cluster.state), cluster.state.generation);
     assert!(
-        held.certificates.is_empty(),
-        "the cluster's own is not made yet"
+        applied.certificates.is_empty(),
+        "the self-signed certificate does not exist yet"
     );
     let steps: [fn(&mut Cluster); 6] = [
         |cluster| drop(cluster.add("b")),
@@ -89,23 +89,27 @@ fn changes_lead_to_the_whole() {
         |cluster| cluster.change(CertificateChange::Remove { name: "a".into() }),
     ];
     for (at, step) in steps.into_iter().enumerate() {
-        assert_eq!(opener.delta(&cluster.state, base), None, "before step {at}");
+        assert_eq!(
+            decryptor.delta(&cluster.state, base),
+            None,
+            "before step {at}"
+        );
         step(&mut cluster);
-        let change = opener.delta(&cluster.state, base).unwrap();
-        held = changed(&held, change);
+        let change = decryptor.delta(&cluster.state, base).unwrap();
+        applied = changed(&applied, change);
         base = cluster.state.generation;
-        let whole = opener.full(&cluster.state);
-        // Field by field: what is printed of keys is nothing.
-        assert_eq!(held, whole, "after step {at}");
+        let full = decryptor.full(&cluster.state);
+        // The `Debug` output hides keys, but the comparison includes them.
+        assert_eq!(applied, full, "after step {at}");
     }
-    let tickets = held.tickets.unwrap();
+    let tickets = applied.tickets.unwrap();
     let secrets: Vec<u8> = tickets.keys.iter().map(|key| key.secret[0]).collect();
     assert_eq!(secrets, [1, 2, 3]);
     assert_eq!(tickets.present, tickets.keys[1].id);
 }
 
 #[test]
-fn keys_are_sealed_in_the_state_and_opened_by_the_clusters_key_alone() {
+fn only_the_cluster_key_decrypts_stored_keys() {
     let mut cluster = Cluster::new();
     let key = cluster.add("shop");
     let issued = cluster.state.certificates["shop"].issued.clone().unwrap();
@@ -116,13 +120,13 @@ fn keys_are_sealed_in_the_state_and_opened_by_the_clusters_key_alone() {
             .windows(middle.len())
             .any(|window| window == middle)
     );
-    let served = Opener(Some(cluster.seal.clone())).full(&cluster.state);
+    let served = KeyDecryptor(Some(cluster.seal.clone())).full(&cluster.state);
     assert_eq!(served.certificates[0].key, key);
-    for stranger in [Opener(Some(Seal::generate())), Opener(None)] {
-        let served = stranger.full(&cluster.state);
+    for wrong_key in [KeyDecryptor(Some(Seal::generate())), KeyDecryptor(None)] {
+        let served = wrong_key.full(&cluster.state);
         assert!(
             served.certificates.is_empty(),
-            "nothing is better than a wrong key"
+            "a key that cannot be decrypted is omitted"
         );
     }
 }

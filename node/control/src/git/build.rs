@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, fs::File, path::Path, sync::Arc};
 
 use anyhow::{Context as _, Result, bail};
+use fleet_blobs::Store;
 use fleet_model::{
     State,
     app::App,
@@ -14,11 +15,10 @@ use fleet_package::{Options, Source};
 use fleet_proto::v1::{CreateBuildRequest, builds_server::Builds as _};
 use sha2::{Digest as _, Sha256};
 
-use super::{Context, propose, repo::Repo, retry, with_hint};
-use crate::{api, user};
-use fleet_blobs::Store;
+use super::{propose, repo::Repo, retry};
+use crate::{api, context::Context, errors::with_hint, user};
 
-/// Characters of a commit's subject.
+/// The most characters of a commit's subject that are kept.
 const MAX_SUBJECT: usize = 200;
 const MAX_PROBLEMS: usize = 10;
 
@@ -77,7 +77,7 @@ impl Target {
         );
         let (request, mut warnings) =
             tokio::task::spawn_blocking(move || pack(&store, &path, &hash)).await??;
-        let api = api::builds::Api(context.clone());
+        let api = api::Api(context.clone());
         let mut builds = BTreeMap::new();
         for key in self.environments {
             let id = Sha256::digest(format!("{id} {} {key}", commit.id));

@@ -2,48 +2,26 @@
 //!
 //! Branches are cluster state, so a cache has none: each of its refs is named after its commit.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    path::PathBuf,
-    sync::{Arc, Weak},
-};
+use std::{collections::BTreeSet, path::PathBuf};
 
 use anyhow::{Result, ensure};
 use fleet_model::{State, app::App, git::CommitId};
 use tokio::{
     io::{AsyncRead, AsyncReadExt as _},
-    sync::{Mutex, OwnedMutexGuard},
+    sync::OwnedMutexGuard,
 };
 
 use super::{
-    Context, PAUSE,
+    PAUSE,
     protocol::{FLUSH, Request, packet},
     repo::Repo,
 };
-
-#[derive(Default)]
-pub(crate) struct Caches(Mutex<BTreeMap<PathBuf, Weak<Mutex<()>>>>);
-
-impl Caches {
-    async fn lock(&self, path: PathBuf) -> OwnedMutexGuard<()> {
-        let mut locks = self.0.lock().await;
-        locks.retain(|_, lock| lock.strong_count() > 0);
-        let lock = locks.get(&path).and_then(Weak::upgrade).unwrap_or_default();
-        locks.insert(path, Arc::downgrade(&lock));
-        drop(locks);
-        lock.lock_owned().await
-    }
-
-    async fn remove(&self, path: PathBuf) -> std::io::Result<()> {
-        let _lock = self.lock(path.clone()).await;
-        tokio::fs::remove_dir_all(path).await
-    }
-}
+use crate::context::Context;
 
 /// Exclusive access to the cache of one app.
 pub(super) struct Cache {
     pub(super) repo: Repo,
-    /// The commits that it had when it was opened, each with its history.
+    /// The commits that were in the cache, with their history, when it was opened.
     pub(super) commits: BTreeSet<CommitId>,
     _lock: OwnedMutexGuard<()>,
 }
@@ -102,7 +80,7 @@ impl Cache {
         Ok(self.repo.set_dirty(false)?)
     }
 
-    /// Removes the history that only other commits than `keep` need.
+    /// Removes the history that the commits in `keep` do not need.
     pub(super) async fn prune(self, keep: BTreeSet<CommitId>) -> Result<()> {
         self.repo.set_dirty(true)?;
         let mut mode = "--auto";
@@ -126,7 +104,7 @@ fn root(context: &Context) -> PathBuf {
     context.node.paths().git().join("cache")
 }
 
-/// An app that is created again under an old name gets another cache.
+/// The path includes the creation time, so that a recreated app gets a new cache.
 fn path(context: &Context, app: &App) -> PathBuf {
     root(context).join(format!("{}.{}", app.name, app.created.0))
 }

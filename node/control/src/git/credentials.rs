@@ -1,12 +1,12 @@
 //! The deploy key and the webhook secret of an app. They are derived from the cluster key, so they
 //! are equal on all control nodes, and no log entry or backup contains them.
 
+use fleet_local::trust::read_cluster_key;
 use fleet_model::{State, ids::AppName, reference::unknown_app};
 use fleet_ssh::KeyPair;
 use tonic::Status;
 
-use crate::{Context, refusal::rejected};
-use fleet_local::trust::read_cluster_key;
+use crate::{backup::hex, context::Context, errors::rejected};
 
 pub(crate) struct Credentials {
     key_seed: [u8; 32],
@@ -15,7 +15,7 @@ pub(crate) struct Credentials {
 
 impl Credentials {
     pub(crate) fn of(context: &Context, state: &State, app: &AppName) -> Result<Self, Status> {
-        let unknown = || rejected(&unknown_app(state, app.as_str()));
+        let unknown = || rejected(unknown_app(state, app.as_str()));
         // An app that is created again under an old name does not inherit them.
         let created = state.apps.get(app).ok_or_else(unknown)?.created.0;
         let key = read_cluster_key(&context.node.paths())
@@ -32,8 +32,4 @@ impl Credentials {
     pub(crate) fn deploy_key(&self) -> KeyPair {
         KeyPair::from_seed(&self.key_seed)
     }
-}
-
-pub(super) fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }

@@ -13,30 +13,25 @@ use fleet_model::{
 use futures::{StreamExt as _, stream::FuturesUnordered};
 
 use super::{
-    Context, PAUSE, TRANSFER_TIMEOUT, build::Target, credentials::Credentials, propose, read,
-    repo::Repo,
+    PAUSE, TRANSFER_TIMEOUT, build::Target, credentials::Credentials, propose, read, repo::Repo,
 };
+use crate::context::Context;
 
 const USER: &str = "webhook";
 const MAX_CONCURRENT: usize = 4;
 const RETRY_AFTER: Duration = Duration::from_secs(2);
 
-/// Runs in the repository. With the alias, the stored key does not depend on how the URL spells the host.
+/// The SSH command, which runs in the repository's directory. With the alias, the stored host key
+/// does not depend on how the URL spells the host.
 const SSH: &str = "ssh -F /dev/null -i deploy-key -o IdentitiesOnly=yes -o BatchMode=yes \
     -o UserKnownHostsFile=known-hosts -o GlobalKnownHostsFile=/dev/null -o HostKeyAlias=remote \
     -o CheckHostIP=no -o UpdateHostKeys=no -o LogLevel=ERROR \
     -o ConnectTimeout=20 -o ServerAliveInterval=20";
 
 pub(super) async fn run(context: &Arc<Context>) {
-    // Left by a process that was killed.
+    // A killed process can leave temporary repositories behind.
     let _ = tokio::fs::remove_dir_all(root(context)).await;
-    let mut leadership = context.consensus.leadership();
-    while leadership.wait_for(|l| l.is_self).await.is_ok() {
-        tokio::select! {
-            _ = leadership.wait_for(|l| !l.is_self) => {}
-            () = lead(context) => return,
-        }
-    }
+    context.while_leader(|| lead(context)).await;
 }
 
 fn root(context: &Context) -> PathBuf {
@@ -73,7 +68,7 @@ async fn lead(context: &Arc<Context>) {
     }
 }
 
-/// Oldest first.
+/// Returns the pending fetch requests, oldest first.
 fn requested(state: &State) -> BTreeSet<(u64, AppName, BranchName)> {
     let mut requests = BTreeSet::new();
     for (app, repository) in &state.repositories {

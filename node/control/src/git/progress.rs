@@ -1,4 +1,4 @@
-//! Shows the pusher what becomes of a push. Builds and deploys continue without it.
+//! Shows the progress of builds and deploys to a Git client. They continue if it disconnects.
 
 use std::sync::Arc;
 
@@ -13,8 +13,8 @@ use fleet_proto::v1::{
 use futures::StreamExt as _;
 use tonic::{Request, Status};
 
-use super::{Context, PAUSE, build::Accepted, describe, is_transient, protocol::Client};
-use crate::api;
+use super::{PAUSE, build::Accepted, is_transient, protocol::Client};
+use crate::{api, context::Context, errors::describe};
 
 /// Returns whether all builds succeeded.
 pub(super) async fn builds(context: &Arc<Context>, push: &Accepted, client: &mut Client) -> bool {
@@ -27,7 +27,7 @@ pub(super) async fn builds(context: &Arc<Context>, push: &Accepted, client: &mut
             ..target(push, WaitGoal::BuildAvailable)
         };
         if !follow(context, target, client).await {
-            // The next push must find the branch where it was before.
+            // Waits until the branch is reset, so that the next push sees the previous tip.
             until(context, push, |r| !r.awaits(environment, build)).await;
             return false;
         }
@@ -85,7 +85,8 @@ pub(super) async fn deploys(context: &Arc<Context>, push: &Accepted, client: &mu
     succeeded
 }
 
-/// A failed rollout counts as ended well if the next queued one has replaced it already.
+/// Returns whether the build has ever served requests. The progress stream reports a failed rollout
+/// as successful if the next queued rollout has already replaced it.
 async fn served(context: &Context, build: &BuildId) -> bool {
     super::read(context).await.is_ok_and(|state| {
         let mut releases = state.releases.values();
@@ -137,10 +138,7 @@ async fn stream(
     let request = Request::new(WaitRequest {
         target: Some(target.clone()),
     });
-    let mut lines = api::progress::Api(context.clone())
-        .wait(request)
-        .await?
-        .into_inner();
+    let mut lines = api::Api(context.clone()).wait(request).await?.into_inner();
     let mut waiting = String::new();
     while let Some(line) = lines.next().await.transpose()? {
         target.since_index = target.since_index.max(line.log_index);

@@ -11,10 +11,10 @@ pub(super) const FLUSH: &str = "0000";
 const CAPABILITIES: &str = "report-status delete-refs side-band-64k ofs-delta push-options";
 
 const MAX_REFS: usize = 20;
-/// Of a request. Most of them list the boundary of a shallow clone.
+/// The most packets in a request. Most of them list the boundary of a shallow clone.
 const MAX_PACKETS: usize = 1000;
 const MAX_PACKET: usize = 1024;
-/// Characters of a line of progress. Even escaped, they fit into one packet.
+/// The most characters in a progress line. They fit into one packet even when escaped.
 const MAX_LINE: usize = 4096;
 
 #[derive(Debug, Default)]
@@ -164,7 +164,7 @@ impl Client {
         }
     }
 
-    /// Ends the push. Takes the name of each ref, and why it was rejected.
+    /// Ends the push. `results` has the name of each ref and, if it was rejected, the reason.
     pub(super) async fn report(&mut self, results: &[(String, Option<&str>)]) -> io::Result<()> {
         if results.is_empty() {
             return Ok(());

@@ -6,7 +6,7 @@ use anyhow::{Context as _, Result, ensure};
 use fleet_model::{State, app::App, command::GitChange, git::BranchName, ssh::SshKey};
 
 use super::{
-    Context, TRANSFER_TIMEOUT,
+    TRANSFER_TIMEOUT,
     build::{Accepted, Target},
     cache::Cache,
     progress, propose,
@@ -15,6 +15,7 @@ use super::{
     repo::Repo,
     request_id,
 };
+use crate::context::Context;
 
 /// Serves `git-receive-pack PATH` for the SSH user `login`, and returns the exit status.
 pub(crate) async fn receive_pack(
@@ -101,7 +102,7 @@ impl Session<'_> {
             })
     }
 
-    /// The part of a push that holds the cache.
+    /// Runs the part of a push that locks the cache.
     async fn receive(&mut self, app: &App) -> Result<Vec<(String, Updated)>> {
         let cache = Cache::open(self.context, app).await?;
         let repository = read(self.context).await?.repository(&app.name);
@@ -163,7 +164,7 @@ impl Session<'_> {
             return Ok(None);
         };
         // Git checks for a fast-forward in the client, and does not send `--force` to the server.
-        // That check is void if the client was not shown the current tip.
+        // That check proves nothing if the current tip was not advertised to the client.
         if let Some(tip) = expected.filter(|tip| !force && update.old.as_ref() != Some(tip)) {
             let is_ancestor = ["merge-base", "--is-ancestor", tip.as_str(), new.as_str()];
             ensure!(

@@ -16,7 +16,7 @@ use tokio::{
     process::{Child, Command},
 };
 
-/// Of a pack, and of the files of a commit.
+/// The size limit of a pack, and of the files of a commit.
 const MAX_BYTES: u64 = 1 << 30;
 const MAX_MEMORY: u64 = 2 << 30;
 const MAX_OUTPUT: u64 = 64 << 20;

@@ -1,7 +1,7 @@
 //! Webhooks of GitHub, GitLab and Gitea.
 //!
-//! A delivery only says which branch to look at; URL and commit in it are not used. So one that is
-//! late or replayed cannot deploy an old commit.
+//! A delivery only selects the branch to fetch. Its URL and commit are not used, so a late or
+//! replayed delivery cannot deploy an old commit.
 
 use std::sync::Arc;
 
@@ -19,21 +19,18 @@ use http::StatusCode;
 use ring::hmac;
 use tonic::{Request, Response, Status};
 
-use super::{
-    Context,
-    credentials::{Credentials, hex},
-    describe,
-};
+use super::credentials::Credentials;
 use crate::{
-    context::Refused,
-    refusal::{refused, rejected, unread},
-    server::LARGEST_MESSAGE,
+    backup::hex,
+    context::Context,
+    errors::{CommandError, describe, rejected},
+    limits::MAX_MESSAGE_BYTES,
 };
 
 pub(crate) struct Service(Arc<Context>);
 
 pub(crate) fn service(context: Arc<Context>) -> WebhooksServer<Service> {
-    WebhooksServer::new(Service(context)).max_decoding_message_size(LARGEST_MESSAGE)
+    WebhooksServer::new(Service(context)).max_decoding_message_size(MAX_MESSAGE_BYTES)
 }
 
 #[tonic::async_trait]
@@ -66,7 +63,7 @@ async fn deliver(
             "unknown app or wrong secret; see fleet config webhook".to_owned(),
         ))
     };
-    let state = context.read(false).await.map_err(unread)?;
+    let state = context.read(false).await?;
     let app = AppName::parse(&request.app).ok();
     let Some(app) = app.filter(|app| state.apps.contains_key(app)) else {
         return denied();
@@ -91,10 +88,10 @@ async fn deliver(
         ));
     }
     let command = Command::Git(app, Box::new(GitChange::RequestFetch(branch.clone())));
-    match context.act(&command).await {
+    match context.propose(&command).await {
         Ok(_) => Ok((StatusCode::ACCEPTED, format!("fetching {branch}"))),
-        Err(Refused::Rejected(why)) => Ok((StatusCode::CONFLICT, describe(&rejected(&why)))),
-        Err(error) => Err(refused(error)),
+        Err(CommandError::Rejected(why)) => Ok((StatusCode::CONFLICT, describe(&rejected(why)))),
+        Err(error) => Err(error.into()),
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use fleet_local::status::wire;
 use fleet_model::{ids::NodeId, status::Source, time::Millis};
 use fleet_proto::internal::{
     NodeReport, NodeReportsEnd,
@@ -9,9 +10,11 @@ use fleet_proto::internal::{
 };
 use tonic::{Request, Response, Status, Streaming};
 
-use super::{Monitor, now};
-use crate::{Context, guard::stranger, sessions::shown};
-use fleet_local::status::wire;
+use super::reports::{Monitor, now};
+use crate::{
+    access_control::{calling_node, not_a_member},
+    context::Context,
+};
 
 /// Enough for a leader that reports a problem of each of 2,000 nodes.
 const MAX_REPORT_BYTES: usize = 256 * 1024;
@@ -28,7 +31,7 @@ impl NodeReports for Service {
         &self,
         request: Request<Streaming<NodeReport>>,
     ) -> Result<Response<NodeReportsEnd>, Status> {
-        let (node, monitor) = (NodeId(shown(&request)?), &self.0.monitor);
+        let (node, monitor) = (NodeId(calling_node(&request)?.name.node), &self.0.monitor);
         let mut reports = request.into_inner();
         let mut sender = Sender {
             monitor,
@@ -36,10 +39,10 @@ impl NodeReports for Service {
             last: None,
         };
         while let Some(message) = reports.message().await? {
-            // The guard checks only the start of a stream.
+            // Access control checks only the start of a stream.
             let state = self.0.snapshot();
             if !state.may_call(node) {
-                return Err(stranger(&state, node));
+                return Err(not_a_member(&state, node));
             }
             let ((source, report), now) = (wire::decode(message), now());
             monitor.lock().receive(node, source, report, now);

@@ -1,4 +1,4 @@
-//! The session of an ingress process: it is told the routes and says by which it routes.
+//! The session of an ingress process: the leader sends routes, and the ingress reports its status.
 
 use std::sync::Arc;
 
@@ -17,8 +17,12 @@ use tokio::sync::{Notify, mpsc};
 use tokio_stream::{StreamExt as _, wrappers::ReceiverStream};
 use tonic::{Request, Response, Status, Streaming};
 
-use super::{QUEUE, admit, deposed, leading, removed, shown};
-use crate::{Context, certificates::Opener, context::control_addresses, routes};
+use super::{Opened, QUEUE, deposed, open, removed};
+use crate::{
+    certificates::KeyDecryptor,
+    context::{Context, control_addresses},
+    routes,
+};
 
 pub(crate) struct Sessions(pub(super) Arc<Context>);
 
@@ -31,39 +35,37 @@ impl IngressSessions for Sessions {
         request: Request<Streaming<IngressReport>>,
     ) -> Result<Response<Self::SessionStream>, Status> {
         let context = self.0.clone();
-        let term = leading(&context).await?;
-        let shown = shown(&request)?;
-        let mut reports = request.into_inner();
-        let hello = match reports.message().await?.and_then(|report| report.report) {
-            Some(ingress_report::Report::Hello(hello)) => hello,
-            _ => return Err(Status::invalid_argument("a session begins with hello")),
+        let parse_hello = |first: IngressReport| match first.report? {
+            ingress_report::Report::Hello(hello) => {
+                Some((hello.cluster_id.clone(), hello.node_id, hello))
+            }
+            _ => None,
         };
-        let state = context.snapshot();
-        let node = admit(
-            &context,
-            &state,
-            shown,
-            &hello.cluster_id,
-            hello.node_id,
-            Role::Ingress,
-        )?;
+        let Opened {
+            term,
+            node,
+            hello,
+            reports,
+        } = open(&context, request, Role::Ingress, parse_hello).await?;
         let process = hello.process_nonce;
-        tracing::info!(%node, process, generation = hello.applied_generation, "an ingress opens its session");
+        tracing::info!(%node, process, generation = hello.applied_generation, "ingress session opened");
         let (orders, outgoing) = mpsc::channel(QUEUE);
         tokio::spawn(async move {
             context
-                .board
-                .ingress_opened(node, process, said(&context, &hello));
-            let asked = Notify::new();
-            let mut goodbye = false;
+                .observations
+                .ingress_opened(node, process, hello_facts(&context, &hello));
+            let wants_full = Notify::new();
+            let mut clean_exit = false;
             let end = tokio::select! {
                 status = deposed(&context, term) => Some(status),
                 status = removed(&context, node) => Some(status),
-                status = listen(&context, node, process, reports, &asked, &mut goodbye) => status,
-                () = order(&context, &hello, &asked, orders.clone()) => None,
+                status = receive_reports(&context, node, process, reports, &wants_full, &mut clean_exit) => status,
+                () = send_orders(&context, &hello, &wants_full, orders.clone()) => None,
             };
-            context.board.ingress_closed(node, process, goodbye);
-            tracing::info!(%node, process, goodbye, "the session of an ingress ended");
+            context
+                .observations
+                .ingress_closed(node, process, clean_exit);
+            tracing::info!(%node, process, clean_exit, "ingress session ended");
             if let Some(status) = end {
                 let _ = orders.send(Err(status)).await;
             }
@@ -72,21 +74,21 @@ impl IngressSessions for Sessions {
     }
 }
 
-/// Hears the ingress until its stream ends.
-async fn listen(
+/// Processes the reports of the ingress until its stream ends.
+async fn receive_reports(
     context: &Context,
     node: NodeId,
     process: u64,
     mut reports: Streaming<IngressReport>,
-    asked: &Notify,
-    goodbye: &mut bool,
+    wants_full: &Notify,
+    clean_exit: &mut bool,
 ) -> Option<Status> {
     while let Some(report) = reports.next().await {
         let status = match report {
             Ok(report) => match report.report {
                 Some(ingress_report::Report::Status(status)) => status,
                 Some(ingress_report::Report::Hello(_)) => {
-                    return Some(Status::invalid_argument("hello is said once"));
+                    return Some(Status::invalid_argument("hello must be sent only once"));
                 }
                 None => continue,
             },
@@ -95,43 +97,47 @@ async fn listen(
                 return None;
             }
         };
-        // One that stops and has nothing left will never send a request anywhere again.
-        *goodbye = status.stopping && status.busy.is_empty() && status.connections == 0;
+        // A stopping process without connections will not send any more requests.
+        *clean_exit = status.stopping && status.busy.is_empty() && status.connections == 0;
         if status.wants_full {
-            tracing::info!(%node, reason = status.reason, "an ingress asks for all routes");
-            asked.notify_one();
+            tracing::info!(%node, reason = status.reason, "an ingress requested the full route table");
+            wants_full.notify_one();
         }
         let state = context.snapshot();
-        let facts = heard(context, &status);
-        let responses = counted(&state, &status);
-        context.board.responses(&state, responses, facts.heard);
-        let who = (node, process);
+        let facts = status_facts(context, &status);
+        let responses = response_counts(&state, &status);
         context
-            .board
-            .traffic(&state, who, facts.heard, &traffic(&status));
-        context.board.ingress(node, process, facts);
+            .observations
+            .record_responses(&state, responses, facts.heard);
+        let process_key = (node, process);
+        context
+            .observations
+            .record_traffic(&state, process_key, facts.heard, &traffic(&status));
+        context
+            .observations
+            .record_ingress_status(node, process, facts);
     }
     None
 }
 
-/// Sends the routes: everything first, unless the ingress proved that it holds it, then changes.
-async fn order(
+/// Sends the full route table, unless the ingress already has it, and then the changes.
+async fn send_orders(
     context: &Context,
     hello: &IngressHello,
-    asked: &Notify,
+    wants_full: &Notify,
     orders: mpsc::Sender<Result<IngressOrder, Status>>,
 ) {
     let mut states = context.state.clone();
     let state = states.borrow_and_update().clone();
     let mut addresses = control_addresses(context, &state);
-    let opener = Opener::new(context);
-    let table = routes::full(&state, &opener);
+    let decryptor = KeyDecryptor::new(context);
+    let table = routes::full(&state, &decryptor);
     let mut sent = table.generation;
-    let held = routes::is_held(&table, hello.applied_generation, &hello.table_digest);
+    let is_current = routes::is_held(&table, hello.applied_generation, &hello.table_digest);
     let first = IngressOrder {
         fence: Some(context.fence(&state)),
         control_addresses: addresses.clone(),
-        routes: (!held).then_some(Routes::Full(table)),
+        routes: (!is_current).then_some(Routes::Full(table)),
     };
     if orders.send(Ok(first)).await.is_err() {
         return;
@@ -139,13 +145,13 @@ async fn order(
     loop {
         let full = tokio::select! {
             changed = states.changed() => if changed.is_err() { return } else { false },
-            () = asked.notified() => true,
+            () = wants_full.notified() => true,
         };
         let state = states.borrow_and_update().clone();
         let routes = if full {
-            Some(Routes::Full(routes::full(&state, &opener)))
+            Some(Routes::Full(routes::full(&state, &decryptor)))
         } else {
-            routes::delta(&state, sent, &opener)
+            routes::delta(&state, sent, &decryptor)
         };
         let now = control_addresses(context, &state);
         if routes.is_none() && now == addresses {
@@ -164,7 +170,7 @@ async fn order(
     }
 }
 
-fn said(context: &Context, hello: &IngressHello) -> IngressFacts {
+fn hello_facts(context: &Context, hello: &IngressHello) -> IngressFacts {
     IngressFacts {
         heard: context.now(),
         applied: hello.applied_generation,
@@ -173,7 +179,7 @@ fn said(context: &Context, hello: &IngressHello) -> IngressFacts {
     }
 }
 
-fn heard(context: &Context, status: &IngressStatus) -> IngressFacts {
+fn status_facts(context: &Context, status: &IngressStatus) -> IngressFacts {
     IngressFacts {
         heard: context.now(),
         applied: status.applied_generation,
@@ -182,8 +188,8 @@ fn heard(context: &Context, status: &IngressStatus) -> IngressFacts {
     }
 }
 
-/// What the frontends of each loaded release answered since the last status.
-fn counted<'a>(
+/// Returns the response counts of each loaded release since the last status.
+fn response_counts<'a>(
     state: &'a State,
     status: &'a IngressStatus,
 ) -> impl Iterator<Item = (LoadedKey, Answers)> + 'a {
@@ -197,9 +203,9 @@ fn counted<'a>(
     })
 }
 
-/// What each frontend was asked since the last status: of those that are not named, nothing.
+/// Returns the traffic of each frontend since the last status. Idle frontends are omitted.
 fn traffic(status: &IngressStatus) -> Vec<FrontendTraffic> {
-    let of = |load: &FrontendLoad| {
+    let convert = |load: &FrontendLoad| {
         let latency = load.latency_bucket.iter().zip(&load.latency_count);
         FrontendTraffic {
             frontend: FrontendId(load.frontend_id),
@@ -210,7 +216,7 @@ fn traffic(status: &IngressStatus) -> Vec<FrontendTraffic> {
             latency: latency.map(|(bucket, count)| (*bucket, *count)).collect(),
         }
     };
-    status.load.iter().map(of).collect()
+    status.load.iter().map(convert).collect()
 }
 
 fn outdated(routes: &[OldestRoutes]) -> std::collections::BTreeMap<EnvironmentKey, u64> {

@@ -17,13 +17,13 @@ use tokio::sync::{mpsc, watch};
 use tokio_stream::{StreamExt as _, wrappers::ReceiverStream};
 use tonic::{Request, Response, Status, Streaming};
 
-use super::{QUEUE, admit, deposed, leading, observations::record, removed, shown};
+use super::{Opened, QUEUE, deposed, frontend_reports::record, open, removed};
 use crate::{
     Context,
     assignments::Said,
-    board::{Incarnation, Twin},
     builds::{ended, orders::Told, output::Output},
     context::control_addresses,
+    observations::{DuplicateNode, Incarnation},
 };
 
 pub(crate) struct Sessions(pub(super) Arc<Context>);
@@ -37,28 +37,25 @@ impl WorkerSessions for Sessions {
         request: Request<Streaming<WorkerReport>>,
     ) -> Result<Response<Self::SessionStream>, Status> {
         let context = self.0.clone();
-        let term = leading(&context).await?;
-        let shown = shown(&request)?;
-        let mut reports = request.into_inner();
-        let hello = match reports.message().await?.and_then(|report| report.report) {
-            Some(worker_report::Report::Hello(hello)) => hello,
-            _ => return Err(Status::invalid_argument("a session begins with hello")),
+        let parse_hello = |first: WorkerReport| match first.report? {
+            worker_report::Report::Hello(hello) => {
+                Some((hello.cluster_id.clone(), hello.node_id, hello))
+            }
+            _ => None,
         };
+        let Opened {
+            term,
+            node,
+            hello,
+            reports,
+        } = open(&context, request, Role::Worker, parse_hello).await?;
         let state = context.snapshot();
-        let node = admit(
-            &context,
-            &state,
-            shown,
-            &hello.cluster_id,
-            hello.node_id,
-            Role::Worker,
-        )?;
         let incarnation = Incarnation {
             boot: hello.boot_id.clone(),
             nonce: hello.session_nonce,
         };
         let opened = context
-            .board
+            .observations
             .worker_opened(node, &incarnation, context.now());
         if let Err(twin) = opened {
             return Err(refuse_twin(&context, &state, node, &incarnation, twin).await);
@@ -86,7 +83,7 @@ impl WorkerSessions for Sessions {
                 () = order(&context, node, confirmed, orders.clone()) => None,
             };
             tracing::info!(%node, "the session of a worker ended");
-            context.board.worker_closed(node, &incarnation);
+            context.observations.worker_closed(node, &incarnation);
             if let Some(status) = end {
                 let _ = orders.send(Err(status)).await;
             }
@@ -101,14 +98,14 @@ async fn refuse_twin(
     state: &State,
     node: NodeId,
     incarnation: &Incarnation,
-    twin: Twin,
+    twin: DuplicateNode,
 ) -> Status {
     if twin.new {
         let change = NodeChange::Twin {
             boot: incarnation.boot.clone(),
         };
         let command = Command::ChangeNode { node, change };
-        if let Err(error) = context.act(&command).await {
+        if let Err(error) = context.propose(&command).await {
             tracing::warn!(%error, %node, "the copy of a node was not recorded");
         }
     }
@@ -136,7 +133,9 @@ async fn listen(
     mut reports: Streaming<WorkerReport>,
     news: News,
 ) -> Option<Status> {
-    context.board.worker(node, context.now());
+    context
+        .observations
+        .record_worker_message(node, context.now());
     record_facts(context, node, facts(hello, &hello.capabilities)).await;
     while let Some(report) = reports.next().await {
         let report = match report {
@@ -146,7 +145,9 @@ async fn listen(
                 return None;
             }
         };
-        context.board.worker(node, context.now());
+        context
+            .observations
+            .record_worker_message(node, context.now());
         match report {
             Some(worker_report::Report::Observed(seen)) => {
                 news.observations.send(seen.frontends).ok()?;
@@ -167,7 +168,9 @@ async fn listen(
             }
             Some(worker_report::Report::Usage(usage)) => {
                 let (state, now) = (context.snapshot(), context.now());
-                context.board.usage(&state, node, now, &read(&usage));
+                context
+                    .observations
+                    .record_usage(&state, node, now, &read(&usage));
             }
             None => {}
         }
@@ -183,7 +186,7 @@ async fn record_facts(context: &Context, node: NodeId, facts: Facts) {
         .and_then(|node| node.facts.clone());
     if known.as_ref() != Some(&facts) {
         let command = Command::RecordFacts { node, facts };
-        if let Err(error) = context.act(&command).await {
+        if let Err(error) = context.propose(&command).await {
             tracing::warn!(%error, %node, "what a worker says of itself was not recorded");
         }
     }
@@ -208,7 +211,7 @@ fn hear(context: &Context, node: NodeId, said: BuildOutput) {
     };
     let step = state.builds.get(&build).and_then(|build| build.due());
     if step.is_some_and(|step| (step.node, step.attempt) == (Some(node), said.attempt)) {
-        context.board.output(Output {
+        context.observations.append_output(Output {
             build,
             attempt: said.attempt,
             offset: said.offset,
@@ -217,7 +220,7 @@ fn hear(context: &Context, node: NodeId, said: BuildOutput) {
         });
     }
     let runs = |build: &BuildId| state.builds.get(build).is_some_and(|b| b.due().is_some());
-    context.board.forget_output(runs);
+    context.observations.prune_output(runs);
 }
 
 /// Commits how build steps end, until one cannot be believed.

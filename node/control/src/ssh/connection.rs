@@ -12,7 +12,7 @@ use fleet_ssh::{Backend, Login, Program, Session};
 use tokio::sync::OnceCell;
 
 use super::session;
-use crate::{Context, exec, git};
+use crate::{context::Context, exec, git};
 
 pub(super) struct Connection {
     context: Arc<Context>,
@@ -27,7 +27,7 @@ impl Connection {
         Self {
             context,
             client,
-            forward_id: random_id(),
+            forward_id: exec::random_id(),
             caught_up: OnceCell::new(),
         }
     }
@@ -38,7 +38,7 @@ impl Connection {
             .map_err(|denied| denied.to_string())
     }
 
-    /// Completes, with the reason, when the session is no longer allowed.
+    /// Completes with the reason when the session is no longer allowed.
     async fn denied(&self, login: &Login) -> Result<u32, String> {
         let mut state = self.context.state.clone();
         loop {
@@ -125,7 +125,7 @@ impl Backend for Connection {
             id: if is_forward {
                 self.forward_id.clone()
             } else {
-                random_id()
+                exec::random_id()
             },
         };
         tokio::select! {
@@ -133,8 +133,4 @@ impl Backend for Connection {
             denied = self.denied(login) => denied,
         }
     }
-}
-
-fn random_id() -> String {
-    format!("{:032x}", rand::random::<u128>())
 }

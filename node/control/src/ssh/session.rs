@@ -6,18 +6,16 @@ use fleet_exec::{
     MAX_CHUNK,
     client::{Input, Output},
 };
-use fleet_proto::v1::{ErrorDetail, SessionCommand, TerminalSize};
+use fleet_proto::v1::{SessionCommand, TerminalSize};
 use fleet_ssh::{Event, Session, Size, Stdio};
-use prost::Message as _;
 use tokio::{
     io::{AsyncRead, AsyncWriteExt as _},
     sync::mpsc,
 };
 use tokio_stream::{StreamExt as _, wrappers::ReceiverStream};
 use tokio_util::io::ReaderStream;
-use tonic::Status;
 
-use crate::{Context, exec};
+use crate::{context::Context, errors::describe, exec};
 
 /// Returns the exit status. Dropping the future hangs up the command.
 pub(super) async fn run(
@@ -62,7 +60,7 @@ pub(super) async fn run(
     }
     let exit = exit.await.map_err(|error| error.to_string())?;
     exit.map(|exit| exit.code)
-        .map_err(|status| message(&status))
+        .map_err(|status| describe(&status))
 }
 
 /// Never returns, because dropping `sender` would hang up a command that is still reading.
@@ -84,13 +82,4 @@ async fn send_input(
         }
     }
     std::future::pending().await
-}
-
-fn message(status: &Status) -> String {
-    match ErrorDetail::decode(status.details()) {
-        Ok(detail) if !detail.hint.is_empty() => {
-            format!("{}\nhint: {}", status.message(), detail.hint)
-        }
-        _ => status.message().to_owned(),
-    }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use fleet_model::State;
 use tokio::sync::{mpsc, watch};
 
-/// The least time between two wake-ups. The planner and every session work after each one, which
+/// The shortest time between two wake-ups. The planner and every session run after each one, which
 /// costs more than a commit.
 const WAKE_INTERVAL: Duration = Duration::from_millis(10);
 
@@ -13,7 +13,7 @@ const WAKE_INTERVAL: Duration = Duration::from_millis(10);
 #[derive(Debug)]
 pub(super) struct Publisher {
     states: watch::Sender<State>,
-    /// Asks for a wake-up, if their rate is limited.
+    /// Requests a wake-up. Set only if their rate is limited.
     wake: Option<mpsc::Sender<()>>,
 }
 

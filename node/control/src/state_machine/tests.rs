@@ -28,7 +28,7 @@ fn create_app(name: &str, request: Option<&str>) -> Bytes {
 
 #[test]
 fn a_batch_is_published_once_and_as_a_whole() {
-    let (mut machine, receiver) = Machine::new();
+    let (mut machine, receiver) = ReplicatedState::new();
     let (shop, blog) = (create_app("shop", None), create_app("blog", None));
     let answers = machine
         .apply(&[committed(4, &shop), committed(7, &blog)])
@@ -43,14 +43,14 @@ fn a_batch_is_published_once_and_as_a_whole() {
 }
 
 #[test]
-fn a_retry_is_answered_as_the_first_time_even_after_a_restore() {
-    let (mut machine, _receiver) = Machine::new();
+fn a_retry_returns_the_first_result_even_after_a_restore() {
+    let (mut machine, _receiver) = ReplicatedState::new();
     let shop = create_app("shop", Some("r1"));
     let first = machine.apply(&[committed(4, &shop)]).unwrap();
     let mut body = Vec::new();
     machine.view().write(&mut body).unwrap();
 
-    let (mut restored, receiver) = Machine::new();
+    let (mut restored, receiver) = ReplicatedState::new();
     restored.restore(&mut body.as_slice()).unwrap();
     assert_eq!(*receiver.borrow(), machine.state);
     assert_eq!(restored.apply(&[committed(9, &shop)]).unwrap(), first);
@@ -74,7 +74,7 @@ fn an_entry_that_cannot_be_decoded_is_not_skipped() {
         newer.encode_to_vec(),
         unknown.encode_to_vec(),
     ] {
-        let (mut machine, receiver) = Machine::new();
+        let (mut machine, receiver) = ReplicatedState::new();
         let batch = [committed(5, &payload), committed(6, &shop)];
         assert_eq!(machine.apply(&batch).unwrap_err().index, 5);
         assert_eq!(*receiver.borrow(), State::genesis());
@@ -83,7 +83,7 @@ fn an_entry_that_cannot_be_decoded_is_not_skipped() {
 
 #[test]
 fn an_invalid_value_is_rejected_and_changes_nothing_but_the_index() {
-    let (mut machine, receiver) = Machine::new();
+    let (mut machine, receiver) = ReplicatedState::new();
     let before = machine.state.clone();
     let command = Command::SetDefaultEnvironment {
         app: AppName::parse("shop").unwrap(),
@@ -102,7 +102,7 @@ fn an_invalid_value_is_rejected_and_changes_nothing_but_the_index() {
 
 #[test]
 fn a_view_does_not_see_what_is_applied_after_it() {
-    let (mut machine, _receiver) = Machine::new();
+    let (mut machine, _receiver) = ReplicatedState::new();
     let view = machine.view();
     let before = machine.state.clone();
     machine
@@ -115,7 +115,7 @@ fn a_view_does_not_see_what_is_applied_after_it() {
 
 #[test]
 fn a_damaged_snapshot_leaves_the_state_untouched() {
-    let (mut machine, receiver) = Machine::new();
+    let (mut machine, receiver) = ReplicatedState::new();
     machine
         .apply(&[committed(4, &create_app("shop", None))])
         .unwrap();

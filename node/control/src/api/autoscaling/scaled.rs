@@ -1,4 +1,4 @@
-//! One service: its signals against what they are held to, and its last decisions.
+//! Describes the autoscaling of one service: its signals, their targets and the last decisions.
 
 use fleet_model::{
     Time,
@@ -11,7 +11,7 @@ use fleet_model::{
 };
 use fleet_proto::v1::{self, SignalAim};
 
-use super::{View, own_settings, seconds};
+use super::{View, seconds, service_settings};
 use crate::api::instant;
 
 impl View<'_> {
@@ -35,57 +35,62 @@ impl View<'_> {
         loaded: &Loaded,
         name: &ServiceName,
     ) -> Option<v1::ScaledService> {
-        let found = scaling::explain(self.state, self.load, key, name, self.now)?;
+        let explanation = scaling::explain(self.state, self.observations, key, name, self.now)?;
         let targets = loaded.manifest.services.get(name).map(|s| s.targets);
-        let own = own_settings(found.policy, &self.environment.settings.autoscaling);
+        let settings = service_settings(explanation.policy, &self.environment.settings.autoscaling);
         Some(v1::ScaledService {
             name: name.to_string(),
-            pinned: found.bounds.min >= found.bounds.max,
-            settings: Some(own),
+            pinned: explanation.bounds.min >= explanation.bounds.max,
+            settings: Some(settings),
             from_manifest: targets.is_some_and(|targets| targets.any()),
-            min: found.bounds.min,
-            max: found.bounds.max,
-            desired: found.desired,
-            ready: found.ready,
-            starting: found.desired.saturating_sub(found.ready),
-            signals: signals(&found, self.now),
-            decisions: found.decisions.iter().map(decision).collect(),
-            next: found.next.clone(),
-            history: history(&found),
+            min: explanation.bounds.min,
+            max: explanation.bounds.max,
+            desired: explanation.desired,
+            ready: explanation.ready,
+            starting: explanation.desired.saturating_sub(explanation.ready),
+            signals: signals(&explanation, self.now),
+            decisions: explanation.decisions.iter().map(decision).collect(),
+            next: explanation.next.clone(),
+            history: history(&explanation),
         })
     }
 }
 
-/// What the count follows first, then what is measured beside it.
-fn signals(found: &Explanation, now: Time) -> Vec<v1::AutoscalingSignal> {
-    let readings = || found.decision.iter().flat_map(|d| &d.readings);
-    let follows = |signal| readings().any(|reading| reading.signal == signal);
+/// Returns the signals that drive the count, followed by the other measured ones.
+fn signals(explanation: &Explanation, now: Time) -> Vec<v1::AutoscalingSignal> {
+    let readings = || explanation.decision.iter().flat_map(|d| &d.readings);
+    let is_used = |signal| readings().any(|reading| reading.signal == signal);
     let mut rows: Vec<_> = readings()
-        .map(|reading| held(found, reading, now))
+        .map(|reading| with_target(explanation, reading, now))
         .collect();
-    let beside = found.measures.iter();
-    let beside = beside.filter(|measure| !follows(measure.signal));
-    rows.extend(beside.map(|measure| {
+    let others = explanation.measures.iter();
+    let others = others.filter(|measure| !is_used(measure.signal));
+    rows.extend(others.map(|measure| {
         let value = thousandths(measure.slow);
-        Source::of(found, measure.signal).row(name(measure.signal), value, Target::SLOW_WINDOW, now)
+        Source::of(explanation, measure.signal).row(
+            name(measure.signal),
+            value,
+            Target::SLOW_WINDOW,
+            now,
+        )
     }));
-    rows.extend(found.p95_usec.map(|p95| {
+    rows.extend(explanation.p95_usec.map(|p95| {
         let value = p95 as f64 / 1000.0;
-        Source::ingresses(found).row(("latency", "ms"), value, Target::SLOW_WINDOW, now)
+        Source::ingresses(explanation).row(("latency", "ms"), value, Target::SLOW_WINDOW, now)
     }));
     rows
 }
 
-/// A signal and what it is held to. The policy `target` reckons with sums over all frontends; shown
-/// is what one frontend has of it.
-fn held(found: &Explanation, reading: &Reading, now: Time) -> v1::AutoscalingSignal {
-    let (each, aim) = match found.policy.kind() {
-        PolicyKind::Target => (f64::from(found.ready.max(1)), SignalAim::Near),
+/// Returns a signal with its target. The policy `target` uses sums over all frontends, but the API
+/// shows the value per frontend.
+fn with_target(explanation: &Explanation, reading: &Reading, now: Time) -> v1::AutoscalingSignal {
+    let (divisor, aim) = match explanation.policy.kind() {
+        PolicyKind::Target => (f64::from(explanation.ready.max(1)), SignalAim::Near),
         PolicyKind::Step if reading.window == Step::UP_WINDOW => (1.0, SignalAim::Above),
         PolicyKind::Step => (1.0, SignalAim::Below),
     };
-    let value = thousandths(reading.value) / each;
-    let source = Source::of(found, reading.signal);
+    let value = thousandths(reading.value) / divisor;
+    let source = Source::of(explanation, reading.signal);
     v1::AutoscalingSignal {
         target: Some(thousandths(reading.limit)),
         aim: aim.into(),
@@ -93,29 +98,29 @@ fn held(found: &Explanation, reading: &Reading, now: Time) -> v1::AutoscalingSig
     }
 }
 
-/// Whose word is taken for a signal.
+/// The frontends or ingresses that report a signal.
 #[derive(Clone, Copy)]
 struct Source {
-    heard: Heard,
+    reporters: Heard,
     last: Option<Time>,
 }
 
 impl Source {
-    /// Agents measure what frontends use, ingresses what is asked of them.
-    fn of(found: &Explanation, signal: Signal) -> Self {
+    /// Agents measure resource usage, and ingresses measure traffic.
+    fn of(explanation: &Explanation, signal: Signal) -> Self {
         match signal {
             Signal::Cpu | Signal::Memory => Self {
-                heard: found.frontends,
-                last: found.last_usage,
+                reporters: explanation.frontends,
+                last: explanation.last_usage,
             },
-            Signal::Requests | Signal::InFlight => Self::ingresses(found),
+            Signal::Requests | Signal::InFlight => Self::ingresses(explanation),
         }
     }
 
-    fn ingresses(found: &Explanation) -> Self {
+    fn ingresses(explanation: &Explanation) -> Self {
         Self {
-            heard: found.ingresses,
-            last: found.last_traffic,
+            reporters: explanation.ingresses,
+            last: explanation.last_traffic,
         }
     }
 
@@ -129,12 +134,12 @@ impl Source {
         v1::AutoscalingSignal {
             name: name.to_owned(),
             unit: unit.to_owned(),
-            // Nothing heard is not nothing used.
+            // Without a report the value is unknown, not zero.
             value: self.last.map(|_| value),
             window_seconds: seconds(window),
             age_ms: self.last.map(|last| now.since(last).0),
-            heard: self.heard.fresh,
-            expected: self.heard.of,
+            heard: self.reporters.fresh,
+            expected: self.reporters.of,
             ..v1::AutoscalingSignal::default()
         }
     }
@@ -165,27 +170,28 @@ fn decision(decision: &Decision) -> v1::AutoscalingDecision {
     }
 }
 
-/// Load and count, in what asks for most now, or else in whatever there is.
-fn history(found: &Explanation) -> Vec<v1::AutoscalingPoint> {
-    let readings = found.decision.iter().flat_map(|d| &d.readings);
+/// Returns load and count over time. The load is that of the dominant signal, or of any signal that
+/// has data.
+fn history(explanation: &Explanation) -> Vec<v1::AutoscalingPoint> {
+    let readings = explanation.decision.iter().flat_map(|d| &d.readings);
     let first = readings.map(|reading| reading.signal).next();
-    let asked = found.history.iter().any(|point| point.requests > 0);
+    let has_requests = explanation.history.iter().any(|point| point.requests > 0);
     let (unit, load): (&str, fn(&Point) -> u64) = match first {
         Some(Signal::Requests) => ("requests/s", |point| point.requests),
         Some(Signal::InFlight) => ("requests in flight", |point| point.in_flight),
-        None if asked => ("requests/s", |point| point.requests),
+        None if has_requests => ("requests/s", |point| point.requests),
         Some(Signal::Cpu | Signal::Memory) | None => ("cores", |point| point.cpu_millicores),
     };
     let point = |point: &Point| {
-        let silent = point.frontends == 0 && point.requests == 0 && point.in_flight == 0;
+        let no_data = point.frontends == 0 && point.requests == 0 && point.in_flight == 0;
         v1::AutoscalingPoint {
             at: Some(instant(point.at)),
-            load: (!silent).then(|| thousandths(load(point))),
+            load: (!no_data).then(|| thousandths(load(point))),
             count: u32::try_from((point.frontends + 500) / 1000).unwrap_or(u32::MAX),
             unit: unit.to_owned(),
         }
     };
-    found.history.iter().map(point).collect()
+    explanation.history.iter().map(point).collect()
 }
 
 fn thousandths(number: u64) -> f64 {

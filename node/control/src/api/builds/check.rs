@@ -1,5 +1,7 @@
 //! `Builds.Check`: finds all problems of a build before its source is uploaded.
 
+use fleet_blobs::archive::Listing;
+use fleet_manifest::Report;
 use fleet_model::{
     Rejection, State,
     command::Code,
@@ -11,35 +13,30 @@ use fleet_proto::v1;
 use tonic::Status;
 
 use super::images;
-use crate::{Context, api::resolve};
-use fleet_blobs::archive::Listing;
-use fleet_manifest::Report;
+use crate::{api::resolve, context::Context};
 
 const MANIFEST_HINT: &str = "see docs/manifest.md";
 
-/// Problems in one response. A manifest of 1 MiB can have more than fit in a message.
+/// The most problems in one response. A manifest of 1 MiB can have more than fit in a message.
 const MAX_PROBLEMS: usize = 1000;
-
-/// Problems in one error status, which is sent in a header of limited size.
-const MAX_COMBINED: usize = 10;
 
 pub(super) fn check(
     context: &Context,
     state: &State,
-    asked: v1::CheckBuildRequest,
+    request: v1::CheckBuildRequest,
 ) -> Result<v1::CheckBuildResponse, Status> {
-    let app = resolve::app(state, &asked.app)?;
-    let environment = &resolve::environment_or_default(state, app.as_str(), &asked.environment)?;
-    let options = &images::options(asked.options)?;
+    let app = resolve::app(state, &request.app)?;
+    let environment = &resolve::environment_or_default(state, app.as_str(), &request.environment)?;
+    let options = &images::options(request.options)?;
     let mut listing = Listing::default();
-    for file in &asked.files {
+    for file in &request.files {
         listing.add_file(file.as_bytes());
     }
-    for directory in &asked.directories {
+    for directory in &request.directories {
         listing.add_directory(directory.as_bytes());
     }
-    let report = fleet_manifest::report(&asked.manifest);
-    let mut problems = manifest_problems(&asked.manifest_path, &report);
+    let report = fleet_manifest::report(&request.manifest);
+    let mut problems = manifest_problems(&request.manifest_path, &report);
     // Skips services whose source is not known: they would get misleading errors.
     let mut manifest = report.manifest.clone();
     manifest.services.retain(|name, service| {
@@ -56,8 +53,8 @@ pub(super) fn check(
         };
         problems.extend(images::select_valid(state, &input).problems);
     }
-    let mut problems: Vec<_> = problems.into_iter().map(|one| wire(one, "")).collect();
-    if asked.deploy {
+    let mut problems: Vec<_> = problems.into_iter().map(|one| to_api(one, "")).collect();
+    if request.deploy {
         problems.extend(promotion_problems(state, environment, &report));
     }
     problems.truncate(MAX_PROBLEMS);
@@ -68,7 +65,7 @@ pub(super) fn check(
     })
 }
 
-/// The errors of a manifest, in the order of its lines.
+/// Returns the errors of a manifest in the order of its lines.
 pub(super) fn manifest_problems(path: &str, report: &Report) -> Vec<Rejection> {
     let mut errors: Vec<_> = report.errors.iter().collect();
     errors.sort_by_key(|error| (error.at.line, error.at.column));
@@ -80,23 +77,7 @@ pub(super) fn manifest_problems(path: &str, report: &Report) -> Vec<Rejection> {
     problems
 }
 
-/// One rejection for calls that cannot return a list. `None` if there are no problems.
-pub(super) fn combine(problems: &[Rejection]) -> Option<Rejection> {
-    let [first, _, ..] = problems else {
-        return problems.first().cloned();
-    };
-    let mut message = format!("found {} problems", problems.len());
-    for problem in problems.iter().take(MAX_COMBINED) {
-        message += &format!("\n- {}", problem.message);
-        message.extend(problem.hint.iter().flat_map(|hint| ["\n  hint: ", hint]));
-    }
-    if problems.len() > MAX_COMBINED {
-        message += &format!("\nand {} more", problems.len() - MAX_COMBINED);
-    }
-    Some(Rejection::new(first.code, message))
-}
-
-/// What loading a release of this manifest would refuse.
+/// Returns the problems that would prevent loading a release of this manifest.
 fn promotion_problems(
     state: &State,
     key: &EnvironmentKey,
@@ -118,7 +99,7 @@ fn promotion_problems(
     let mut problems = Vec::new();
     for message in manifest.all_unsupported() {
         let problem = Rejection::new(Code::Unsupported, message).hint(MANIFEST_HINT);
-        problems.push(wire(problem, Code::Unsupported.as_str()));
+        problems.push(to_api(problem, Code::Unsupported.as_str()));
     }
     let missing = manifest.missing(&environment.variables);
     if !missing.is_empty() {
@@ -128,10 +109,10 @@ fn promotion_problems(
         let problem = Rejection::new(Code::MissingVariables, message).hint(format!(
             "set them: fleet env set {pairs}=VALUE -a {app} -e {name}"
         ));
-        problems.push(wire(problem, Code::MissingVariables.as_str()));
+        problems.push(to_api(problem, Code::MissingVariables.as_str()));
     } else if let Err(message) = manifest.interpolate(&environment.variables) {
         let problem = Rejection::new(Code::InvalidValue, message);
-        problems.push(wire(
+        problems.push(to_api(
             problem.hint("set the variable: fleet env set NAME=VALUE"),
             "",
         ));
@@ -139,14 +120,14 @@ fn promotion_problems(
     problems
 }
 
-/// The client cannot look up such paths. Create checks them in the archive.
+/// The client cannot resolve paths with variables. `Builds.Create` checks them in the archive.
 fn has_variable_paths(service: &Service) -> bool {
     let builds = service.build.iter();
     let mut names = builds.flat_map(|build| names_in(&build.path).chain(names_in(&build.manifest)));
     names.next().is_some()
 }
 
-fn wire(problem: Rejection, refusal: &str) -> v1::BuildProblem {
+fn to_api(problem: Rejection, refusal: &str) -> v1::BuildProblem {
     v1::BuildProblem {
         message: problem.message,
         hint: problem.hint.unwrap_or_default(),

@@ -1,7 +1,8 @@
-//! The images of a build in the API: options, selection, and what is shown.
+//! Converts and validates the images of a build.
 
 use std::collections::BTreeSet;
 
+use fleet_blobs::image;
 use fleet_model::{
     Rejection, State,
     build::Build,
@@ -13,10 +14,10 @@ use fleet_proto::v1::{self, build_options};
 use tonic::Status;
 
 use crate::{
-    Context, copies,
-    refusal::{invalid, rejected},
+    context::Context,
+    copies,
+    errors::{invalid, rejected},
 };
-use fleet_blobs::image;
 
 pub(super) fn options(wire: Option<v1::BuildOptions>) -> Result<BuildOptions, Status> {
     let wire = wire.unwrap_or_default();
@@ -39,7 +40,7 @@ pub(super) fn options(wire: Option<v1::BuildOptions>) -> Result<BuildOptions, St
     })
 }
 
-/// The layers of an uploaded image that no build has yet.
+/// Returns the layers of an uploaded image that no build has yet.
 pub(super) fn new_layers<'a>(
     context: &Context,
     state: &State,
@@ -53,11 +54,11 @@ pub(super) fn new_layers<'a>(
     layers.filter(|layer| !stored.contains(layer)).collect()
 }
 
-/// The images of a new build, or its problems.
+/// Selects the images of a new build, or returns its problems as an error.
 pub(super) fn accept(state: &State, input: &BuildInput<'_>) -> Result<Selection, Status> {
     let mut selection = select_valid(state, input);
-    if let Some(problem) = super::check::combine(&selection.problems) {
-        return Err(rejected(&problem));
+    if let Some(problem) = super::combine(&selection.problems) {
+        return Err(rejected(problem));
     }
     // Building images can take minutes; the user may want to stop now.
     if let Some(reason) = input
@@ -89,14 +90,14 @@ pub(super) fn select_valid(state: &State, input: &BuildInput<'_>) -> Selection {
     selection
 }
 
-pub(super) fn shown(build: &Build) -> Vec<v1::BuildImage> {
-    let one = |of: &BuildImage| {
+pub(super) fn to_api(build: &Build) -> Vec<v1::BuildImage> {
+    let convert = |entry: &BuildImage| {
         let pending = v1::BuildImage {
-            services: of.users(),
-            source: of.source.to_string(),
+            services: entry.users(),
+            source: entry.source.to_string(),
             ..v1::BuildImage::default()
         };
-        let Some(image) = &of.image else {
+        let Some(image) = &entry.image else {
             return pending;
         };
         let layers = image.layers.iter().filter_map(|layer| build.layer(layer));
@@ -109,5 +110,5 @@ pub(super) fn shown(build: &Build) -> Vec<v1::BuildImage> {
             size: layers.map(|layer| layer.size).sum(),
         }
     };
-    build.images.iter().map(one).collect()
+    build.images.iter().map(convert).collect()
 }

@@ -1,4 +1,4 @@
-//! What making a build said, followed until it is made.
+//! `Builds.Logs`: streams the output of a build until the build ends.
 
 use std::{pin::Pin, sync::Arc};
 
@@ -9,44 +9,45 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
-use super::super::{instant, progress::deposed, resolve};
+use super::super::progress::deposed;
 use crate::{
-    Context,
+    api::{instant, resolve},
     builds::log::{Line, Reader, is_logged},
+    context::Context,
+    errors::{leader_changed, rejected},
     forward,
-    refusal::{rejected, unavailable, unread},
 };
 
-/// Messages that may wait for a slow reader.
+/// The number of messages buffered for a slow client.
 const QUEUE: usize = 16;
 
 pub(super) type Lines = Pin<Box<dyn Stream<Item = Result<v1::BuildLogsResponse, Status>> + Send>>;
 
 pub(super) async fn follow(
     context: &Arc<Context>,
-    asked: v1::BuildLogsRequest,
+    request: v1::BuildLogsRequest,
 ) -> Result<Lines, Status> {
-    let state = context.read(asked.stale).await.map_err(unread)?;
-    let app = resolve::app(&state, &asked.app)?;
-    let found = reference::build(&state, &app, &asked.build).map_err(|r| rejected(&r))?;
-    if !is_logged(found) {
-        let all = history(&state, found);
+    let state = context.read(request.stale).await?;
+    let app = resolve::app(&state, &request.app)?;
+    let build = reference::build(&state, &app, &request.build).map_err(rejected)?;
+    if !is_logged(build) {
+        let all = history(&state, build);
         return Ok(Box::pin(futures::stream::iter([Ok(all)])));
     }
-    // What a step says while it runs, the leader hears.
-    if found.due().is_some()
+    // Only the leader receives the output of a running step.
+    if build.due().is_some()
         && let Some(peer) = forward::leader(context).await?
     {
-        let lines = BuildsClient::new(peer).logs(asked).await?.into_inner();
+        let lines = BuildsClient::new(peer).logs(request).await?.into_inner();
         return Ok(Box::pin(lines));
     }
-    let (tell, following) = mpsc::channel(QUEUE);
-    let reader = Reader::new(context.clone(), found.id.clone(), asked.offset);
-    tokio::spawn(read(context.clone(), found.id.clone(), reader, tell));
-    Ok(Box::pin(ReceiverStream::new(following)))
+    let (sender, receiver) = mpsc::channel(QUEUE);
+    let reader = Reader::new(context.clone(), build.id.clone(), request.offset);
+    tokio::spawn(read(context.clone(), build.id.clone(), reader, sender));
+    Ok(Box::pin(ReceiverStream::new(receiver)))
 }
 
-/// Of a build without a step, its history says all there is.
+/// A build without a step has no log, so its events are returned instead.
 fn history(state: &State, build: &Build) -> v1::BuildLogsResponse {
     let lines = state
         .events
@@ -70,37 +71,37 @@ async fn read(
     context: Arc<Context>,
     build: BuildId,
     mut reader: Reader,
-    tell: mpsc::Sender<Result<v1::BuildLogsResponse, Status>>,
+    sender: mpsc::Sender<Result<v1::BuildLogsResponse, Status>>,
 ) {
     let mut states = context.state.clone();
-    let mut sayings = context.board.sayings();
+    let mut output_changes = context.observations.output_changes();
     let mut leadership = context.consensus.leadership();
     loop {
-        sayings.borrow_and_update();
+        output_changes.borrow_and_update();
         let state = states.borrow_and_update().clone();
-        let runs = state.builds.get(&build).is_some_and(|b| b.due().is_some());
+        let running = state.builds.get(&build).is_some_and(|b| b.due().is_some());
         let lines = reader.next(&state).await;
         let message = match lines.last() {
             Some(last) => Some(response(&lines, last.end)),
-            None if !runs => Some(v1::BuildLogsResponse {
+            None if !running => Some(v1::BuildLogsResponse {
                 r#final: true,
                 ..v1::BuildLogsResponse::default()
             }),
             None => None,
         };
         if let Some(message) = message {
-            let over = message.r#final;
-            if tell.send(Ok(message)).await.is_err() || over {
+            let is_final = message.r#final;
+            if sender.send(Ok(message)).await.is_err() || is_final {
                 return;
             }
             continue;
         }
         tokio::select! {
             changed = states.changed() => if changed.is_err() { return },
-            _ = sayings.changed() => {}
-            () = tell.closed() => return,
+            _ = output_changes.changed() => {}
+            () = sender.closed() => return,
             () = deposed(&mut leadership) => {
-                let _ = tell.send(Err(unavailable("the leader changed; ask again"))).await;
+                let _ = sender.send(Err(leader_changed())).await;
                 return;
             }
         }

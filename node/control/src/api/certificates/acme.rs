@@ -1,4 +1,4 @@
-//! Certificates that an authority gives, as they are asked for and shown.
+//! Converts certificates that are managed by ACME from and to the API.
 
 use std::sync::Arc;
 
@@ -12,36 +12,35 @@ use fleet_proto::v1;
 use fleet_trust::certificates_from_pem;
 use tonic::Status;
 
-use super::instant;
-use crate::refusal::invalid;
+use crate::{api::instant, errors::invalid};
 
-/// What was asked for; whether it is taken is decided when it is applied.
-pub(super) fn managed(asked: &v1::AddCertificateRequest) -> Result<NewManaged, Status> {
-    let ordered = asked.acme.clone().unwrap_or_default();
-    let blocks = [&asked.certificate, &asked.chain, &asked.private_key];
-    if asked.force || blocks.iter().any(|block| !block.is_empty()) {
+/// Parses the request. `apply` decides whether to accept it.
+pub(super) fn managed(request: &v1::AddCertificateRequest) -> Result<NewManaged, Status> {
+    let options = request.acme.clone().unwrap_or_default();
+    let blocks = [&request.certificate, &request.chain, &request.private_key];
+    if request.force || blocks.iter().any(|block| !block.is_empty()) {
         return Err(invalid(
-            "a certificate is either brought or ordered",
-            "leave out the blocks, or the order",
+            "a certificate is either uploaded or ordered by ACME, not both",
+            "omit either the certificate, chain and key, or the ACME options",
         ));
     }
-    let method = match ordered.method() {
+    let method = match options.method() {
         v1::AcmeMethod::TlsAlpn => Method::TlsAlpn,
         v1::AcmeMethod::Http | v1::AcmeMethod::Unspecified => Method::Http,
     };
-    let domains = ordered.domains.iter();
-    let directory = match ordered.directory.as_str() {
+    let domains = options.domains.iter();
+    let directory = match options.directory.as_str() {
         "" => PUBLIC_DIRECTORY,
         directory => directory,
     };
     Ok(NewManaged {
-        name: asked.name.as_str().into(),
+        name: request.name.as_str().into(),
         directory: directory.into(),
-        email: ordered.email,
-        roots: roots(&ordered.directory_ca)?,
+        email: options.email,
+        roots: roots(&options.directory_ca)?,
         domains: domains.map(|host| host.to_ascii_lowercase()).collect(),
         method,
-        replace: asked.replace,
+        replace: request.replace,
     })
 }
 
@@ -49,22 +48,22 @@ fn roots(pem: &[u8]) -> Result<Option<Vec<Arc<[u8]>>>, Status> {
     if pem.is_empty() {
         return Ok(None);
     }
-    let unread = || {
+    let invalid_ca = || {
         invalid(
-            "the directory's authority is no certificate",
-            "it is PEM: -----BEGIN CERTIFICATE-----",
+            "the CA of the ACME directory is not a valid certificate",
+            "use the PEM format: -----BEGIN CERTIFICATE-----",
         )
     };
-    let text = std::str::from_utf8(pem).map_err(|_| unread())?;
-    let roots = certificates_from_pem(text).map_err(|_| unread())?;
+    let text = std::str::from_utf8(pem).map_err(|_| invalid_ca())?;
+    let roots = certificates_from_pem(text).map_err(|_| invalid_ca())?;
     match roots.is_empty() {
-        true => Err(unread()),
+        true => Err(invalid_ca()),
         false => Ok(Some(roots.iter().map(|der| Arc::from(&**der)).collect())),
     }
 }
 
-/// What is known of it; `None` for one that somebody brought.
-pub(super) fn shown(state: &State, certificate: &Certificate) -> Option<v1::Acme> {
+/// Returns the ACME status, or `None` for an uploaded certificate.
+pub(super) fn to_api(state: &State, certificate: &Certificate) -> Option<v1::Acme> {
     let managed = certificate.managed.as_deref()?;
     let account = state.accounts.get(&managed.directory);
     let (progress, next_order) = match state.progress(certificate)? {

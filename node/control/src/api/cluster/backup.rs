@@ -1,11 +1,14 @@
-//! Backups: one as a stream, the schedule of others.
+//! Streams a backup to a client, and manages the backup schedule.
 
-use std::io::{self, Write};
-use std::sync::Arc;
+use std::{
+    io::{self, Write},
+    sync::Arc,
+};
 
 use bytes::Bytes;
+use fleet_blobs::Object;
 use fleet_model::{
-    Command, State,
+    State,
     backup::{KEPT, Schedule},
     build::{Build, BuildStatus},
     time::Millis,
@@ -14,36 +17,35 @@ use fleet_proto::v1::{self, backup_response::Part};
 use sha2::{Digest as _, Sha256};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::{Code, Status};
+use tonic::Status;
 
 use crate::{
-    Context,
-    api::{actor, instant, request_id},
+    api::{instant, non_empty, resolve},
     backup::{Subject, hex},
+    context::Context,
     copies,
-    refusal::{detail, refused, unread, with_detail},
+    errors::failed_precondition,
 };
-use fleet_blobs::Object;
 
-/// Bytes in one message.
+/// The number of bytes in one message.
 const CHUNK: usize = 256 * 1024;
 
-/// Messages that may wait for a slow reader.
+/// The number of messages buffered for a slow client.
 const QUEUE: usize = 8;
 
 pub(super) type Parts = ReceiverStream<Result<v1::BackupResponse, Status>>;
 
-/// Begins a backup of the state no older than now; its bytes follow as they are made.
+/// Starts a backup of the current state, and streams it while it is written.
 pub(super) async fn take(context: &Arc<Context>, with_artefacts: bool) -> Result<Parts, Status> {
     // Builds can be deleted while their artefacts are being sent.
     let pause = with_artefacts.then(|| context.blobs.pause_collection());
-    let state = context.read(false).await.map_err(unread)?;
+    let state = context.read(false).await?;
     let artefacts = match with_artefacts {
-        true => Some(gather(context, &state).await?),
+        true => Some(fetch_artefacts(context, &state).await?),
         false => None,
     };
     let subject = Subject {
-        term: context.consensus.leadership().borrow().term,
+        term: context.term(),
         node: context.id(),
         taken: context.now(),
         state,
@@ -62,7 +64,7 @@ pub(super) async fn take(context: &Arc<Context>, with_artefacts: bool) -> Result
             artefacts: header.artefacts,
             artefact_bytes: header.artefact_bytes,
         };
-        // Whoever asked may be gone at any time; then there is nobody to tell.
+        // The client can disconnect at any time.
         if parts.blocking_send(Ok(part(Part::Head(head)))).is_err() {
             return;
         }
@@ -75,10 +77,10 @@ pub(super) async fn take(context: &Arc<Context>, with_artefacts: bool) -> Result
     Ok(ReceiverStream::new(stream))
 }
 
-/// Makes sure that this node holds everything that builds refer to.
-async fn gather(context: &Context, state: &State) -> Result<Vec<Object>, Status> {
-    let of_use = |build: &&Build| !matches!(build.status, BuildStatus::Failed { .. });
-    let kept = state.builds.values().filter(of_use).flat_map(Build::kept);
+/// Copies every object that a build refers to onto this node, and returns the list.
+async fn fetch_artefacts(context: &Context, state: &State) -> Result<Vec<Object>, Status> {
+    let usable = |build: &&Build| !matches!(build.status, BuildStatus::Failed { .. });
+    let kept = state.builds.values().filter(usable).flat_map(Build::kept);
     let mut objects: Vec<Object> = kept
         .map(|(digest, size, _)| Object {
             digest: digest.clone(),
@@ -101,17 +103,12 @@ async fn gather(context: &Context, state: &State) -> Result<Vec<Object>, Status>
 }
 
 fn missing(object: &Object, error: &copies::CopyError) -> Status {
-    with_detail(
-        Code::FailedPrecondition,
-        &format!("artefact {} could not be had: {error}", object.digest),
-        &detail(
-            "NO_ARTEFACT",
-            "a backup without --with-artefacts needs none",
-        ),
-    )
+    let message = format!("artefact {} could not be fetched: {error}", object.digest);
+    let hint = "a backup without --with-artefacts does not need it";
+    failed_precondition("NO_ARTEFACT", message, hint)
 }
 
-/// Sends what is written to it, and counts.
+/// A writer that sends chunks to the client, and counts and hashes them.
 struct Chunks<'a> {
     parts: &'a mpsc::Sender<Result<v1::BackupResponse, Status>>,
     buffer: Vec<u8>,
@@ -164,22 +161,15 @@ fn part(part: Part) -> v1::BackupResponse {
     v1::BackupResponse { part: Some(part) }
 }
 
-pub(super) async fn set_schedule(
-    context: &Context,
-    asked: v1::SetBackupScheduleRequest,
-) -> Result<(), Status> {
-    let id = request_id(&asked.request_id)?;
-    let schedule = asked.schedule.map(|schedule| Schedule {
+pub(super) fn schedule(schedule: v1::BackupSchedule) -> Schedule {
+    Schedule {
         every: Millis(schedule.every_ms),
         keep: match schedule.keep {
             0 => KEPT,
             keep => keep,
         },
-        directory: Some(schedule.directory).filter(|directory| !directory.is_empty()),
-    });
-    let command = Command::SetBackupSchedule { schedule };
-    let done = context.ask(&id, &actor(), &command).await;
-    done.map(|_| ()).map_err(refused)
+        directory: non_empty(schedule.directory),
+    }
 }
 
 pub(super) fn list(state: &State) -> v1::ListBackupsResponse {
@@ -189,11 +179,7 @@ pub(super) fn list(state: &State) -> v1::ListBackupsResponse {
         index: taken.index,
         taken: Some(instant(taken.at)),
         node_id: taken.node.0,
-        node: state
-            .nodes
-            .get(&taken.node)
-            .map(|node| node.name.clone())
-            .unwrap_or_default(),
+        node: resolve::node_name(state, taken.node),
         path: taken.path.clone(),
         bytes: taken.bytes,
         state_hash: taken.hash.clone(),

@@ -11,7 +11,7 @@ use fleet_model::{
 use fleet_proto::internal::{LogCursor, LogPage, ReadLogRequest, StoredLogGroup, StoredLogLine};
 use tokio::time::timeout;
 
-use crate::{Context, builds::log::Reader};
+use crate::{builds::log::Reader, context::Context};
 
 pub(super) const GROUP: &str = "build";
 

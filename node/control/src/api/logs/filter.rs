@@ -3,28 +3,22 @@
 
 use std::collections::BTreeSet;
 
-use fleet_model::{
-    Rejection, State,
-    command::Code,
-    environment::Environment,
-    ids::{FrontendId, ReleaseId},
-    reference,
-};
+use fleet_model::{Rejection, State, command::Code, environment::Environment, ids::FrontendId};
 use fleet_proto::{
     internal::{ReadLogRequest, StoredLogGroup},
     v1,
 };
 use tonic::Status;
 
-use super::{builds, environment, groups};
+use super::{builds, groups};
 use crate::{
-    Context,
     api::resolve,
+    context::Context,
+    errors::{invalid, not_found, rejected},
     logs::to_wire,
-    refusal::{detail, invalid, rejected, with_detail},
 };
 
-pub(super) async fn resolve(
+pub(super) async fn for_request(
     context: &Context,
     state: &State,
     request: &v1::ReadLogsRequest,
@@ -50,7 +44,7 @@ fn select_environment<'a>(
     request: &v1::ReadLogsRequest,
 ) -> Result<&'a Environment, Status> {
     let app = resolve::app(state, &request.app)?;
-    let named = environment(state, app.as_str(), &request.environment)?;
+    let named = resolve::existing_environment(state, app.as_str(), &request.environment)?;
     if !request.environment.is_empty() || services(state, named).contains(&*request.target) {
         return Ok(named);
     }
@@ -90,7 +84,7 @@ fn filter(
         ..ReadLogRequest::default()
     };
     if !request.release.is_empty() {
-        filter.release_ids = release_ids(state, environment, stored, &request.release)?;
+        filter.release_ids = groups::release_ids(state, environment, stored, &request.release)?;
     }
     let services = services(state, environment);
     let timers: BTreeSet<_> = builds::released(state, &environment.key)
@@ -104,11 +98,7 @@ fn filter(
     if !request.group.is_empty() && !groups.contains(&*request.group) {
         let message = format!("there is no log group {:?}", request.group);
         let hint = format!("list them: fleet log list {}", environment.key.name);
-        return Err(with_detail(
-            tonic::Code::NotFound,
-            &message,
-            &detail("UNKNOWN_LOG", &hint),
-        ));
+        return Err(not_found("UNKNOWN_LOG", message, &hint));
     }
     let target = request.target.as_str();
     if target.is_empty() || services.contains(target) {
@@ -122,43 +112,7 @@ fn filter(
     } else {
         let kind = format!("service or frontend of {}", environment.key.name);
         let unknown = Rejection::unknown(Code::UnknownService, &kind, target, groups.into_iter());
-        return Err(rejected(&unknown));
+        return Err(rejected(unknown));
     }
     Ok(filter)
-}
-
-/// The releases that `name` refers to. For a build without a release, such as a failed one, this is
-/// the id of the build, which matches no line of a worker.
-pub(super) fn release_ids(
-    state: &State,
-    environment: &Environment,
-    stored: &[StoredLogGroup],
-    name: &str,
-) -> Result<Vec<String>, Status> {
-    let named = stored
-        .iter()
-        .filter(|g| g.release_name == name || g.release_id == name);
-    let mut ids: BTreeSet<_> = named.map(|group| group.release_id.clone()).collect();
-    if let Ok(loaded) = reference::loaded(state, environment, name) {
-        ids.insert(loaded.release.to_string());
-    }
-    if ids.is_empty() {
-        ids.insert(match reference::release(state, environment, name) {
-            Ok(release) => release.to_string(),
-            // A filter can match all of them.
-            Err(several)
-                if several
-                    .candidates
-                    .iter()
-                    .any(|id| ReleaseId::parse(id).is_some()) =>
-            {
-                return Ok(several.candidates);
-            }
-            Err(unknown) => {
-                let build = reference::build(state, &environment.key.app, name);
-                build.map_err(|_| rejected(&unknown))?.id.to_string()
-            }
-        });
-    }
-    Ok(ids.into_iter().collect())
 }

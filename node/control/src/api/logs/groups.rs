@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use fleet_model::{State, Time, environment::Environment};
+use fleet_model::{State, Time, environment::Environment, ids::ReleaseId, reference};
 use fleet_proto::{
     internal::{StoredLogGroup, node_logs_client::NodeLogsClient},
     v1,
@@ -10,12 +10,12 @@ use fleet_proto::{
 use futures::future::join_all;
 use tonic::Status;
 
-use super::{autoscaling, builds, environment, filter, workers};
+use super::{autoscaling, builds, workers};
 use crate::{
-    Context,
     api::{instant, page, resolve},
+    context::Context,
+    errors::rejected,
     logs::to_wire,
-    refusal::unread,
 };
 
 /// The groups of one environment. A group appears once for each source that has it.
@@ -43,22 +43,22 @@ pub(super) async fn list(
     context: &Context,
     request: v1::ListLogsRequest,
 ) -> Result<v1::ListLogsResponse, Status> {
-    let state = context.read(request.stale).await.map_err(unread)?;
+    let state = context.read(request.stale).await?;
     let app = resolve::app(&state, &request.app)?;
     let environments: Vec<_> = match request.environment.as_str() {
         "" => state.environments_of(&app).collect(),
-        name => vec![environment(&state, app.as_str(), name)?],
+        name => vec![resolve::existing_environment(&state, app.as_str(), name)?],
     };
-    let found = join_all(environments.iter().map(|e| stored(context, &state, e))).await;
+    let listed = join_all(environments.iter().map(|e| stored(context, &state, e))).await;
     let (mut rows, mut missing) = (Vec::new(), BTreeSet::new());
-    for (environment, found) in environments.into_iter().zip(found) {
-        match combine(&state, environment, found.groups, &request.release) {
+    for (environment, listed) in environments.into_iter().zip(listed) {
+        match combine(&state, environment, listed.groups, &request.release) {
             Ok(groups) => rows.extend(groups),
             // The release may be in another environment.
             Err(_) if request.environment.is_empty() => {}
             Err(unknown) => return Err(unknown),
         }
-        missing.extend(found.missing);
+        missing.extend(listed.missing);
     }
     let key = |g: &v1::LogGroup| format!("{}\u{1}{}\u{1}{}", g.environment, g.release, g.group);
     let rows = rows.into_iter().map(|group| (key(&group), group));
@@ -81,7 +81,7 @@ fn combine(
     scaled.retain(|(key, _), _| *key == environment.key);
     if !release.is_empty() {
         let name = autoscaling::release(state, &environment.key, release).ok();
-        let ids = match filter::release_ids(state, environment, &stored, release) {
+        let ids = match release_ids(state, environment, &stored, release) {
             Err(unknown) if name.is_none() => return Err(unknown),
             ids => ids.unwrap_or_default(),
         };
@@ -107,4 +107,40 @@ fn combine(
             last: span.map(|(_, last)| instant(last)),
         });
     Ok(rows.collect())
+}
+
+/// The releases that `name` refers to. For a build without a release, such as a failed one, this is
+/// the id of the build, which matches no line of a worker.
+pub(super) fn release_ids(
+    state: &State,
+    environment: &Environment,
+    stored: &[StoredLogGroup],
+    name: &str,
+) -> Result<Vec<String>, Status> {
+    let named = stored
+        .iter()
+        .filter(|g| g.release_name == name || g.release_id == name);
+    let mut ids: BTreeSet<_> = named.map(|group| group.release_id.clone()).collect();
+    if let Ok(loaded) = reference::loaded(state, environment, name) {
+        ids.insert(loaded.release.to_string());
+    }
+    if ids.is_empty() {
+        ids.insert(match reference::release(state, environment, name) {
+            Ok(release) => release.to_string(),
+            // A filter can match all of them.
+            Err(several)
+                if several
+                    .candidates
+                    .iter()
+                    .any(|id| ReleaseId::parse(id).is_some()) =>
+            {
+                return Ok(several.candidates);
+            }
+            Err(unknown) => {
+                let build = reference::build(state, &environment.key.app, name);
+                build.map_err(|_| rejected(unknown))?.id.to_string()
+            }
+        });
+    }
+    Ok(ids.into_iter().collect())
 }

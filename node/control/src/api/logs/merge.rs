@@ -4,7 +4,8 @@ use std::collections::VecDeque;
 
 use fleet_proto::internal::{LogCursor, LogPage, StoredLogLine};
 
-/// A node whose clock is ahead would otherwise wait as long as any other node writes.
+/// Without this limit, the lines of a node whose clock is ahead would wait as long as any other
+/// node writes.
 const MAX_ROUNDS_WAITED: u32 = 5;
 
 /// The lines of one source that were fetched but not sent yet.
@@ -56,8 +57,8 @@ pub(super) enum Step {
     EndOfRound,
 }
 
-/// With `follow`, the last page of a source waits for the next round, because another source may
-/// have written an earlier line since it was asked.
+/// Returns what the reader must do next. With `follow`, the last page of a source waits for the
+/// next round, because another source may have written an earlier line since it was read.
 pub(super) fn next<'a>(queues: impl Iterator<Item = &'a Queue> + Clone, follow: bool) -> Step {
     if queues.clone().any(Queue::needs_page) {
         return Step::Fetch;
@@ -77,7 +78,7 @@ pub(super) fn next<'a>(queues: impl Iterator<Item = &'a Queue> + Clone, follow: 
     }
 }
 
-/// The end of one source, without the text.
+/// The positions of the last lines of one source, without their text.
 #[derive(Default)]
 pub(super) struct Tail {
     /// The time of each line and the position after it.

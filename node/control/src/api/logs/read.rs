@@ -21,14 +21,15 @@ use tokio::{
 use tonic::Status;
 
 use super::{
-    builds, environment, filter,
+    builds, filter,
     merge::{self, Step},
     source::{Origin, Source},
 };
 use crate::{
-    Context,
+    api::resolve,
+    context::Context,
+    errors::{invalid, unavailable},
     logs::to_wire,
-    refusal::{invalid, unavailable, unread},
 };
 
 const MAX_TAIL: u32 = 100_000;
@@ -55,14 +56,14 @@ pub(super) async fn open(
     }
     let permit = READERS.try_acquire();
     let permit = permit.map_err(|_| unavailable("too many clients read logs through this node"))?;
-    let state = context.read(request.stale).await.map_err(unread)?;
+    let state = context.read(request.stale).await?;
     let token = LogResumeToken::decode(request.resume_token.clone())
         .map_err(|_| invalid("invalid resume token", "use the token of the last response"))?;
     let mut reader = Reader {
         context: context.clone(),
         filter: match &token.filter {
             Some(filter) => filter.clone(),
-            None => filter::resolve(context, &state, &request).await?,
+            None => filter::for_request(context, &state, &request).await?,
         },
         follow: request.follow,
         tail: request.tail.filter(|_| token.filter.is_none()),
@@ -98,7 +99,7 @@ impl Reader {
     fn start_round(&mut self, token: &LogResumeToken) -> Result<(), Status> {
         let state = self.context.snapshot();
         let wanted = self.filter.environment.get_or_insert_default();
-        let environment = environment(&state, &wanted.app, &wanted.name)?;
+        let environment = resolve::existing_environment(&state, &wanted.app, &wanted.name)?;
         let key = &environment.key;
         if environment.created.0 != wanted.created_unix_ms {
             return Err(Status::not_found(format!(

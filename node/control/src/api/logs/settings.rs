@@ -6,20 +6,21 @@ use fleet_proto::{internal::log_forwarding_client::LogForwardingClient, v1};
 use tokio::task::spawn_blocking;
 use tonic::Status;
 
-use super::{environment, workers};
+use super::workers;
 use crate::{
-    Context,
-    api::{actor, request_id, resolve},
+    api::{receipt, request_id, resolve},
+    context::Context,
+    errors::invalid,
     logs::{decrypt_headers, encrypt_headers, to_wire},
-    refusal::{invalid, refused, unread},
+    user::actor,
 };
 
 pub(super) async fn get(
     context: &Context,
     request: v1::GetLogSettingsRequest,
 ) -> Result<v1::GetLogSettingsResponse, Status> {
-    let state = context.read(request.stale).await.map_err(unread)?;
-    let environment = environment(&state, &request.app, &request.environment)?;
+    let state = context.read(request.stale).await?;
+    let environment = resolve::existing_environment(&state, &request.app, &request.environment)?;
     let logs = &environment.settings.logs;
     let mut reports = Vec::new();
     if logs.collectors().next().is_some() {
@@ -67,8 +68,8 @@ pub(super) async fn set(
     request: v1::SetLogSettingsRequest,
 ) -> Result<v1::SetLogSettingsResponse, Status> {
     let id = request_id(&request.request_id)?;
-    let state = context.read(false).await.map_err(unread)?;
-    let key = &environment(&state, &request.app, &request.environment)?.key;
+    let state = context.read(false).await?;
+    let key = &resolve::existing_environment(&state, &request.app, &request.environment)?.key;
     let command = Command::Logs(Box::new(LogChange {
         environment: key.clone(),
         keep: request.keep_seconds.map(Millis::seconds),
@@ -80,8 +81,8 @@ pub(super) async fn set(
             release => Some(resolve::loaded(&state, key, release)?.release),
         },
     }));
-    let done = context.ask(&id, &actor(), &command).await;
-    let receipt = Some(resolve::receipt(&done.map_err(refused)?, key));
+    let outcome = context.submit(&id, &actor(), &command).await?;
+    let receipt = Some(receipt::of_environment(&outcome, key));
     Ok(v1::SetLogSettingsResponse { receipt })
 }
 

@@ -17,7 +17,7 @@ use super::{
     merge::{Queue, Tail},
     workers,
 };
-use crate::{Context, logs::call};
+use crate::{context::Context, logs::call};
 
 /// Longer than a worker searches for a tail.
 const PAGE_TIMEOUT: Duration = Duration::from_secs(25);

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use fleet_model::{State, ids::NodeId, node::Role};
 use futures::future::join_all;
-use tonic::{Response, Status, transport::Channel};
+use tonic::{Status, transport::Channel};
 
-use crate::{Context, logs::call};
+use crate::{api::Reply, context::Context, logs::call};
 
 /// Clients wait 5 s for a unary call.
 const TIMEOUT: Duration = Duration::from_secs(4);
@@ -23,7 +23,7 @@ pub(super) async fn call_all<T, F>(
     send: impl Fn(Channel) -> F,
 ) -> Vec<(String, Result<T, String>)>
 where
-    F: Future<Output = Result<Response<T>, Status>>,
+    F: Future<Output = Reply<T>>,
 {
     let mut calls = Vec::new();
     for node in state.nodes_with(Role::Worker) {

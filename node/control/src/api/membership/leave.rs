@@ -1,9 +1,9 @@
-//! A node leaves: its frontends move elsewhere, its part in consensus ends, others copy the artefacts
-//! that only it has, it is forgotten.
+//! Removes a node that asks to leave, in four steps: move its frontends, remove it from Raft, copy
+//! the artefacts that only it has, and delete its record.
 //!
-//! Each step is a committed wish, so whoever asks again, of whichever leader, goes on where it
-//! stood. Only the leader sees all of it: the node that leaves hears nothing of consensus once it is
-//! out, and if it leads, it hands over first and passes the question on.
+//! Each step is committed, so a retry continues at the same step, also on a new leader. The leader
+//! runs the procedure, because the leaving node stops receiving the log after the second step. A
+//! leader that leaves first transfers leadership and then forwards the request.
 
 use std::time::Duration;
 
@@ -17,81 +17,81 @@ use fleet_model::{
 use fleet_proto::internal::{LeaveRequest, LeaveResponse, membership_client::MembershipClient};
 use tonic::Status;
 
-use super::Api;
+use super::Service;
 use crate::{
-    api::request_id,
+    api::{request_id, strings},
+    errors::{failed_precondition, leader_changed, unavailable, with_reason},
     forward, membership,
-    refusal::{detail, refused, unavailable, with_detail},
 };
 
-/// How long a leaving node's frontends may take to be replaced elsewhere.
-const DRAIN: Duration = Duration::from_secs(300);
+/// How long moving the frontends may take.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// How long the consensus of the others may take to be one without it.
-const DEMOTION: Duration = Duration::from_secs(60);
+/// How long the removal from Raft may take.
+const DEMOTION_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// How long others may take to copy what only the leaving node has.
-const COPYING: Duration = Duration::from_secs(200);
+/// How long copying the artefacts may take.
+const COPY_TIMEOUT: Duration = Duration::from_secs(200);
 
-/// The raft membership is no event: it is looked at this often.
-const LOOK: Duration = Duration::from_millis(100);
+/// Raft does not notify about membership changes, so they are polled.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-impl Api {
-    /// Lets a node go, on the leader.
-    pub(super) async fn let_go(&self, asked: LeaveRequest) -> Result<LeaveResponse, Status> {
+impl Service {
+    pub(super) async fn remove_node(&self, request: LeaveRequest) -> Result<LeaveResponse, Status> {
         if let Some(peer) = forward::leader(&self.context).await? {
-            let answer = MembershipClient::new(peer).leave(asked).await;
+            let answer = MembershipClient::new(peer).leave(request).await;
             return answer
                 .map(tonic::Response::into_inner)
                 .map_err(forward::relayed);
         }
-        let node = NodeId(asked.node_id);
+        let node = NodeId(request.node_id);
         if self.context.snapshot().was_removed(node) {
-            // Its answer was lost; what it asked for is done.
+            // A retry after a lost response.
             return Ok(LeaveResponse {});
         }
         let drain = NodeChange::Drain { deadline: None };
-        self.wish(&asked, "drain", drain).await?;
-        self.emptied(node).await?;
-        self.wish(&asked, "leave", NodeChange::Leave).await?;
-        let leads = self.context.consensus.leadership().borrow().is_self;
+        self.commit_step(&request, "drain", drain).await?;
+        self.wait_until_drained(node).await?;
+        self.commit_step(&request, "leave", NodeChange::Leave)
+            .await?;
+        let leads = self.context.is_leader();
         if node == self.context.id() || !leads {
-            return self.pass_on(asked).await;
+            return self.forward_to_new_leader(request).await;
         }
-        self.out(node).await?;
-        self.copied(node).await?;
-        let gone = NodeChange::Remove { force: false };
-        self.wish(&asked, "remove", gone).await?;
+        self.wait_until_removed(node).await?;
+        self.wait_until_copied(node).await?;
+        let remove = NodeChange::Remove { force: false };
+        self.commit_step(&request, "remove", remove).await?;
         Ok(LeaveResponse {})
     }
 
-    /// One request, several commands: each has a name of its own, and is done once.
-    async fn wish(
+    /// Commits one step. Each step has its own request id, so it takes effect once.
+    async fn commit_step(
         &self,
-        asked: &LeaveRequest,
-        what: &str,
+        request: &LeaveRequest,
+        step: &str,
         change: NodeChange,
     ) -> Result<(), Status> {
-        request_id(&asked.request_id)?;
-        let id = RequestId(format!("{}+{what}", asked.request_id).into());
-        let node = NodeId(asked.node_id);
+        request_id(&request.request_id)?;
+        let id = RequestId(format!("{}+{step}", request.request_id).into());
+        let node = NodeId(request.node_id);
         let command = Command::ChangeNode { node, change };
-        let done = self.context.ask(&id, "node", &command).await;
-        done.map(drop).map_err(refused)
+        self.context.submit(&id, "node", &command).await?;
+        Ok(())
     }
 
     /// Waits until no frontend is left on a node.
-    async fn emptied(&self, node: NodeId) -> Result<(), Status> {
+    async fn wait_until_drained(&self, node: NodeId) -> Result<(), Status> {
         let mut states = self.context.state.clone();
         let goal = Goal::Drained(node);
-        let over = async {
+        let drained = async {
             loop {
                 match goal.progress(&states.borrow_and_update(), &[]) {
                     Progress::Pending { .. } => {}
                     Progress::Reached(_) => return Ok(()),
                     Progress::Missed(reason) => {
-                        let hint = detail("UNDRAINED", "ask again to let it leave");
-                        return Err(with_detail(tonic::Code::Aborted, &reason, &hint));
+                        let hint = "run fleet node leave again";
+                        return Err(with_reason(tonic::Code::Aborted, "UNDRAINED", reason, hint));
                     }
                 }
                 if states.changed().await.is_err() {
@@ -99,68 +99,65 @@ impl Api {
                 }
             }
         };
-        match tokio::time::timeout(DRAIN, over).await {
+        match tokio::time::timeout(DRAIN_TIMEOUT, drained).await {
             Ok(outcome) => outcome,
             Err(_) => {
                 let left = drain::left(&self.context.snapshot(), node);
-                let left: Vec<String> = left.iter().map(ToString::to_string).collect();
-                let hint =
-                    "a deadline sends away what is left: fleet node drain NODE --deadline 60";
-                Err(with_detail(
-                    tonic::Code::FailedPrecondition,
-                    &format!("not empty after {DRAIN:?}: {}", left.join("; ")),
-                    &detail("IN_USE", hint),
-                ))
+                let left = strings::<Vec<_>>(left).join("; ");
+                let hint = "stop the remaining frontends after a deadline: fleet node drain NODE --deadline 60";
+                let message = format!("not empty after {DRAIN_TIMEOUT:?}: {left}");
+                Err(failed_precondition("IN_USE", message, hint))
             }
         }
     }
 
-    /// This node leaves, or leads no more: whoever leads after it lets the node go.
-    async fn pass_on(&self, asked: LeaveRequest) -> Result<LeaveResponse, Status> {
+    /// Waits for a new leader and forwards the request. Used if this node is leaving or has lost
+    /// leadership.
+    async fn forward_to_new_leader(&self, request: LeaveRequest) -> Result<LeaveResponse, Status> {
         let mut leadership = self.context.consensus.leadership();
         let other = leadership.wait_for(|l| !l.is_self && l.leader.is_some());
-        let moved = tokio::time::timeout(DEMOTION, other).await;
-        // The guard of what was seen must not live across the question.
+        let moved = tokio::time::timeout(DEMOTION_TIMEOUT, other).await;
+        // `map` drops the watch guard, which must not be held across an await.
         match moved.map(|moved| moved.is_ok()) {
-            Ok(true) => Box::pin(self.let_go(asked)).await,
+            Ok(true) => Box::pin(self.remove_node(request)).await,
             Ok(false) => Err(unavailable("this node is stopping")),
-            Err(_) => Err(stuck("no other voter is ready to lead")),
+            Err(_) => Err(still_a_member("no other voter is ready to lead")),
         }
     }
 
-    /// Waits until consensus goes on without a node.
-    async fn out(&self, node: NodeId) -> Result<(), Status> {
-        let out = async {
+    /// Waits until a node is no longer a Raft member.
+    async fn wait_until_removed(&self, node: NodeId) -> Result<(), Status> {
+        let removed = async {
             while membership::is_member(&self.context, node) {
-                if !self.context.consensus.leadership().borrow().is_self {
-                    return Err(unavailable("the leader changed; ask again"));
+                if !self.context.is_leader() {
+                    return Err(leader_changed());
                 }
-                tokio::time::sleep(LOOK).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
             Ok(())
         };
-        let within = tokio::time::timeout(DEMOTION, out).await;
-        within.unwrap_or_else(|_| Err(stuck("its part in consensus could not end yet")))
+        let result = tokio::time::timeout(DEMOTION_TIMEOUT, removed).await;
+        result.unwrap_or_else(|_| {
+            Err(still_a_member(
+                "the node could not be removed from Raft yet",
+            ))
+        })
     }
 
-    /// Waits until others have copies of all that a node has. If that takes too long, its removal is
-    /// refused, and the refusal names what is missing.
-    async fn copied(&self, node: NodeId) -> Result<(), Status> {
+    /// Waits until other nodes have copies of all artefacts of a node. A timeout is not an error
+    /// here: the removal is then rejected with a list of the missing copies.
+    async fn wait_until_copied(&self, node: NodeId) -> Result<(), Status> {
         let mut states = self.context.state.clone();
         let copied = states.wait_for(|state| copies::only_on(state, node).next().is_none());
-        let within = tokio::time::timeout(COPYING, copied).await;
-        match within.map(|seen| seen.is_ok()) {
+        let result = tokio::time::timeout(COPY_TIMEOUT, copied).await;
+        match result.map(|seen| seen.is_ok()) {
             Ok(false) => Err(unavailable("this node is stopping")),
             Ok(true) | Err(_) => Ok(()),
         }
     }
 }
 
-fn stuck(why: &str) -> Status {
-    let hint = "a majority of the other control nodes must be up; ask again: fleet node leave";
-    with_detail(
-        tonic::Code::FailedPrecondition,
-        why,
-        &detail("STILL_A_MEMBER", hint),
-    )
+fn still_a_member(message: &str) -> Status {
+    let hint = "a majority of the other control nodes must be up; then retry: fleet node leave";
+    failed_precondition("STILL_A_MEMBER", message, hint)
 }

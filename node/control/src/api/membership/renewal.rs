@@ -11,12 +11,12 @@ use fleet_proto::internal::{NodeCertificate, RenewExpiredRequest, RenewExpiredRe
 use fleet_trust::{CertificateDer, NodeName, PublicKey};
 use tonic::Status;
 
-use super::{authorities, proven, request_id};
+use super::{authorities, verified_key};
 use crate::{
-    Context,
+    access_control::not_a_member,
+    api::request_id,
     authority::{key_digest, sign},
-    guard::stranger,
-    refusal::{refused, unread},
+    context::Context,
 };
 
 /// Signs a certificate and commits its key.
@@ -30,17 +30,14 @@ pub(super) async fn issue(
     let known = state
         .nodes
         .get(&node)
-        .ok_or_else(|| stranger(state, node))?;
+        .ok_or_else(|| not_a_member(state, node))?;
     let certificate = sign(context, state, node.0, &known.roles, key, SystemTime::now())?;
     let command = Command::Trust(Box::new(TrustChange::Issue {
         node,
         key: key_digest(key),
         expires: Time(certificate.expires_unix_ms),
     }));
-    context
-        .ask(request, "node", &command)
-        .await
-        .map_err(refused)?;
+    context.submit(request, "node", &command).await?;
     Ok(certificate)
 }
 
@@ -52,11 +49,11 @@ pub(super) async fn renew_expired(
 ) -> Result<RenewExpiredResponse, Status> {
     let renewal = request.renewal.unwrap_or_default();
     let id = request_id(&renewal.request_id)?;
-    let key = proven(&renewal.public_key, &renewal.proof, &renewal.request_id)?;
+    let key = verified_key(&renewal.public_key, &renewal.proof, &renewal.request_id)?;
     let node = expired_node(context, &request.expired.unwrap_or_default())?;
-    let state = context.read(false).await.map_err(unread)?;
+    let state = context.read(false).await?;
     if !state.nodes.contains_key(&node) {
-        return Err(stranger(&state, node));
+        return Err(not_a_member(&state, node));
     }
     if !state.may_renew_expired(node, &key_digest(&key)) {
         return Err(not_renewable(
@@ -69,7 +66,7 @@ pub(super) async fn renew_expired(
     })
 }
 
-/// The node of a certificate that is valid except for its dates.
+/// Returns the node of a certificate that is valid except for its dates.
 fn expired_node(context: &Context, expired: &NodeCertificate) -> Result<NodeId, Status> {
     let credentials = context.node.trust.credentials();
     let certificate = CertificateDer::from(&*expired.certificate);

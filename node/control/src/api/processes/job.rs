@@ -14,8 +14,8 @@ use fleet_proto::v1::{self, ProcessStatus};
 use tonic::Status;
 
 use crate::{
-    api::instant,
-    refusal::{invalid_field, rejected},
+    api::{instant, non_empty},
+    errors::{invalid_field, rejected},
 };
 
 /// Keeps a page of jobs below the size limit of a message.
@@ -33,7 +33,7 @@ pub(super) fn command(
             "list the services: fleet services",
         )
     })?;
-    let term = Some(request.terminal_type).filter(|term| !term.is_empty());
+    let term = non_empty(request.terminal_type);
     let spec = Box::new(JobSpec {
         environment: key.clone(),
         service,
@@ -60,7 +60,7 @@ pub(super) fn command(
             ..JobOptions::default()
         },
     });
-    spec.check().map_err(|rejection| rejected(&rejection))?;
+    spec.check().map_err(rejected)?;
     let release = match request.release.is_empty() {
         true => "active".to_owned(),
         false => request.release,
@@ -68,7 +68,8 @@ pub(super) fn command(
     Ok(JobCommand::Run { spec, release })
 }
 
-/// [`process`], with the reason why no node can take the job. That is too expensive for lists.
+/// Like [`process`], but adds the reason why no node can run the job. That is too expensive for
+/// lists.
 pub(super) fn explained(state: &State, job: &Job) -> v1::Process {
     let mut process = process(state, job);
     if job.needs_node(state)

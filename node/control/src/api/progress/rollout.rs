@@ -14,7 +14,7 @@ use fleet_model::{
 };
 use fleet_proto::v1::{RolloutProgress, ServiceProgress};
 
-/// `None` if it is not a promotion.
+/// Returns `None` if the rollout is not a promotion.
 pub(super) fn progress(
     state: &State,
     rollout: &Rollout,
@@ -26,7 +26,7 @@ pub(super) fn progress(
         name: name.to_string(),
         healthy: state.group(&key, name).map_or(0, Group::healthy),
         desired: *desired,
-        url: described(state, &key, name)
+        url: manifest_service(state, &key, name)
             .filter(|service| service.public())
             .map(|service| url(state, environment, name, service, node))
             .unwrap_or_default(),
@@ -50,11 +50,15 @@ pub(super) fn progress(
     })
 }
 
-fn described<'a>(state: &'a State, key: &LoadedKey, name: &ServiceName) -> Option<&'a Service> {
+fn manifest_service<'a>(
+    state: &'a State,
+    key: &LoadedKey,
+    name: &ServiceName,
+) -> Option<&'a Service> {
     state.loaded.get(key)?.manifest.services.get(name)
 }
 
-/// The ports are those of this node: the state does not have those of the others.
+/// Uses the ports of this node, because the state does not have those of other nodes.
 fn url(
     state: &State,
     environment: &Environment,

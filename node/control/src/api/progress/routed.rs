@@ -1,4 +1,4 @@
-//! Waiting until every live ingress routes by what a command has changed.
+//! Waits until every live ingress has applied a route version.
 
 use std::{sync::Arc, time::Duration};
 
@@ -7,46 +7,50 @@ use fleet_proto::v1::{ProgressLine, ProgressOutcome};
 use tokio::sync::mpsc;
 use tonic::Status;
 
-use super::super::instant;
-use crate::{Context, refusal::unavailable};
+use crate::{api::instant, context::Context, errors::leader_changed};
 
-/// Ingresses answer within milliseconds. What they say wakes the planner alone, so it is looked at.
-const LOOK: Duration = Duration::from_millis(20);
+/// Ingresses confirm within milliseconds. Their reports wake only the planner, so this module
+/// polls.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Tells which ingresses are still waited for, until none is or this node no longer leads. A silent
-/// one is not waited for, but named: it may go on by an older table until it is heard again.
-pub(super) async fn tell(
+/// Reports which ingresses have not confirmed yet, until all have or this node loses leadership. An
+/// unresponsive ingress is not waited for, but the last line names it, because it may keep using an
+/// older route table.
+pub(super) async fn send_progress(
     context: Arc<Context>,
     generation: u64,
     lines: mpsc::Sender<Result<ProgressLine, Status>>,
 ) {
     let mut leadership = context.consensus.leadership();
-    let mut every = tokio::time::interval(LOOK);
+    let mut poll = tokio::time::interval(POLL_INTERVAL);
     let mut last = String::new();
     loop {
         tokio::select! {
-            _ = every.tick() => {}
+            _ = poll.tick() => {}
             () = lines.closed() => return,
             () = super::deposed(&mut leadership) => {
-                let moved = unavailable("the leader changed; ask again");
-                let _ = lines.send(Err(moved)).await;
+                let _ = lines.send(Err(leader_changed())).await;
                 return;
             }
         }
-        let line = look(&context, generation);
-        let over = line.r#final;
-        if over || line.text != last {
+        let line = current_line(&context, generation);
+        let is_final = line.r#final;
+        if is_final || line.text != last {
             last.clone_from(&line.text);
-            if lines.send(Ok(line)).await.is_err() || over {
+            if lines.send(Ok(line)).await.is_err() || is_final {
                 return;
             }
         }
     }
 }
 
-fn look(context: &Context, generation: u64) -> ProgressLine {
-    let (state, load, now) = (context.snapshot(), context.board.load(), context.now());
-    let ingresses = Ingresses::of(&state, &load, now);
+fn current_line(context: &Context, generation: u64) -> ProgressLine {
+    let (state, observations, now) = (
+        context.snapshot(),
+        context.observations.snapshot(),
+        context.now(),
+    );
+    let ingresses = Ingresses::of(&state, &observations, now);
     let line = ProgressLine {
         at: Some(instant(now)),
         phase: "confirming".to_owned(),
@@ -62,13 +66,13 @@ fn look(context: &Context, generation: u64) -> ProgressLine {
             ..line
         };
     }
-    let silent = ingresses.holding(generation);
-    let silent: Vec<&str> = silent.iter().map(|node| node.name.as_str()).collect();
-    let text = match silent.is_empty() {
+    let unresponsive = ingresses.holding(generation);
+    let unresponsive: Vec<&str> = unresponsive.iter().map(|node| node.name.as_str()).collect();
+    let text = match unresponsive.is_empty() {
         true => "every ingress has confirmed it".to_owned(),
         false => format!(
-            "every ingress that is heard has confirmed it; {} is silent and may go on as before",
-            silent.join(", ")
+            "every connected ingress has confirmed it; {} does not respond and may still use the old routes",
+            unresponsive.join(", ")
         ),
     };
     ProgressLine {

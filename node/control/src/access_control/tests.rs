@@ -11,7 +11,7 @@ use super::*;
 
 const TOKEN: &str = "Bearer sesame";
 
-/// Node 1 controls, node 3 works; node 4 was removed.
+/// Node 1 is a control node, node 3 is a worker, and node 4 was removed.
 fn state() -> State {
     let mut state = State::genesis();
     let mut index = 0;
@@ -39,7 +39,7 @@ fn state() -> State {
             certificate: [1].into(),
             sealed_key: [2].into(),
         },
-        operator: operator_digest(b"sesame"),
+        operator: digest(b"sesame"),
     };
     apply(Command::Trust(Box::new(found)));
     let first = registration("n1", Role::Control, Some(NodeId(1)));
@@ -80,10 +80,10 @@ fn headers(pairs: &[(&'static str, &str)]) -> HeaderMap {
     pairs.iter().map(pair).collect()
 }
 
-/// What a call comes to; `None` when it is let through.
-fn refused(path: &str, peer: Option<&Peer>, pairs: &[(&'static str, &str)]) -> Option<Code> {
-    let answer = admit(&state(), true, path, peer, &headers(pairs));
-    answer.err().map(|status| status.code())
+/// Returns the error code of a call, or `None` if it is allowed.
+fn denial(path: &str, peer: Option<&Peer>, pairs: &[(&'static str, &str)]) -> Option<Code> {
+    let result = authorize(&state(), true, path, peer, &headers(pairs));
+    result.err().map(|status| status.code())
 }
 
 const VOTE: &str = "/fleet.internal.Raft/Vote";
@@ -97,19 +97,19 @@ const WATCH: &str = "/grpc.health.v1.Health/Watch";
 const REFLECT: &str = "/grpc.reflection.v1.ServerReflection/ServerReflectionInfo";
 
 #[test]
-fn strangers_may_ask_for_health_and_to_join() {
+fn anonymous_callers_can_only_check_health_join_and_renew() {
     for open in [
         "/grpc.health.v1.Health/Check",
         "/fleet.internal.Membership/Register",
         "/fleet.internal.Membership/RenewExpired",
     ] {
-        assert_eq!(refused(open, None, &[]), None, "{open}");
+        assert_eq!(denial(open, None, &[]), None, "{open}");
     }
     for path in [
         VOTE, WORK, ROUTE, FETCH, RENEW, APPS, UPLOAD, REFLECT, WATCH, "/x.Y/Z", "",
     ] {
         assert_eq!(
-            refused(path, None, &[]),
+            denial(path, None, &[]),
             Some(Code::Unauthenticated),
             "{path}"
         );
@@ -119,55 +119,56 @@ fn strangers_may_ask_for_health_and_to_join() {
 #[test]
 fn only_current_control_nodes_exchange_addresses() {
     let path = "/fleet.internal.Membership/ExchangeAddresses";
-    let call = |id, role| refused(path, Some(&peer(id, &[role])), &[]);
+    let call = |id, role| denial(path, Some(&peer(id, &[role])), &[]);
     assert_eq!(call(1, "control"), None);
     assert_eq!(call(3, "worker"), Some(Code::PermissionDenied));
     assert_eq!(call(4, "control"), Some(Code::PermissionDenied));
 }
 
 #[tokio::test]
-async fn a_stranger_has_few_calls_at_once_and_not_for_long() {
-    type Answer = Result<Response<Body>, std::convert::Infallible>;
-    let places = Arc::new(Semaphore::new(1));
-    let unread = |within| briefly(places.clone(), within, std::future::pending::<Answer>());
-    let code = |answer: Answer| {
-        let status = Status::from_header_map(answer.unwrap().headers());
+async fn anonymous_calls_are_limited_in_number_and_time() {
+    type Reply = Result<Response<Body>, std::convert::Infallible>;
+    let permits = Arc::new(Semaphore::new(1));
+    let stalled_call =
+        |time_limit| limit_anonymous(permits.clone(), time_limit, std::future::pending::<Reply>());
+    let code = |result: Reply| {
+        let status = Status::from_header_map(result.unwrap().headers());
         status.unwrap().code()
     };
-    let mut first = Box::pin(unread(STRANGER_WITHIN));
+    let mut first = Box::pin(stalled_call(ANONYMOUS_TIMEOUT));
     assert!(futures::poll!(first.as_mut()).is_pending());
-    let second = unread(STRANGER_WITHIN).await;
+    let second = stalled_call(ANONYMOUS_TIMEOUT).await;
     assert_eq!(code(second), Code::ResourceExhausted);
     drop(first);
-    // Each makes place for the next.
+    // Each call releases its permit for the next.
     for _ in 0..2 {
-        let late = unread(Duration::ZERO).await;
+        let late = stalled_call(Duration::ZERO).await;
         assert_eq!(code(late), Code::DeadlineExceeded);
     }
 }
 
 #[test]
-fn nobody_is_called_wrong_by_a_node_that_cannot_know() {
+fn a_node_without_state_returns_unavailable_for_any_token() {
     let operator = |token| {
         let headers = headers(&[("authorization", token)]);
-        let answer = admit(&state(), false, APPS, None, &headers);
-        answer.err().map(|status| status.code())
+        let result = authorize(&state(), false, APPS, None, &headers);
+        result.err().map(|status| status.code())
     };
-    // The token of the cluster a backup was taken of opens nothing while that one's state stands.
+    // The token of the backed-up cluster is not accepted while its state is still loaded.
     for token in [TOKEN, "Bearer sesam"] {
         assert_eq!(operator(token), Some(Code::Unavailable), "{token}");
     }
 }
 
 #[test]
-fn an_operator_has_the_public_api_and_nothing_between_nodes() {
+fn an_operator_can_call_only_the_public_api() {
     let token = [("authorization", TOKEN)];
     for path in [APPS, UPLOAD, REFLECT] {
-        assert_eq!(refused(path, None, &token), None, "{path}");
+        assert_eq!(denial(path, None, &token), None, "{path}");
         for wrong in ["Bearer sesam", "bearer sesame", "sesame", "Bearer "] {
             let wrong = [("authorization", wrong)];
             assert_eq!(
-                refused(path, None, &wrong),
+                denial(path, None, &wrong),
                 Some(Code::Unauthenticated),
                 "{path}"
             );
@@ -175,7 +176,7 @@ fn an_operator_has_the_public_api_and_nothing_between_nodes() {
     }
     for path in [VOTE, WORK, ROUTE, FETCH, RENEW] {
         assert_eq!(
-            refused(path, None, &token),
+            denial(path, None, &token),
             Some(Code::Unauthenticated),
             "{path}"
         );
@@ -183,7 +184,7 @@ fn an_operator_has_the_public_api_and_nothing_between_nodes() {
 }
 
 #[test]
-fn a_certificate_opens_what_its_roles_need() {
+fn a_certificate_permits_the_calls_of_its_roles() {
     let (control, worker) = (peer(1, &["control"]), peer(3, &["worker"]));
     for (path, by_control, by_worker) in [
         (VOTE, true, false),
@@ -196,13 +197,13 @@ fn a_certificate_opens_what_its_roles_need() {
         (UPLOAD, true, true),
         (REFLECT, true, false),
         ("/fleet.internal.NodeReports/Publish", true, true),
-        ("/fleet.internal.Unheard/Of", true, false),
+        ("/fleet.internal.Unknown/Method", true, false),
     ] {
-        for (peer, admitted) in [(&control, by_control), (&worker, by_worker)] {
-            let expected = (!admitted).then_some(Code::PermissionDenied);
+        for (peer, allowed) in [(&control, by_control), (&worker, by_worker)] {
+            let expected = (!allowed).then_some(Code::PermissionDenied);
             let node = peer.name.node;
             assert_eq!(
-                refused(path, Some(peer), &[]),
+                denial(path, Some(peer), &[]),
                 expected,
                 "node {node}: {path}"
             );
@@ -211,25 +212,25 @@ fn a_certificate_opens_what_its_roles_need() {
 }
 
 #[test]
-fn a_certificate_says_no_more_than_the_state() {
-    // It was given roles that the node no longer has.
+fn the_state_overrides_the_roles_of_a_certificate() {
+    // The certificate has a role that the node has lost.
     let before = peer(3, &["control", "worker"]);
     assert_eq!(
-        refused(VOTE, Some(&before), &[]),
+        denial(VOTE, Some(&before), &[]),
         Some(Code::PermissionDenied)
     );
-    assert_eq!(refused(WORK, Some(&before), &[]), None);
+    assert_eq!(denial(WORK, Some(&before), &[]), None);
     let removed = peer(4, &["control", "worker", "ingress"]);
     for path in [VOTE, WORK, ROUTE, FETCH, RENEW, APPS, UPLOAD] {
-        let code = refused(path, Some(&removed), &[]);
+        let code = denial(path, Some(&removed), &[]);
         assert_eq!(code, Some(Code::PermissionDenied), "{path}");
     }
-    // The state here has not come so far yet.
-    assert_eq!(refused(VOTE, Some(&peer(6, &["control"])), &[]), None);
+    // This node has not applied the registration of node 6 yet.
+    assert_eq!(denial(VOTE, Some(&peer(6, &["control"])), &[]), None);
 }
 
 #[test]
-fn nobody_speaks_in_the_name_of_another() {
+fn a_node_cannot_claim_another_id() {
     let control = peer(1, &["control"]);
     for (claimed, code) in [
         ("1", None),
@@ -238,7 +239,7 @@ fn nobody_speaks_in_the_name_of_another() {
         ("one", Some(Code::PermissionDenied)),
     ] {
         assert_eq!(
-            refused(VOTE, Some(&control), &[(FROM, claimed)]),
+            denial(VOTE, Some(&control), &[(FROM, claimed)]),
             code,
             "{claimed:?}"
         );

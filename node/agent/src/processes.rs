@@ -11,7 +11,7 @@ use fleet_model::status::ProblemKind;
 use sha2::{Digest as _, Sha256};
 use tokio::sync::Mutex;
 
-use super::upgrade::runs_other_build;
+use super::executable::runs_other_build;
 use fleet_local::config::{Node, write_atomic};
 use fleet_local::status::Alarms;
 use fleet_supervisor::{

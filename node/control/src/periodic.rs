@@ -1,25 +1,25 @@
-//! What a leader does by itself when the model says that it is due.
+//! Runs periodic tasks on the leader.
 
 use std::{sync::Arc, time::Duration};
 
 use fleet_model::{State, Time};
 use tokio::sync::watch;
 
-use super::Context;
+use crate::context::Context;
 
-/// Rest after something that could not be done or recorded, before it is tried again.
-pub(super) const REST: Duration = Duration::from_secs(5);
+/// The delay after a failed attempt.
+pub(super) const RETRY_DELAY: Duration = Duration::from_secs(5);
 
-/// Longest sleep: clocks are set, and machines sleep.
-const LOOK: Duration = Duration::from_secs(20);
+/// The longest sleep. The clock can be changed, and the machine can be suspended.
+const MAX_SLEEP: Duration = Duration::from_secs(20);
 
-/// Does it whenever it is due, while this node leads. `due` says when that is next; `act` does it, on a state that
-/// a quorum confirms, and answers how long to rest.
-pub(super) async fn keep(
+/// Runs `task` whenever it is due while this node is the leader. `due` returns the next time.
+/// `task` gets a state that a quorum has confirmed, and returns the delay before the next check.
+pub(super) async fn run_when_due(
     context: Arc<Context>,
     mut stopped: watch::Receiver<bool>,
     due: impl Fn(&State, Time) -> Option<Time>,
-    act: impl AsyncFn(&Context, State, Time) -> Duration,
+    task: impl AsyncFn(&Context, State, Time) -> Duration,
 ) {
     let mut leadership = context.consensus.leadership();
     let mut state = context.state.clone();
@@ -33,20 +33,20 @@ pub(super) async fn keep(
         let now = context.now();
         let next = due(&state.borrow_and_update(), now);
         let pause = match next {
-            // A leader that was deposed without knowing does nothing.
+            // The quorum read stops a leader that has been deposed without noticing.
             Some(at) if at <= now => match context.read(false).await {
                 Ok(state) if due(&state, now).is_some_and(|at| at <= now) => {
-                    act(&context, state, now).await
+                    task(&context, state, now).await
                 }
                 Ok(_) => Duration::ZERO,
-                Err(_) => REST,
+                Err(_) => RETRY_DELAY,
             },
-            Some(at) => Duration::from_millis(at.since(now).0).min(LOOK),
-            None => LOOK,
+            Some(at) => Duration::from_millis(at.since(now).0).min(MAX_SLEEP),
+            None => MAX_SLEEP,
         };
         tokio::select! {
             _ = stopped.changed() => return,
-            changed = state.changed(), if pause > REST => if changed.is_err() { return },
+            changed = state.changed(), if pause > RETRY_DELAY => if changed.is_err() { return },
             () = tokio::time::sleep(pause) => {}
         }
     }

@@ -1,38 +1,39 @@
-//! What changes when a node becomes a member of a cluster, in the order that survives a crash.
+//! Writes the files that make a node a cluster member, in a crash-safe order.
 
-use std::io;
-use std::sync::Arc;
+use std::{io, sync::Arc};
 
+use fleet_control::backup::BackupError;
+use fleet_local::{
+    config::{
+        Endpoint, FirstStart, Identity, IdentityError, Node, NodeError, Peers, RolesError, Seat,
+        SeatError,
+    },
+    trust::{Certified, FilesError, write_authorities},
+};
 use fleet_trust::CertificateDer;
 
 use super::Agent;
-use fleet_control::backup::BackupError;
-use fleet_local::config::{
-    Endpoint, FirstStart, Identity, IdentityError, Node, NodeError, Peers, RolesError, Seat,
-    SeatError,
-};
-use fleet_local::trust::{Certified, FilesError, write_authorities};
 
-/// Why a node could not become, or stop being, a member.
+/// An error of init, join, leave, restore or recover.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum ChangeError {
+pub(super) enum MembershipError {
     #[error(transparent)]
     Identity(#[from] IdentityError),
     #[error(transparent)]
     Seat(#[from] SeatError),
     #[error(transparent)]
     Trust(#[from] FilesError),
-    #[error("failed making keys and certificates")]
+    #[error("failed generating keys and certificates")]
     Keys(#[from] fleet_trust::AuthorityError),
     #[error(transparent)]
     Token(#[from] fleet_trust::TokenError),
-    #[error("the cluster answered without a certificate")]
+    #[error("the response of the cluster has no certificate")]
     NoCertificate,
-    #[error("failed writing what a first start needs")]
+    #[error("failed writing the files for the first start")]
     FirstStart(#[source] io::Error),
     #[error("failed writing the addresses of the control nodes")]
     Peers(#[source] io::Error),
-    #[error("failed reading back what was written")]
+    #[error("failed loading the new identity")]
     Read(#[from] NodeError),
     #[error(transparent)]
     Roles(#[from] RolesError),
@@ -40,13 +41,15 @@ pub(super) enum ChangeError {
     NeedsControl,
     #[error("{0:?} is not a node name: lowercase letters, digits and dashes, at most 63")]
     Name(String),
-    #[error("{0:?} is no domain: labels of letters, digits and dashes, as fleet.example.org")]
+    #[error(
+        "{0:?} is not a valid domain: use labels of letters, digits and dashes, as in fleet.example.org"
+    )]
     Domain(String),
     #[error(transparent)]
     Backup(#[from] BackupError),
-    #[error("failed beginning the log anew")]
-    Anew(#[source] anyhow::Error),
-    #[error("this node has no control role and holds no copy of the cluster")]
+    #[error("failed creating the new Raft log")]
+    NewLog(#[source] anyhow::Error),
+    #[error("this node has no control role and no copy of the cluster state")]
     NoControl,
     #[error("{}", quorum(answering, *voters))]
     Quorum {
@@ -54,15 +57,15 @@ pub(super) enum ChangeError {
         voters: usize,
     },
     #[error("this node belongs to no cluster")]
-    NoMember,
-    #[error("no address of a control node was given that could be understood")]
+    NotAMember,
+    #[error("no valid address of a control node was given")]
     NoAddress,
     #[error("no control node could be reached: {0}")]
     Unreachable(String),
     #[error("the cluster refused: {}", .0.message())]
     Refused(Box<tonic::Status>),
-    #[error("the holder could not be asked")]
-    Holder(#[from] fleet_supervisor::Error),
+    #[error("a call to the supervisor failed")]
+    Supervisor(#[from] fleet_supervisor::Error),
     #[error("failed removing {path}")]
     Remove {
         path: std::path::PathBuf,
@@ -81,8 +84,8 @@ fn quorum(answering: &[String], voters: usize) -> String {
     )
 }
 
-/// Writes everything down, the identity last: before it is there, the node is still free, and
-/// whoever asked may ask again; once it is there, everything else is.
+/// Writes the identity last. Until then the node is not a member and the command can be repeated;
+/// once the identity exists, all other files do too.
 pub(super) fn become_member(
     agent: &Agent,
     identity: Identity,
@@ -90,17 +93,27 @@ pub(super) fn become_member(
     authorities: &[CertificateDer<'static>],
     control: Vec<Endpoint>,
     first_start: FirstStart,
-) -> Result<Arc<Node>, ChangeError> {
+) -> Result<Arc<Node>, MembershipError> {
     let paths = &agent.paths;
     write_authorities(paths, authorities)?;
     certified.write(paths)?;
-    Peers { control }.write(paths).map_err(ChangeError::Peers)?;
+    Peers { control }
+        .write(paths)
+        .map_err(MembershipError::Peers)?;
     first_start
         .announce(paths)
-        .map_err(ChangeError::FirstStart)?;
+        .map_err(MembershipError::FirstStart)?;
     Seat::record(paths)?;
     identity.write(paths)?;
     let node = Arc::new(Node::load(agent.settings.clone())?);
     agent.node.send_replace(Some(node.clone()));
     Ok(node)
+}
+
+pub(super) fn already_member(node: &Node) -> MembershipError {
+    IdentityError::Taken {
+        cluster_id: node.identity.cluster_id.clone(),
+        node_id: node.identity.node_id,
+    }
+    .into()
 }

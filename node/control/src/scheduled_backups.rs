@@ -1,4 +1,5 @@
-//! Backups by schedule, on the leader. When one is due, and which files are too many, says the model.
+//! Takes scheduled backups on the leader. The model decides when one is due and which files to
+//! delete.
 
 use std::{
     fs::{self, File},
@@ -8,6 +9,8 @@ use std::{
     time::Duration,
 };
 
+use fleet_blobs::Store;
+use fleet_local::config::sync_directory;
 use fleet_model::{
     Command, State, Time,
     backup::{self, Schedule},
@@ -15,26 +18,24 @@ use fleet_model::{
 };
 use tokio::sync::watch;
 
-use super::{
-    Context,
+use crate::{
     backup::{BackupError, Subject, hex},
-    chore::{self, REST},
+    context::Context,
+    periodic::{self, RETRY_DELAY},
 };
-use fleet_blobs::Store;
-use fleet_local::config::sync_directory;
 
 pub(super) async fn run(context: Arc<Context>, stopped: watch::Receiver<bool>) {
-    chore::keep(context, stopped, |state, _| state.backups.due(), take).await;
+    periodic::run_when_due(context, stopped, |state, _| state.backups.due(), take).await;
 }
 
-/// Takes one and says what came of it; answers how long to rest.
+/// Takes a backup and commits the result. Returns the delay before the next check.
 async fn take(context: &Context, state: State, now: Time) -> Duration {
     let Some(schedule) = state.backups.schedule.clone() else {
         return Duration::ZERO;
     };
     let subject = Subject {
         state,
-        term: context.consensus.leadership().borrow().term,
+        term: context.term(),
         node: context.id(),
         taken: now,
         artefacts: None,
@@ -61,21 +62,24 @@ async fn take(context: &Context, state: State, now: Time) -> Duration {
         at: now,
         result,
     };
-    match context.act(&command).await {
+    match context.propose(&command).await {
         Ok(_) => Duration::ZERO,
         Err(error) => {
-            tracing::warn!(%error, "what became of a backup could not be recorded");
-            REST
+            tracing::warn!(%error, "cannot record the result of a backup");
+            RETRY_DELAY
         }
     }
 }
 
 fn directory(context: &Context, schedule: &Schedule) -> PathBuf {
-    let own = || context.node.paths().backups();
-    schedule.directory.as_ref().map_or_else(own, PathBuf::from)
+    let default = || context.node.paths().backups();
+    schedule
+        .directory
+        .as_ref()
+        .map_or_else(default, PathBuf::from)
 }
 
-/// Writes one file durably, then removes those that are too many.
+/// Writes one backup durably, then deletes the oldest ones beyond `keep`.
 fn write(
     subject: &Subject,
     store: &Store,
@@ -91,17 +95,17 @@ fn write(
     let path = directory.join(&name);
     let temporary = directory.join(format!("{name}.tmp"));
     let header = subject.header();
-    // 0600 from its first byte on: the variables of every environment are in it.
+    // Mode 0600 from the start, because the file contains the variables of every environment.
     let file = File::options()
         .write(true)
         .create(true)
         .truncate(true)
         .mode(0o600)
         .open(&temporary)?;
-    let written = fill(subject, &header, store, file)
+    let written = write_file(subject, &header, store, file)
         .and_then(|bytes| Ok(fs::rename(&temporary, &path).map(|()| bytes)?));
     if written.is_err() {
-        // The disk may be full. The first error is the one worth telling.
+        // Frees the space, because the disk may be full. Only the first error is reported.
         let _ = fs::remove_file(&temporary);
     }
     let bytes = written?;
@@ -115,7 +119,7 @@ fn write(
     })
 }
 
-fn fill(
+fn write_file(
     subject: &Subject,
     header: &fleet_proto::stored::BackupHeader,
     store: &Store,

@@ -1,4 +1,4 @@
-//! What is waited for, found from what a client names.
+//! Resolves the wait target of a request to a goal.
 
 use fleet_model::{
     State,
@@ -12,37 +12,39 @@ use fleet_model::{
 use fleet_proto::v1::{self, WaitGoal};
 use tonic::Status;
 
-use super::super::resolve;
-use crate::refusal::{invalid, rejected};
+use crate::{
+    api::resolve,
+    errors::{invalid, rejected},
+};
 
-/// A goal of the domain, and what the API adds to it.
-pub(super) struct Wanted {
+/// A goal of the model, with API-specific behaviour.
+pub(super) struct Target {
     goal: Goal,
-    extra: Extra,
+    mode: Mode,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Extra {
-    Nothing,
-    /// Steps of frontends are told.
+enum Mode {
+    Plain,
+    /// Reports the steps of each frontend.
     Steps,
-    /// However the rollout ends, it is over.
+    /// A failed rollout also counts as reaching the goal.
     AnyEnd,
-    /// Steps are told, and it is not reached while frontends from before a restart are left.
+    /// Reports steps, and waits until all frontends from before a restart are gone.
     Restart,
 }
 
-impl Wanted {
+impl Target {
     pub(super) fn find(state: &State, target: &v1::WaitTarget) -> Result<Self, Status> {
-        let extra = match target.goal() {
-            WaitGoal::Promoted => Extra::Steps,
-            WaitGoal::RolloutOver => Extra::AnyEnd,
-            WaitGoal::Restarted => Extra::Restart,
-            _ => Extra::Nothing,
+        let mode = match target.goal() {
+            WaitGoal::Promoted => Mode::Steps,
+            WaitGoal::RolloutOver => Mode::AnyEnd,
+            WaitGoal::Restarted => Mode::Restart,
+            _ => Mode::Plain,
         };
         Ok(Self {
             goal: goal(state, target)?,
-            extra,
+            mode,
         })
     }
 
@@ -50,7 +52,6 @@ impl Wanted {
         self.goal.environment()
     }
 
-    /// The build that is waited for.
     pub(super) fn build(&self) -> Option<&BuildId> {
         match &self.goal {
             Goal::BuildAvailable(build) => Some(build),
@@ -58,7 +59,8 @@ impl Wanted {
         }
     }
 
-    /// What is waited for, where that is not said by the leader's plan.
+    /// For a drain, returns what is still on the node. Other goals take their reasons from the
+    /// plan.
     pub(super) fn left(&self, state: &State) -> Option<Vec<String>> {
         let Goal::Drained(node) = self.goal else {
             return None;
@@ -67,15 +69,14 @@ impl Wanted {
         Some(left.iter().map(ToString::to_string).collect())
     }
 
-    /// Whether it is told what happens to single frontends.
-    pub(super) fn tells_steps(&self) -> bool {
-        matches!(self.extra, Extra::Steps | Extra::Restart)
+    pub(super) fn reports_steps(&self) -> bool {
+        matches!(self.mode, Mode::Steps | Mode::Restart)
     }
 
-    /// The promotion that is waited for, unless a later rollout has replaced it.
+    /// Returns the awaited promotion, unless a later rollout has replaced it.
     pub(super) fn promotion<'a>(&self, state: &'a State) -> Option<&'a Rollout> {
         match &self.goal {
-            Goal::RolloutComplete(key, id, _) if self.extra == Extra::Steps => {
+            Goal::RolloutComplete(key, id, _) if self.mode == Mode::Steps => {
                 state.rollouts.get(key).filter(|rollout| rollout.id == *id)
             }
             _ => None,
@@ -84,35 +85,35 @@ impl Wanted {
 
     pub(super) fn progress(&self, state: &State, waiting: &[Waiting]) -> Progress {
         let progress = self.goal.progress(state, waiting);
-        match (self.extra, &self.goal, progress) {
-            (Extra::AnyEnd, _, Progress::Missed(reason)) => Progress::Reached(reason),
-            (Extra::Restart, Goal::CountReached(key), Progress::Reached(text)) => {
+        match (self.mode, &self.goal, progress) {
+            (Mode::AnyEnd, _, Progress::Missed(reason)) => Progress::Reached(reason),
+            (Mode::Restart, Goal::CountReached(key), Progress::Reached(text)) => {
                 restarting(state, key).unwrap_or(Progress::Reached(text))
             }
             (_, _, progress) => progress,
         }
     }
 
-    /// Whether an event belongs to the story.
+    /// Returns whether an event is relevant to the goal.
     pub(super) fn concerns(&self, event: &Event) -> bool {
-        let here = match &self.goal {
+        let in_scope = match &self.goal {
             Goal::BuildAvailable(_) => event.kind == Kind::Build,
-            // Of frontends only what is left is told: what happens to others is no business of it.
+            // A drain reports only node events and the frontends that remain.
             Goal::Drained(_) => event.kind == Kind::Node,
             _ => event.environment.is_some() && event.environment.as_ref() == self.environment(),
         };
-        // What a promotion is called when it begins is what was asked for: no news.
-        let opening = match &self.goal {
+        // The first event of a promotion only repeats the request.
+        let is_first_event = match &self.goal {
             Goal::RolloutComplete(_, id, _) => {
                 event.kind == Kind::Rollout && event.index == id.0 && event.subject != "app"
             }
             _ => false,
         };
-        here && !(opening && self.tells_steps())
+        in_scope && !(is_first_event && self.reports_steps())
     }
 }
 
-/// While frontends from before a restart are left, or their successors are not healthy.
+/// Returns the progress while frontends from before a restart still exist.
 fn restarting(state: &State, key: &LoadedKey) -> Option<Progress> {
     let loaded = state.loaded.get(key)?;
     let outdated = |f: &&fleet_model::frontend::Frontend| {
@@ -145,7 +146,7 @@ fn goal(state: &State, target: &v1::WaitTarget) -> Result<Goal, Status> {
             Some(id) => id,
             None => {
                 let build = reference::build(state, &app, &target.release);
-                build.map_err(|rejection| rejected(&rejection))?.id.clone()
+                build.map_err(rejected)?.id.clone()
             }
         };
         return Ok(Goal::BuildAvailable(id));
@@ -170,7 +171,7 @@ fn goal(state: &State, target: &v1::WaitTarget) -> Result<Goal, Status> {
         | WaitGoal::Routed
         | WaitGoal::NodeDrained => {
             return Err(invalid(
-                "nothing that can be waited for is named",
+                "the request has no valid wait target",
                 "take the wait target from the receipt of the command",
             ));
         }

@@ -1,29 +1,30 @@
-//! Founding a cluster with this node as its first.
+//! Creates a cluster with this node as its first member.
 
-use std::sync::Arc;
-use std::time::SystemTime;
+use std::{sync::Arc, time::SystemTime};
 
+use fleet_local::{
+    config::{FirstStart, Identity, Node},
+    trust::{AUTHORITY_KEY, Certified, Founding, write_cluster_key, write_operator_token},
+};
 use fleet_model::{manifest::check, node::Role};
 use fleet_trust::{Authority, NodeKey, Seal};
 
-use super::Agent;
-use super::change::{ChangeError, become_member};
-use fleet_local::config::{FirstStart, Identity, IdentityError, Node};
-use fleet_local::trust::{
-    AUTHORITY_KEY, Certified, Founding, write_cluster_key, write_operator_token,
+use super::{
+    Agent,
+    membership::{MembershipError, already_member, become_member},
 };
 
-/// Of the first node of every cluster.
+/// The id of the first node of every cluster.
 const FIRST_NODE: u64 = 1;
 
-/// Makes the node the first of a new cluster; empty `name` and `domain` leave what the settings
-/// say. Repeated with the same arguments it answers the same.
-pub(super) async fn found(
+/// Creates a cluster. An empty `name` or `domain` is already_member from the settings. A repeated call with
+/// the same arguments returns the same node.
+pub(super) async fn init(
     agent: &Agent,
     name: &str,
     domain: &str,
-) -> Result<Arc<Node>, ChangeError> {
-    let _changing = agent.changing.lock().await;
+) -> Result<Arc<Node>, MembershipError> {
+    let _lock = agent.membership_lock.lock().await;
     let settings = &agent.settings;
     let or = |given: &str, default: &str| match given {
         "" => default.to_owned(),
@@ -31,15 +32,19 @@ pub(super) async fn found(
     };
     let name = or(name, &settings.name);
     let domain = or(domain, &settings.domain);
-    let domain = check::cluster_domain(&domain).map_err(|_| ChangeError::Domain(domain))?;
+    let domain = check::cluster_domain(&domain).map_err(|_| MembershipError::Domain(domain))?;
     if let Some(node) = agent.node.borrow().clone() {
         let same = node.identity.node_id == FIRST_NODE
             && node.identity.name == name
             && node.identity.domain == domain;
-        return if same { Ok(node) } else { Err(taken(&node)) };
+        return if same {
+            Ok(node)
+        } else {
+            Err(already_member(&node))
+        };
     }
     if !settings.roles.has(Role::Control) {
-        return Err(ChangeError::NeedsControl);
+        return Err(MembershipError::NeedsControl);
     }
     let identity = Identity {
         version: Identity::VERSION,
@@ -56,7 +61,7 @@ pub(super) async fn found(
         generation: 0,
     };
     let control = vec![settings.advertise.clone()];
-    let (certified, authority) = certify(agent, &identity, &Seal::generate())?;
+    let (certified, authority) = create_credentials(agent, &identity, &Seal::generate())?;
     become_member(
         agent,
         identity,
@@ -67,14 +72,14 @@ pub(super) async fn found(
     )
 }
 
-/// Makes the authority of the cluster, this node's certificate, and what goes with them. The key of
-/// the authority is sealed before it is written: control puts it into the replicated state. `seal` is
-/// the cluster's key from now on.
-pub(super) fn certify(
+/// Generates the cluster's CA, this node's certificate and the operator token, and stores `seal` as
+/// the cluster key. The CA key is written encrypted; the control process later moves it into the
+/// replicated state.
+pub(super) fn create_credentials(
     agent: &Agent,
     identity: &Identity,
     seal: &Seal,
-) -> Result<(Certified, Authority), ChangeError> {
+) -> Result<(Certified, Authority), MembershipError> {
     let now = SystemTime::now();
     let authority = Authority::found(&identity.cluster_id, now)?;
     let key = NodeKey::generate().map_err(fleet_trust::AuthorityError::from)?;
@@ -99,15 +104,7 @@ fn operator_token() -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-pub(super) fn taken(node: &Node) -> ChangeError {
-    IdentityError::Taken {
-        cluster_id: node.identity.cluster_id.clone(),
-        node_id: node.identity.node_id,
-    }
-    .into()
-}
-
-/// 80 random bits: told apart by people from its first letters, by machines for ever.
+/// Returns 80 random bits: enough to be unique, and people can tell ids apart by their prefix.
 pub(super) fn new_cluster_id() -> String {
     let bytes: [u8; 10] = rand::random();
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()

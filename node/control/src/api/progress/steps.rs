@@ -1,9 +1,8 @@
-//! The steps of a promotion, line by line: `system/web-12 Started`.
+//! The steps of a promotion as progress lines, such as `system/web-12 Started`.
 //!
-//! Most of them stand in the history. That a frontend's artefact is on the way and that its process
-//! was started do not: they are passing phases that only a spectator wants to know of, so they are
-//! read off the state as it goes by. A spectator who comes late, or whose node was lost, is told
-//! what is so since the index at which it left; a step may then be told twice, never left out.
+//! Most steps are events. Fetching an artefact and starting a process are not, because they matter
+//! only to a client that is watching, so they are derived from successive states. A client that
+//! reconnects gets the steps since its last log index. A step can be repeated, but is never lost.
 
 use std::collections::BTreeMap;
 
@@ -16,47 +15,48 @@ use fleet_model::{
 };
 use fleet_proto::v1::ProgressLine;
 
-use super::{super::instant, Wanted, phase};
+use super::{Target, phase};
+use crate::api::{instant, or_empty};
 
-/// How far the start of each frontend has been told.
-pub(super) struct Story {
+/// The last reported start step of each frontend.
+pub(super) struct StartSteps {
     environment: Option<EnvironmentKey>,
-    told: BTreeMap<FrontendId, Rung>,
+    reported: BTreeMap<FrontendId, Step>,
 }
 
-/// Steps of a start that no event tells, in their order.
+/// The steps of a frontend's start that have no event, in order.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Rung {
+enum Step {
     Placed,
     Fetching,
-    /// A fetch has failed and is repeated.
+    /// A fetch has failed and is being retried.
     Retrying,
     Started,
 }
 
-impl Story {
-    /// Tells what comes after log index `since`; nothing at all to who does not want steps.
-    pub(super) fn new(wanted: &Wanted, state: &State, since: u64) -> Self {
-        let environment = wanted
-            .environment()
-            .filter(|_| wanted.tells_steps())
-            .cloned();
-        let told = here(state, environment.as_ref())
+impl StartSteps {
+    /// Tracks the steps after log index `since`, or none if the goal does not report steps.
+    pub(super) fn new(goal: &Target, state: &State, since: u64) -> Self {
+        let environment = goal.environment().filter(|_| goal.reports_steps()).cloned();
+        let reported = frontends_in(state, environment.as_ref())
             .filter(|frontend| frontend.revision <= since)
-            .map(|frontend| (frontend.id, rung(frontend)))
+            .map(|frontend| (frontend.id, step_of(frontend)))
             .collect();
-        Self { environment, told }
+        Self {
+            environment,
+            reported,
+        }
     }
 
-    /// What has become of frontends since it was asked last.
-    pub(super) fn steps(&mut self, state: &State, progress: &Progress) -> Vec<ProgressLine> {
+    /// Returns the steps since the previous call.
+    pub(super) fn new_lines(&mut self, state: &State, progress: &Progress) -> Vec<ProgressLine> {
         let mut lines = Vec::new();
-        for frontend in here(state, self.environment.as_ref()) {
-            let reached = rung(frontend);
-            let before = self.told.insert(frontend.id, reached);
-            let before = before.unwrap_or(Rung::Placed);
-            let sentences = sentences(state, frontend, before, reached);
-            lines.extend(sentences.into_iter().map(|text| ProgressLine {
+        for frontend in frontends_in(state, self.environment.as_ref()) {
+            let reached = step_of(frontend);
+            let before = self.reported.insert(frontend.id, reached);
+            let before = before.unwrap_or(Step::Placed);
+            let step_texts = step_texts(state, frontend, before, reached);
+            lines.extend(step_texts.into_iter().map(|text| ProgressLine {
                 at: Some(instant(frontend.observed.since)),
                 text,
                 source: format!("system/{}", frontend.name()),
@@ -65,13 +65,13 @@ impl Story {
                 ..ProgressLine::default()
             }));
         }
-        self.told.retain(|id, _| state.frontends.contains_key(id));
+        self.reported
+            .retain(|id, _| state.frontends.contains_key(id));
         lines
     }
 }
 
-/// Frontends of the environment whose story it is.
-fn here<'a>(
+fn frontends_in<'a>(
     state: &'a State,
     environment: Option<&'a EnvironmentKey>,
 ) -> impl Iterator<Item = &'a Frontend> {
@@ -82,36 +82,36 @@ fn here<'a>(
     })
 }
 
-fn rung(frontend: &Frontend) -> Rung {
+fn step_of(frontend: &Frontend) -> Step {
     match frontend.observed.phase {
-        Phase::Assigned => Rung::Placed,
-        Phase::Fetching if !frontend.observed.reason.is_empty() => Rung::Retrying,
-        Phase::Fetching => Rung::Fetching,
-        // One that ended before it was started was never started.
-        _ if frontend.observed.pid.is_none() => Rung::Placed,
-        _ => Rung::Started,
+        Phase::Assigned => Step::Placed,
+        Phase::Fetching if !frontend.observed.reason.is_empty() => Step::Retrying,
+        Phase::Fetching => Step::Fetching,
+        // The frontend ended before its process was started.
+        _ if frontend.observed.pid.is_none() => Step::Placed,
+        _ => Step::Started,
     }
 }
 
-/// Snapshots may skip a phase; its sentence is told all the same.
-fn sentences(state: &State, frontend: &Frontend, before: Rung, reached: Rung) -> Vec<String> {
+/// Two successive states can skip a phase. Its line is still reported.
+fn step_texts(state: &State, frontend: &Frontend, before: Step, reached: Step) -> Vec<String> {
     let build = state.loaded.get(&frontend.loaded).map(|l| &l.build);
-    let build = build.map(ToString::to_string).unwrap_or_default();
-    let mut sentences = Vec::new();
-    if before < Rung::Fetching && reached == Rung::Fetching {
-        sentences.push(format!("Fetching artefact {build}"));
+    let build = or_empty(build);
+    let mut step_texts = Vec::new();
+    if before < Step::Fetching && reached == Step::Fetching {
+        step_texts.push(format!("Fetching artefact {build}"));
     }
-    if before < Rung::Retrying && reached == Rung::Retrying {
-        sentences.push(format!("Retrying: {}", frontend.observed.reason));
+    if before < Step::Retrying && reached == Step::Retrying {
+        step_texts.push(format!("Retrying: {}", frontend.observed.reason));
     }
-    if before < Rung::Started && reached == Rung::Started {
-        sentences.push(format!("Fetched artefact {build}"));
-        sentences.push("Started".to_owned());
+    if before < Step::Started && reached == Step::Started {
+        step_texts.push(format!("Fetched artefact {build}"));
+        step_texts.push("Started".to_owned());
     }
-    sentences
+    step_texts
 }
 
-/// What an event happened to, as the predecessor writes it.
+/// Returns the prefix of an event's line, in the format of Convox.
 pub(super) fn source(event: &Event) -> String {
     let subject = match (event.kind, event.subject.as_str()) {
         (Kind::Rollout, subject) if subject != "app" => "app",
@@ -121,10 +121,10 @@ pub(super) fn source(event: &Event) -> String {
     format!("system/{subject}")
 }
 
-/// An event's sentence without the name that its source says already: `web-12 is healthy` becomes
-/// `Healthy`.
-pub(super) fn sentence(event: &Event) -> String {
-    // What a failed frontend wrote last comes at the end of all, with the cause.
+/// Returns the message of an event without the subject, which is already in the prefix: `web-12 is
+/// healthy` becomes `Healthy`.
+pub(super) fn text(event: &Event) -> String {
+    // The last output of a failed frontend is shown in the final line instead.
     let message = event.message.lines().next().unwrap_or_default();
     let message = message.strip_suffix("; last output:").unwrap_or(message);
     let rest = message
@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn history_reads_as_the_predecessor_wrote_it() {
+    fn events_are_formatted_like_convox_output() {
         let lines = [
             event(Kind::Rollout, "app", "Status: Running => Pending"),
             event(Kind::Scaling, "web", "Scaled up web of RABCDEFGHI to 1"),
@@ -172,7 +172,7 @@ mod tests {
                 "promotion of RABCDEFGHI is reversed: it failed; last output:\n  panic",
             ),
         ]
-        .map(|event| format!("{} {}", source(&event), sentence(&event)));
+        .map(|event| format!("{} {}", source(&event), text(&event)));
         assert_eq!(
             lines,
             [

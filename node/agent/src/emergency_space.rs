@@ -1,5 +1,5 @@
-//! The ballast file: disk space that is released when another program has filled the disk, so that
-//! the node can still restart its processes, commit and report the problem.
+//! Keeps emergency disk space in the file `run/ballast`. The space is released when another program
+//! fills the disk, so that the node can still restart its processes, commit and report the problem.
 
 use std::{
     fs::{self, File},
@@ -10,9 +10,8 @@ use std::{
 };
 
 use fleet_images::space;
-use rustix::fs::{FallocateFlags, fallocate};
-
 use fleet_local::config::Paths;
+use rustix::fs::{FallocateFlags, fallocate};
 
 /// More than the 75 MiB that RocksDB preallocates for a new write-ahead log and manifest.
 const MAX_BYTES: u64 = 128 << 20;
@@ -27,10 +26,10 @@ pub(super) async fn maintain(paths: Paths) {
     }
 }
 
-/// Allocates or releases the ballast, depending on the free space.
+/// Allocates or releases the emergency space, depending on the free space.
 pub(super) fn adjust(paths: &Paths) {
     if let Err(error) = try_adjust(paths) {
-        // Expected on file systems without fallocate. The node works without ballast.
+        // Expected on file systems without fallocate. The node works without the file.
         tracing::debug!(%error, "could not adjust the ballast file");
     }
 }

@@ -12,19 +12,19 @@ use fleet_model::{
     ids::{FrontendId, NodeId},
 };
 use fleet_proto::internal::{FrontendObserved, frontend_observed};
+use fleet_raft::{MAX_PROPOSAL_BYTES, ProposeError};
 use prost::Message as _;
 use tokio::sync::mpsc;
 
-use crate::{Context, context::Refused, convert::Stored as _};
-use fleet_raft::{MAX_PROPOSAL_BYTES, ProposeError};
+use crate::{context::Context, convert::Stored as _, errors::CommandError};
 
-/// Delay before a batch that found no quorum is proposed again.
+/// The delay before a batch that found no quorum is proposed again.
 const RETRY: Duration = Duration::from_millis(200);
 
 /// A batch ends when it reaches this size. The rest of the entry is for its last report and framing.
 const BATCH_BYTES: usize = MAX_PROPOSAL_BYTES / 2;
 
-/// Limit of a reason or a line of output. They can quote a command or a path of any length.
+/// The size limit of a reason or a line of output, which can quote a command or path of any length.
 const MAX_TEXT_BYTES: usize = 4096;
 
 /// Commits observations in order, and retries for as long as the session lasts.
@@ -50,9 +50,9 @@ async fn commit(context: &Context, node: NodeId, mut reports: Vec<Report>) {
             node,
             reports: reports.clone(),
         };
-        match context.act(&command).await {
-            Ok(_) | Err(Refused::Rejected(_)) => return,
-            Err(Refused::NotProposed(error @ ProposeError::TooLarge { .. })) => {
+        match context.propose(&command).await {
+            Ok(_) | Err(CommandError::Rejected(_)) => return,
+            Err(CommandError::NotProposed(error @ ProposeError::TooLarge { .. })) => {
                 tracing::error!(%error, %node, "dropped an observation");
                 return;
             }

@@ -1,0 +1,98 @@
+//! The steps that all mutations of an existing environment share.
+
+use fleet_model::{Command, ids::EnvironmentKey};
+use fleet_proto::v1::{self, WaitGoal};
+use tonic::{Request, Status};
+
+use crate::{
+    api::{Api, Reply, message, receipt, reply, request_id, resolve},
+    context::CommandOutcome,
+};
+
+pub(super) type EnvironmentReply = Reply<v1::EnvironmentResponse>;
+
+/// A request message with the fields `request_id`, `app` and `environment`.
+pub(super) trait EnvironmentRequest: prost::Message {
+    fn common_fields(&self) -> (&str, &str, &str);
+}
+
+macro_rules! impl_environment_request {
+    ($($message:ident,)*) => {$(
+        impl change::EnvironmentRequest for v1::$message {
+            fn common_fields(&self) -> (&str, &str, &str) {
+                (&self.request_id, &self.app, &self.environment)
+            }
+        }
+    )*};
+}
+pub(super) use impl_environment_request;
+
+/// What a client can wait for after a change.
+pub(super) enum Wait {
+    None,
+    /// A goal of the whole environment.
+    Environment(WaitGoal),
+    /// A goal of the release in the command's result.
+    Release(WaitGoal),
+}
+
+impl Wait {
+    /// Every ingress has applied the change.
+    pub(super) const ROUTES: Self = Self::Environment(WaitGoal::Routed);
+}
+
+/// A mutation whose environment has been resolved.
+pub(super) struct Change<'a> {
+    api: &'a Api,
+    request_id: String,
+    pub(super) key: EnvironmentKey,
+}
+
+impl Api {
+    /// Returns the message of a call, its environment, and the change that commits its command.
+    ///
+    /// If this node already knows the app, no quorum read is needed: `apply` checks the names again.
+    pub(super) async fn begin<T: EnvironmentRequest>(
+        &self,
+        call: Request<T>,
+    ) -> Result<(T, EnvironmentKey, Change<'_>), Status> {
+        let request = message(call);
+        let (request_id, app, environment) = request.common_fields();
+        let mut state = self.0.snapshot();
+        if !state.apps.keys().any(|name| name.as_str() == app) {
+            state = self.0.read(false).await?;
+        }
+        let key = resolve::environment(&state, app, environment)?;
+        let change = Change {
+            api: self,
+            request_id: request_id.to_owned(),
+            key: key.clone(),
+        };
+        Ok((request, key, change))
+    }
+}
+
+impl Change<'_> {
+    /// Commits `command` and responds with its receipt.
+    pub(super) async fn commit(&self, command: Command, wait: Wait) -> EnvironmentReply {
+        respond(self.receipt(&self.submit(command).await?, wait))
+    }
+
+    pub(super) async fn submit(&self, command: Command) -> Result<CommandOutcome, Status> {
+        let id = request_id(&self.request_id)?;
+        self.api.commit(&id, command).await
+    }
+
+    pub(super) fn receipt(&self, outcome: &CommandOutcome, wait: Wait) -> v1::Receipt {
+        match wait {
+            Wait::None => receipt::of_environment(outcome, &self.key),
+            Wait::Environment(goal) => receipt::with_goal(outcome, &self.key, goal),
+            Wait::Release(goal) => receipt::of_release(outcome, &self.key, goal),
+        }
+    }
+}
+
+pub(super) fn respond(receipt: v1::Receipt) -> EnvironmentReply {
+    let receipt = Some(receipt);
+    reply(v1::EnvironmentResponse { receipt })
+}

@@ -1,0 +1,86 @@
+//! Builds the receipts that mutations return.
+
+use fleet_model::{
+    Detail,
+    ids::{AppName, EnvironmentKey},
+};
+use fleet_proto::v1::{Receipt, WaitGoal, WaitTarget};
+
+use crate::context::CommandOutcome;
+
+pub(super) fn of(outcome: &CommandOutcome) -> Receipt {
+    Receipt {
+        log_index: outcome.index,
+        repeated_request: outcome.repeated,
+        ..Receipt::default()
+    }
+}
+
+pub(super) fn of_app(outcome: &CommandOutcome, app: &AppName) -> Receipt {
+    let app = app.to_string();
+    Receipt { app, ..of(outcome) }
+}
+
+pub(super) fn of_environment(outcome: &CommandOutcome, key: &EnvironmentKey) -> Receipt {
+    let mut receipt = of_app(outcome, &key.app);
+    receipt.environment = key.name.to_string();
+    receipt
+}
+
+/// Returns a receipt that lets the client wait for `goal` of the whole environment.
+pub(super) fn with_goal(outcome: &CommandOutcome, key: &EnvironmentKey, goal: WaitGoal) -> Receipt {
+    let mut receipt = of_environment(outcome, key);
+    receipt.wait = Some(wait(goal, key, "", 0, outcome.index));
+    receipt
+}
+
+/// Returns a receipt that lets the client wait for `goal` of the release in the command's result.
+pub(super) fn of_release(
+    outcome: &CommandOutcome,
+    key: &EnvironmentKey,
+    goal: WaitGoal,
+) -> Receipt {
+    let (release_id, release, rollout) = match &outcome.detail {
+        Detail::Loaded { release, name } => (release.to_string(), name.clone(), 0),
+        Detail::Rollout { id, release, name } => {
+            let release = release.as_ref().map(ToString::to_string);
+            (release.unwrap_or_default(), name.clone(), id.0)
+        }
+        _ => Default::default(),
+    };
+    Receipt {
+        wait: Some(wait(goal, key, &release_id, rollout, before(outcome))),
+        release,
+        release_id,
+        ..of_environment(outcome, key)
+    }
+}
+
+/// Returns the log index before a command, so that its own events are part of the progress.
+pub(super) fn before(outcome: &CommandOutcome) -> u64 {
+    outcome.index.saturating_sub(1)
+}
+
+pub(super) fn wait(
+    goal: WaitGoal,
+    key: &EnvironmentKey,
+    release: &str,
+    rollout: u64,
+    since_index: u64,
+) -> WaitTarget {
+    WaitTarget {
+        goal: goal.into(),
+        app: key.app.to_string(),
+        environment: key.name.to_string(),
+        release: release.to_owned(),
+        rollout,
+        since_index,
+        ..WaitTarget::default()
+    }
+}
+
+/// Adds a warning, also as a notice, because older clients show only notices.
+pub(super) fn warn(receipt: &mut Receipt, warning: Option<String>) {
+    receipt.notices.extend(warning.clone());
+    receipt.warnings.extend(warning);
+}

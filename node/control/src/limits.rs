@@ -1,0 +1,9 @@
+//! Size limits of gRPC messages.
+
+/// The size limit of a message. Uploads are chunked, lists are paginated, and Raft has its own
+/// limit.
+pub(super) const MAX_MESSAGE_BYTES: usize = 16 * 1024 * 1024;
+
+/// The size limit for services that accept anonymous calls, whose messages are buffered before
+/// authentication. The largest is a join request with labels.
+pub(super) const MAX_ANONYMOUS_MESSAGE_BYTES: usize = 16 * 1024;

@@ -1,0 +1,199 @@
+//! Starts a new log epoch, either from a backup on a new machine or from this node's own log after
+//! the cluster has lost its quorum.
+//!
+//! The agent calls this module while the control process is stopped. Both procedures write a new
+//! Raft store, read it back and compare the state hash. They take effect only when the agent then
+//! writes an identity with the new epoch. [`super::start`] commits the first entries.
+
+use std::{collections::BTreeMap, io, path::PathBuf};
+
+use anyhow::Context as _;
+use fleet_local::config::{Identity, Node, Paths, Settings};
+use fleet_model::{command::SKIPPED, ids::NodeId};
+use fleet_raft::{Damage, OpenError, Options, Position, StateMachine as _};
+
+use crate::{
+    backup::{Backup, hex},
+    codec, start,
+    state_machine::ReplicatedState,
+};
+
+/// The Raft store of a new log epoch.
+#[derive(Debug, Clone)]
+pub struct NewLog {
+    /// The index of the last command in the state.
+    pub index: u64,
+    /// The hash of the state before the first new entry.
+    pub state_hash: String,
+}
+
+/// The result of restoring a backup.
+#[derive(Debug)]
+pub struct Restored {
+    pub new_log: NewLog,
+    /// The number of artefacts in the backup.
+    pub artefacts: u64,
+    /// The builds whose artefact is missing, as `app/build`.
+    pub lost: Vec<String>,
+}
+
+/// The contents of this node's Raft store after the cluster has lost its quorum.
+#[derive(Debug)]
+pub struct SurvivingLog {
+    /// The ids and addresses of the voters.
+    pub voters: BTreeMap<u64, String>,
+    /// The index of the last intact log entry.
+    pub last_index: u64,
+    /// Set if the log could not be read to its end.
+    pub damage: Option<Damage>,
+    machine: ReplicatedState,
+    state: fleet_model::State,
+    at: Position,
+    term: u64,
+}
+
+/// Creates the store for the new log epoch of `identity` from a backup, and imports the artefacts
+/// of the backup. Blocks.
+///
+/// # Errors
+/// If the backup is damaged or a write fails. No manual cleanup is needed.
+pub fn restore(
+    settings: &Settings,
+    identity: &Identity,
+    backup: &mut Backup,
+) -> anyhow::Result<Restored> {
+    let paths = settings.paths();
+    let (machine, _) = ReplicatedState::of(backup.state.clone());
+    let at = Position {
+        index: backup.state.index,
+        term: backup.header.term,
+        leader: backup.header.node_id,
+    };
+    let options = prepare_store(settings, identity)?;
+    let new_log = write_and_verify(&options, &machine, at, backup.header.term, &backup.hash())?;
+    let store = fleet_blobs::Store::open(&paths.blobs(), fleet_blobs::LARGEST)
+        .context("failed opening the artefacts of this node")?;
+    let artefacts = backup.artefacts_into(&store)?;
+    let builds = backup.state.builds.values();
+    let lost = builds.filter(|build| build.content().any(|(digest, ..)| !store.has(digest)));
+    Ok(Restored {
+        new_log,
+        artefacts,
+        lost: lost
+            .map(|build| format!("{}/{}", build.app, build.name))
+            .collect(),
+    })
+}
+
+/// Reads the intact part of the store of `node`. Blocks. The control process must be stopped.
+///
+/// # Errors
+/// See [`OpenError`].
+pub fn read_surviving_log(node: &Node) -> Result<SurvivingLog, OpenError> {
+    let (mut machine, state) = ReplicatedState::new();
+    let remains =
+        fleet_raft::read_remains(&start::store(&node.settings, &node.identity), &mut machine)?;
+    let state = state.borrow().clone();
+    Ok(SurvivingLog {
+        voters: remains.voters,
+        last_index: remains.last.index,
+        damage: remains.damage,
+        machine,
+        state,
+        at: remains.last,
+        term: remains.term,
+    })
+}
+
+impl SurvivingLog {
+    /// Creates the store for the new log epoch of `identity` from this log. The old store is not
+    /// changed. Blocks.
+    ///
+    /// # Errors
+    /// If a write fails.
+    pub fn recover(&self, settings: &Settings, identity: &Identity) -> anyhow::Result<NewLog> {
+        anyhow::ensure!(
+            self.state.nodes.contains_key(&NodeId(identity.node_id))
+                && self.state.trust.operator.is_some(),
+            "the intact part of the log ends at entry {}, before this node became a member; recover \
+             on another control node or restore a backup",
+            self.last_index
+        );
+        let hash = hex(&codec::hash(&self.state));
+        // Ids are derived from log indices, and the lost nodes may have assigned ids that this node
+        // never received.
+        let at = Position {
+            index: self.at.index + SKIPPED,
+            ..self.at
+        };
+        let options = prepare_store(settings, identity)?;
+        write_and_verify(&options, &self.machine, at, self.term, &hash)
+    }
+}
+
+/// Removes what an earlier attempt left at the location of the new store. That is safe, because no
+/// identity refers to it yet.
+fn prepare_store(settings: &Settings, identity: &Identity) -> anyhow::Result<Options> {
+    let cleared = clear(&settings.paths(), identity.generation);
+    cleared.context("failed clearing an earlier attempt")?;
+    Ok(start::store(settings, identity))
+}
+
+fn write_and_verify(
+    options: &Options,
+    machine: &ReplicatedState,
+    at: Position,
+    term: u64,
+    hash: &str,
+) -> anyhow::Result<NewLog> {
+    fleet_raft::begin_with(options, at, term, machine.view().as_ref())
+        .context("failed creating the new log")?;
+    let (mut reread, state) = ReplicatedState::new();
+    fleet_raft::read_remains(options, &mut reread).context("failed reading the new log back")?;
+    let state = state.borrow().clone();
+    let actual = hex(&codec::hash(&state));
+    anyhow::ensure!(
+        actual == hash,
+        "the state in the new log has the hash {actual} instead of {hash}"
+    );
+    Ok(NewLog {
+        index: state.index,
+        state_hash: actual,
+    })
+}
+
+fn clear(paths: &Paths, generation: u64) -> io::Result<()> {
+    for directory in [paths.raft_of(generation), paths.snapshots_of(generation)] {
+        match std::fs::remove_dir_all(&directory) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+            _ => {}
+        }
+    }
+    Ok(())
+}
+
+/// Returns the identity of the first node of a restored cluster. Its id is the index of the new
+/// leader's own first entry, so no other node can get the same id.
+pub fn first_node_identity(
+    backup: &Backup,
+    cluster_id: String,
+    name: String,
+    roles: Vec<String>,
+) -> Identity {
+    Identity {
+        version: Identity::VERSION,
+        cluster_id,
+        cluster_name: backup.state.cluster.name.clone(),
+        node_id: backup.state.index + 1,
+        name,
+        domain: backup.state.cluster.domain.clone(),
+        roles,
+        generation: backup.state.cluster.generation + 1,
+    }
+}
+
+/// Returns the directories of the log epoch of `node`, which are unused after a recovery.
+pub fn log_directories(node: &Node) -> Vec<PathBuf> {
+    let (paths, epoch) = (node.paths(), node.identity.generation);
+    vec![paths.raft_of(epoch), paths.snapshots_of(epoch)]
+}

@@ -104,7 +104,7 @@ impl Decompressor {
             self.complete = status.remaining == 0;
             more_output = !self.complete && status.bytes_written == self.buffer.len();
             self.size += status.bytes_written as u64;
-            if self.size > layer::LARGEST {
+            if self.size > layer::MAX_LAYER_BYTES {
                 return Err(io::ErrorKind::FileTooLarge.into());
             }
         }

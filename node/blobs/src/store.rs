@@ -229,7 +229,7 @@ impl Store {
     #[must_use]
     pub fn largest(&self, layer: bool) -> u64 {
         match layer {
-            true => fleet_images::layer::LARGEST,
+            true => fleet_images::layer::MAX_LAYER_BYTES,
             false => self.inner.largest,
         }
     }

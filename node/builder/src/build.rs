@@ -11,7 +11,6 @@ mod syntax;
 use crate::cache::Cache;
 use crate::error::Error;
 use crate::{Built, Dockerfile, Job, log, output};
-pub(crate) use buildah::remove_secrets;
 use inputs::Inputs;
 
 /// The builder of this machine with its version, or why there is none.

@@ -75,7 +75,7 @@ fn prune_except(cache: &Path, keep: Option<&Path>) -> io::Result<()> {
     let pressure = usage_above(HIGH_USAGE)?;
     let mut entries = Vec::new();
     for path in list(cache)? {
-        crate::build::remove_secrets(&path)?;
+        remove_secrets(&path)?;
         entries.push((path.metadata()?.modified()?, path));
     }
     entries.sort();
@@ -86,6 +86,18 @@ fn prune_except(cache: &Path, keep: Option<&Path>) -> io::Result<()> {
         }
     }
     Ok(())
+}
+
+/// Removes the copies of secrets that a killed build left in an entry of the cache.
+fn remove_secrets(entry: &Path) -> io::Result<()> {
+    let containers = entry.join("root/overlay-containers");
+    if !containers.is_dir() {
+        return Ok(());
+    }
+    list(&containers)?
+        .iter()
+        .filter(|path| path.is_dir())
+        .try_for_each(|path| remove(&path.join("userdata/secrets")))
 }
 
 /// Removes an entry. It is renamed first, so that a killed job leaves no partial entry.

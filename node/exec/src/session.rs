@@ -44,7 +44,7 @@ pub struct Options {
     pub listener: UnixListener,
     /// Becomes readable when the command is to get SIGTERM.
     pub terminate: OwnedFd,
-    /// How long a client may stay away before it counts as having closed the session.
+    /// How long a client may be disconnected before it counts as having closed the session.
     pub reconnect_timeout: Duration,
     /// A job continues when its client closes the session. Other commands are hung up.
     pub job: Option<Job>,
@@ -53,13 +53,13 @@ pub struct Options {
 pub struct Job {
     /// A client is about to attach. Otherwise, the job has no input unless it has a terminal.
     pub attached: bool,
-    /// Receive copies of standard output and standard error.
+    /// These files receive copies of standard output and standard error.
     pub log: [File; 2],
 }
 
 enum Client {
     Connected(Connection),
-    /// Output is kept for it until this time.
+    /// The client is disconnected. Its output is kept until this time.
     Expected(Instant),
     Gone,
 }
@@ -70,7 +70,7 @@ struct Session {
     input: Input,
     output: Output,
     client: Client,
-    /// Ids, the current client's first.
+    /// The ids of recent clients, with the current one first.
     clients: VecDeque<String>,
     /// A connection whose first message has not arrived.
     accepted: Option<Connection>,
@@ -107,7 +107,7 @@ pub fn run(command: Command, options: Options) -> io::Result<ExitStatus> {
             if let Some(status) = session.command.finished() {
                 return Ok(status);
             }
-            session.output.make_room();
+            session.output.evict_if_full();
         }
         session.handle_events()?;
     }
@@ -120,7 +120,10 @@ impl Session {
         let mut buffer = [0; MAX_CHUNK];
         // Standard error first, so that bulk output cannot starve it.
         for stream in [1, 0] {
-            if let Some(data) = self.command.read(stream, &mut buffer[..self.output.room()]) {
+            if let Some(data) = self
+                .command
+                .read(stream, &mut buffer[..self.output.capacity()])
+            {
                 self.output.push(data, stream == 1);
                 if let Some(job) = &mut self.options.job {
                     // A broken log must not end the job.
@@ -168,7 +171,7 @@ impl Session {
 
     fn wait(&self) -> io::Result<[PollFlags; 8]> {
         let Streams { input, outputs, .. } = &self.command.streams;
-        let reading = self.output.room() > 0 && outputs.iter().any(Option::is_some);
+        let reading = self.output.capacity() > 0 && outputs.iter().any(Option::is_some);
         let input = input.as_ref().filter(|_| !self.input.pending.is_empty());
         let (client, reconnect) = match &self.client {
             Client::Connected(connection) => (Some(connection), None),

@@ -21,7 +21,7 @@ use rustix::{
 };
 
 use self::{directory::Root, extract::extract};
-pub use crate::Error;
+pub use crate::{Error, stream::MAX_LAYER_BYTES};
 use crate::{
     stream::{BUFFER, VerifyingReader, for_each_chunk, read_up_to},
     tar_entry::{Entry, padding},
@@ -29,9 +29,6 @@ use crate::{
 
 /// Distinguishes layers from other blobs. It is a skippable frame, so `zstd -d` reads the blob.
 pub const MARKER: [u8; 21] = *b"\x50\x2a\x4d\x18\x0d\0\0\0fleet-layer-1";
-
-/// The size limit of an uncompressed layer.
-pub const LARGEST: u64 = 32 << 30;
 
 const ZSTD_LEVEL: i32 = 3;
 

@@ -6,7 +6,10 @@ use flate2::bufread::MultiGzDecoder;
 use fleet_model::ids::Digest;
 use sha2::{Digest as _, Sha256};
 
-use crate::{Error, error::invalid, layer::LARGEST};
+use crate::{Error, error::invalid};
+
+/// The size limit of an uncompressed layer.
+pub const MAX_LAYER_BYTES: u64 = 32 << 30;
 
 pub(crate) const BUFFER: usize = 128 << 10;
 
@@ -98,8 +101,8 @@ impl Read for VerifyingReader<'_> {
 }
 
 pub(crate) fn check_layer_size(bytes: u64) -> io::Result<()> {
-    if bytes > LARGEST {
-        let limit = LARGEST >> 30;
+    if bytes > MAX_LAYER_BYTES {
+        let limit = MAX_LAYER_BYTES >> 30;
         return Err(invalid(format!("a layer may contain at most {limit} GiB")));
     }
     Ok(())

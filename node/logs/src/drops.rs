@@ -14,7 +14,7 @@ pub(crate) struct Drops(BTreeMap<(String, &'static str), u64>);
 impl Drops {
     pub(crate) fn add(&mut self, record: &Record<'_>, reason: &'static str) {
         let lines = match record.stream {
-            // A dropped notice passes its count on.
+            // A dropped notice adds its own count.
             Stream::System => count_in_notice(record.text).unwrap_or(1),
             _ => memchr::memchr_iter(b'\n', record.text).count() as u64 + 1,
         };

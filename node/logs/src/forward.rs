@@ -13,7 +13,7 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-pub use destination::{Destination, InvalidDestination};
+pub use destination::Destination;
 
 const BUFFER_BYTES: usize = 8 << 20;
 const BATCH_BYTES: usize = 512 << 10;
@@ -68,6 +68,26 @@ pub struct Progress {
     pub error: Option<String>,
     /// The position after the last line that was sent or dropped.
     pub cursor: Option<crate::Cursor>,
+}
+
+/// The settings of a collector are invalid. The messages do not quote the input, which can
+/// contain secrets.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum InvalidDestination {
+    #[error("a syslog URL has the form tcp://HOST[:PORT] or tls://HOST[:PORT]")]
+    SyslogUrl,
+    #[error(
+        "an OTLP URL has the form http[s]://HOST[:PORT][/PATH], without credentials or a query"
+    )]
+    OtlpUrl,
+    #[error(
+        "a header has the form NAME=VALUE, without control characters; the limit is 32 headers"
+    )]
+    Header,
+    #[error("the CA file must contain only valid certificates in PEM format")]
+    Ca,
+    #[error("cannot create the client: {0}")]
+    Client(String),
 }
 
 /// Why a batch was not accepted completely.

@@ -1,5 +1,5 @@
 //! Records that wait for the log writer. Each environment has its own buffer and rate limit, and
-//! the buffers are sent in turns, so one environment cannot displace the lines of another.
+//! the buffers are sent round-robin, so one environment cannot displace the lines of another.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
@@ -18,7 +18,7 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 pub struct Queue {
     buffers: BTreeMap<LogName, Buffer>,
     /// The buffers that are not empty, in the order in which they are sent.
-    turns: VecDeque<LogName>,
+    round_robin: VecDeque<LogName>,
     bytes: usize,
     report_at: Option<Instant>,
 }
@@ -64,7 +64,7 @@ impl Queue {
 
     /// Passes encoded records to `send` until it returns false.
     pub fn send(&mut self, mut send: impl FnMut(&[u8]) -> bool) {
-        while let Some(name) = self.turns.front()
+        while let Some(name) = self.round_robin.front()
             && let Some(buffer) = self.buffers.get_mut(name)
         {
             let mut sent = 0;
@@ -79,16 +79,16 @@ impl Queue {
             buffer.bytes -= sent;
             self.bytes -= sent;
             if buffer.bytes == 0 {
-                self.turns.pop_front();
+                self.round_robin.pop_front();
             } else {
-                self.turns.rotate_left(1);
+                self.round_robin.rotate_left(1);
             }
         }
     }
 
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.turns.is_empty()
+        self.round_robin.is_empty()
     }
 
     /// When to call [`report_drops`](Self::report_drops).
@@ -131,7 +131,7 @@ impl Queue {
             return;
         };
         if buffer.bytes == 0 {
-            self.turns.push_back(name);
+            self.round_robin.push_back(name);
         }
         buffer.bytes += record.len();
         self.bytes += record.len();

@@ -13,7 +13,7 @@ use crate::store::if_exists;
 use crate::{Error, LogName, Record, Source, Store, Stream};
 
 const PAGE_BYTES: usize = 1 << 20;
-/// The share of a line's labels and cursor in a page.
+/// The estimated size of a line's labels and cursor in a page.
 const LINE_OVERHEAD: usize = 256;
 /// Uncompressed bytes that are searched for one page.
 const PAGE_SEARCH_BYTES: usize = 64 << 20;
@@ -23,7 +23,7 @@ const MAX_GROUPS: usize = 10_000;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Cursor {
     pub segment: u64,
-    /// Of a record in the uncompressed segment, so sealing does not change it.
+    /// The offset of a record in the uncompressed segment, so sealing does not change it.
     pub offset: u32,
     /// Lines of that record before the position.
     pub line: u32,

@@ -1,5 +1,5 @@
-//! The unit of storage: lines that one process wrote at one time. The holder sends records in the
-//! form in which they are stored. Numbers are little-endian.
+//! The unit of storage: lines that one process wrote at one time. The supervisor sends records in
+//! the form in which they are stored. Numbers are little-endian.
 //!
 //! ```text
 //! length of the body: u32 | CRC-32C of the body: u32 | time: u64 | stream: u8 | source \n | lines

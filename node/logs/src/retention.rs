@@ -9,7 +9,8 @@ use crate::{LogName, Store, micros};
 
 /// Bounds the time to list a log whose lines compress very well.
 const MAX_SEGMENTS: usize = 20_000;
-/// A log that no list has named yet may belong to an environment that is newer than the list.
+/// A log that is not in the list of environments may belong to one that is newer than the list, so
+/// it is kept this long.
 const UNLISTED_GRACE_US: u64 = 3600 * 1_000_000;
 const FILE: &str = "retention";
 
@@ -51,7 +52,7 @@ impl Store {
         if before == *all {
             return Ok(());
         }
-        // First, because lowering a limit must free space on a full disk.
+        // Prune before writing the file, because lowering a limit must free space on a full disk.
         let mut text = String::new();
         for (name, limits) in all {
             if before.get(name) != Some(limits) {

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-/// Characters of one label. Valid names are shorter.
+/// The maximum length of one label. Valid names are shorter.
 const MAX_FIELD: usize = 128;
 
 /// The process that wrote a line. Its text form, with tabs between the fields, is stored on disk.

@@ -25,7 +25,7 @@ impl Splitter {
                 runs.push(&rest[..end]);
                 rest = &rest[end + 1..];
             } else if rest.len() > MAX_LINE {
-                // Not inside a UTF-8 sequence.
+                // Do not split inside a UTF-8 sequence.
                 let end = (MAX_LINE - 3..=MAX_LINE).rfind(|at| rest[*at] & 0xc0 != 0x80);
                 let (line, after) = rest.split_at(end.unwrap_or(MAX_LINE));
                 runs.push(line);

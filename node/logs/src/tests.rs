@@ -60,7 +60,7 @@ fn numbers(lines: &[String]) -> Vec<u64> {
         .collect()
 }
 
-fn read_on(reader: &mut Reader, cursor: &mut Cursor) -> Vec<String> {
+fn read_to_end_of_log(reader: &mut Reader, cursor: &mut Cursor) -> Vec<String> {
     let mut lines = Vec::new();
     loop {
         let emit = |line: Line<'_>| lines.push(String::from_utf8_lossy(line.text).into_owned());
@@ -75,7 +75,7 @@ fn read_on(reader: &mut Reader, cursor: &mut Cursor) -> Vec<String> {
 fn tail(reader: &mut Reader, lines: usize) -> Vec<String> {
     let deadline = Instant::now() + Duration::from_secs(3600);
     let mut cursor = reader.tail(lines, deadline).unwrap();
-    read_on(reader, &mut cursor)
+    read_to_end_of_log(reader, &mut cursor)
 }
 
 struct Fixture {
@@ -122,7 +122,7 @@ impl Fixture {
     }
 
     fn read(&self, filter: Filter) -> Vec<String> {
-        read_on(&mut self.reader(filter), &mut Cursor::default())
+        read_to_end_of_log(&mut self.reader(filter), &mut Cursor::default())
     }
 
     fn files(&self, source: Source<'_>) -> Vec<PathBuf> {

@@ -1,4 +1,4 @@
-//! Archives that exist already. They are uploaded unchanged, and read only to check the build first.
+//! Existing archives. They are uploaded unchanged, and are read only to check the build first.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -21,7 +21,7 @@ pub(super) fn pack(path: &Path, options: &Options) -> Result<Packed, Error> {
         let missing = || manifest::missing(&path.display().to_string(), options, None);
         return pack_manifest(found.ok_or_else(missing)?);
     }
-    // The cluster has the precise error for an archive that is damaged or has no manifest.
+    // For a damaged archive or a missing manifest, the cluster reports the precise error.
     let inputs = listing.ok().and_then(|listing| listing.inputs(&wanted));
     let package = writer::package(&file, Location::Existing(path.to_owned()));
     Ok(Packed {

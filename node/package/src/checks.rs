@@ -1,4 +1,4 @@
-//! Finds entries that the cluster would refuse (docs/blobs.md) or that lack their content.
+//! Finds entries that the cluster would refuse or that lack their content.
 
 use std::collections::BTreeMap;
 use std::io::{self, Read as _};

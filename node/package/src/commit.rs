@@ -1,5 +1,5 @@
-//! The files of a commit, as `git archive` exports them. In a subdirectory of the repository that
-//! is this subdirectory alone, so an app may live beside others.
+//! The files of a commit, as `git archive` exports them. In a subdirectory of a repository, only
+//! that subdirectory is exported, so one repository can contain several apps.
 
 use std::fs::File;
 use std::io::{self, Seek as _};
@@ -11,7 +11,7 @@ use super::Scratch;
 use super::checks::MAX_BYTES;
 use super::git::Commit;
 use super::report::{Report, names};
-use super::selection::Selection;
+use super::selection::{ListSelected, Selection};
 use super::tree::{Content, Entries, Entry, Tree, check_text_size};
 use crate::error::Error;
 
@@ -92,17 +92,6 @@ impl Tree for CommitTree<'_> {
         self.commit.names().unwrap_or_default()
     }
 
-    fn list(&mut self, selection: &Selection, report: &mut Report) -> Result<Entries, Error> {
-        let submodules = self.commit.submodules()?;
-        if let Some(names) = names(submodules.iter().filter(|path| selection.enters(path))) {
-            report.warnings.push(format!(
-                "a commit does not contain the files of its submodules: {names}; \
-                 to include them, release the directory: fleet release create ."
-            ));
-        }
-        self.export(Path::new(""), None, selection)
-    }
-
     fn into_archive(self) -> Option<Scratch> {
         self.archives.into_iter().next()
     }
@@ -113,6 +102,19 @@ impl Tree for CommitTree<'_> {
 
     fn name(&self) -> String {
         format!("commit {}", &self.commit.hash[..7])
+    }
+}
+
+impl ListSelected for CommitTree<'_> {
+    fn list(&mut self, selection: &Selection, report: &mut Report) -> Result<Entries, Error> {
+        let submodules = self.commit.submodules()?;
+        if let Some(names) = names(submodules.iter().filter(|path| selection.enters(path))) {
+            report.warnings.push(format!(
+                "a commit does not contain the files of its submodules: {names}; \
+                 to include them, release the directory: fleet release create ."
+            ));
+        }
+        self.export(Path::new(""), None, selection)
     }
 }
 

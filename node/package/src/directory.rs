@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use super::checks::{MAX_ENTRIES, link_problem};
 use super::gitignore::GitRules;
 use super::report::{Report, names};
-use super::selection::Selection;
+use super::selection::{ListSelected, Selection};
 use super::tree::{Content, Entries, Entry, Tree, check_text_size};
 use super::{Scratch, git};
 use crate::error::Error;
@@ -16,7 +16,6 @@ use crate::error::Error;
 const VERSION_CONTROL: &[&str] = &[".git", ".hg", ".svn", ".jj"];
 
 pub(super) struct DirectoryTree {
-    /// Canonical.
     root: PathBuf,
 }
 
@@ -54,6 +53,20 @@ impl Tree for DirectoryTree {
         entries.map(|entry| entry.file_name().into()).collect()
     }
 
+    fn into_archive(self) -> Option<Scratch> {
+        None
+    }
+
+    fn modified(&self) -> u64 {
+        0
+    }
+
+    fn name(&self) -> String {
+        self.root.display().to_string()
+    }
+}
+
+impl ListSelected for DirectoryTree {
     fn list(&mut self, selection: &Selection, report: &mut Report) -> Result<Entries, Error> {
         let mut walk = Walk {
             root: &self.root,
@@ -74,18 +87,6 @@ impl Tree for DirectoryTree {
             walk.report.warnings.push(warning.to_owned());
         }
         Ok(walk.entries)
-    }
-
-    fn into_archive(self) -> Option<Scratch> {
-        None
-    }
-
-    fn modified(&self) -> u64 {
-        0
-    }
-
-    fn name(&self) -> String {
-        self.root.display().to_string()
     }
 }
 
@@ -190,7 +191,8 @@ impl Walk<'_> {
             && let Ok(resolved) = real.canonicalize()
             && let Ok(inside) = resolved.strip_prefix(self.root)
         {
-            // The shortest way, so that a link within a build context does not leave it.
+            // Use the shortest relative path, so that a link within a build context does not leave
+            // it.
             let parent = path.parent().unwrap_or(path);
             let shared = parent
                 .iter()

@@ -13,7 +13,7 @@ pub struct Error {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ErrorKind {
-    /// The source is named incorrectly.
+    /// The argument that names the source is invalid.
     Usage,
     NotFound,
     /// The cluster would refuse the content.

@@ -1,4 +1,4 @@
-//! Queries about commits and work trees, answered by the user's own Git.
+//! Queries commits and work trees with the user's installed Git.
 
 use std::collections::HashSet;
 use std::ffi::OsStr;
@@ -16,21 +16,22 @@ const SUBMODULE: &[u8] = b"160000";
 /// A file name that only a pattern for all names matches.
 pub(super) const ANY_NAME: &str = "0z0z0z0z";
 
-/// A commit of the repository around a directory.
+/// A commit of the repository that contains a directory.
 #[derive(Debug)]
 pub struct Commit {
     pub(super) hash: String,
-    /// What the user called it.
-    word: String,
+    /// The name that the user gave.
+    revision_name: String,
     directory: PathBuf,
 }
 
-/// Resolves anything git resolves. `None`: not a commit, or not a repository.
+/// Resolves a Git revision. Returns `None` if it is not a commit, or the directory is not in a
+/// repository.
 ///
 /// # Errors
-/// Git refuses to look, so nobody knows.
-pub(super) fn resolve(word: &str, directory: &Path) -> Result<Option<Commit>, Error> {
-    let commit = format!("{word}^{{commit}}");
+/// If Git refuses to read the repository.
+pub(super) fn resolve(revision_name: &str, directory: &Path) -> Result<Option<Commit>, Error> {
+    let commit = format!("{revision_name}^{{commit}}");
     let arguments = [
         "rev-parse",
         "--verify",
@@ -48,43 +49,48 @@ pub(super) fn resolve(word: &str, directory: &Path) -> Result<Option<Commit>, Er
     if output.status.success() && hash.len() >= 40 {
         return Ok(Some(Commit {
             hash,
-            word: word.to_owned(),
+            revision_name: revision_name.to_owned(),
             directory: directory.to_owned(),
         }));
     }
-    refusal(&output).map_or(Ok(None), Err)
+    fatal_error(&output).map_or(Ok(None), Err)
 }
 
-/// What git says when it does not even look, as into a repository that belongs to somebody else.
-/// With `--quiet` it has no words for what it does not find.
-fn refusal(output: &Output) -> Option<Error> {
-    let said = String::from_utf8_lossy(&output.stderr);
-    let what = said.lines().find_map(|line| line.strip_prefix("fatal: "))?;
+/// Returns the error if Git refused to read the repository, for example because another user owns
+/// it. With `--quiet`, Git prints nothing for a revision that does not exist.
+fn fatal_error(output: &Output) -> Option<Error> {
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    let what = stderr
+        .lines()
+        .find_map(|line| line.strip_prefix("fatal: "))?;
     if what.starts_with("not a git repository") {
         return None;
     }
     let failure = Error::failed(format!("git: {what}"));
-    // What helps is a line of its own.
-    let remedy = said.lines().map(str::trim).find(|l| l.starts_with("git "));
+    // Git prints the command that fixes the problem on a separate line.
+    let remedy = stderr
+        .lines()
+        .map(str::trim)
+        .find(|l| l.starts_with("git "));
     Some(match remedy {
         Some(remedy) => failure.hint(remedy),
         None => failure,
     })
 }
 
-/// How a commit names and describes a build.
+/// The name and the description that a build takes from its commit.
 #[derive(Debug)]
 pub struct Revision {
-    /// Short, as a build is called.
+    /// The abbreviated hash, which names the build.
     pub name: String,
-    /// In full.
+    /// The full hash.
     pub hash: String,
     pub subject: String,
 }
 
 impl Revision {
-    /// `None` outside of repositories, and where anything differs from the commit: then no commit
-    /// says what the directory holds.
+    /// Returns the revision of `HEAD`. Returns `None` outside a repository, and if the directory
+    /// has uncommitted changes.
     pub fn at(directory: &Path) -> Result<Option<Self>, Error> {
         let Some(commit) = resolve("HEAD", directory)? else {
             return Ok(None);
@@ -128,13 +134,13 @@ impl Commit {
 
     /// A warning if a tag and a branch have the name that was resolved. Git prefers the tag.
     pub(super) fn ambiguity(&self) -> Option<String> {
-        let word = &self.word;
-        let name = word.split(['~', '^']).next()?;
+        let revision_name = &self.revision_name;
+        let name = revision_name.split(['~', '^']).next()?;
         let find = |kind| resolve(&format!("refs/{kind}/{name}"), &self.directory).ok()?;
         let (tag, branch) = (find("tags")?.hash, find("heads")?.hash);
         Some(format!(
             "{name} is ambiguous: using the tag ({tag:.7}), not the branch ({branch:.7}); \
-             for the branch, write heads/{word}"
+             for the branch, write heads/{revision_name}"
         ))
     }
 
@@ -303,8 +309,11 @@ fn checked(what: &str, output: std::io::Result<Output>) -> Result<Vec<u8>, Error
     if output.status.success() {
         return Ok(output.stdout);
     }
-    let said = String::from_utf8_lossy(&output.stderr);
-    Err(Error::failed(format!("git {what} failed: {}", said.trim())))
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    Err(Error::failed(format!(
+        "git {what} failed: {}",
+        stderr.trim()
+    )))
 }
 
 fn git(directory: &Path, arguments: impl IntoIterator<Item = impl AsRef<OsStr>>) -> Command {
@@ -314,7 +323,7 @@ fn git(directory: &Path, arguments: impl IntoIterator<Item = impl AsRef<OsStr>>)
         .arg(directory)
         .args(arguments)
         .stdin(Stdio::null());
-    // The same bytes on every machine, and no messages in its language.
+    // Make the output independent of the machine's locale and time zone.
     command
         .env("LC_ALL", "C")
         .env("TZ", "UTC")

@@ -24,8 +24,8 @@ pub(super) enum GitRules {
 impl GitRules {
     /// The rules for the directory where a walk starts.
     pub(super) fn at(directory: &Path) -> io::Result<Self> {
-        // The user named this directory (`fleet deploy dist`), so the rules that would leave
-        // nothing of it do not apply.
+        // The user named this directory (`fleet deploy dist`), so rules that ignore all of it do
+        // not apply.
         let exempt = git::is_ignored(directory).then_some(directory);
         if exempt.is_none()
             && let Some(paths) = git::ignored_paths(directory)

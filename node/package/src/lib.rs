@@ -1,4 +1,4 @@
-//! Turns a commit, a directory or an archive into the artefact to upload (docs/packing.md).
+//! Turns a commit, a directory or an archive into the artefact to upload (docs/deploying.md).
 //!
 //! The same content gives the same bytes, so it is uploaded once. The checks here only fail early:
 //! the cluster checks every archive again.
@@ -36,8 +36,8 @@ pub use subprocess::output_with_input;
 use commit::CommitTree;
 use directory::DirectoryTree;
 use manifest::Manifest;
-use selection::Selection;
-use tree::{Entries, Entry, Tree};
+use selection::{ListSelected, Selection};
+use tree::{Entries, Entry};
 
 /// An artefact ready to be sent.
 #[derive(Debug)]
@@ -87,7 +87,7 @@ pub fn pack(source: &Source, options: &Options) -> Result<Packed, Error> {
     }
 }
 
-fn pack_tree(mut tree: impl Tree, options: &Options) -> Result<Packed, Error> {
+fn pack_tree(mut tree: impl ListSelected, options: &Options) -> Result<Packed, Error> {
     let manifest = Manifest::find(&tree, options);
     if options.manifest_only {
         return pack_manifest(manifest?);

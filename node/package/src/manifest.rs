@@ -70,7 +70,8 @@ impl Manifest {
         Err(missing(&tree.name(), options, nearby(tree)))
     }
 
-    /// Puts it where the cluster looks for it. Returns whether that changed the entries.
+    /// Adds the manifest under the name that the cluster expects. Returns whether that changed the
+    /// entries.
     pub(super) fn add_to(&self, entries: &mut Entries) -> bool {
         let removed = self.path != NAMES[0] && entries.remove(Path::new(NAMES[0])).is_some();
         let path = Path::new(self.packed_as);
@@ -92,7 +93,7 @@ impl Manifest {
         services.filter_map(|(_, service)| build(service)).collect()
     }
 
-    /// The two functions describe the artefact.
+    /// `is_file` and `is_directory` look up paths in the artefact.
     pub(super) fn into_inputs(
         self,
         is_file: impl Fn(&Path) -> bool,

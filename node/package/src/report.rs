@@ -1,4 +1,4 @@
-//! What packing has to report to the user.
+//! The problems, warnings and notes from packing.
 
 use std::path::Path;
 
@@ -16,7 +16,7 @@ pub struct Report {
 }
 
 impl Report {
-    /// Keeps a failure as a problem, so that packing can go on and find the others.
+    /// Records a failure as a problem, so that packing continues and finds the others.
     pub(crate) fn record<T>(&mut self, result: Result<T, Error>) -> Option<T> {
         match result {
             Ok(value) => return Some(value),

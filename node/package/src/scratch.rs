@@ -1,4 +1,4 @@
-//! Temporary files that nobody else can read and that are gone afterwards.
+//! Private temporary files and directories.
 
 use std::fs::{self, DirBuilder, File};
 use std::io::Write as _;
@@ -9,24 +9,26 @@ use std::path::{Path, PathBuf};
 
 use crate::error::Error;
 
-/// A private temporary file, gone when dropped and however else this process ends: ^C drops
-/// nothing.
+/// A private temporary file. It is unlinked at once, so it also disappears when the process is
+/// interrupted and runs no destructors.
 #[derive(Debug)]
 pub struct Scratch {
     path: PathBuf,
-    /// What `path` leads to once the file has no name.
+    /// Keeps the unlinked file open, so that `path` in `/dev/fd` stays valid.
     _open: File,
 }
 
 impl Scratch {
     pub fn create() -> Result<(Self, File), Error> {
-        let named = fresh(".tar");
-        let file = private(&named)?;
-        let open = file.try_clone().map_err(|error| unmade(&named, &error))?;
-        let nameless = PathBuf::from(format!("/dev/fd/{}", open.as_raw_fd()));
-        // Where open files cannot be found by their number, it keeps its name.
-        let path = if nameless.exists() && fs::remove_file(&named).is_ok() {
-            nameless
+        let named = unique_path(".tar");
+        let file = create_private(&named)?;
+        let open = file
+            .try_clone()
+            .map_err(|error| create_error(&named, &error))?;
+        let unlinked = PathBuf::from(format!("/dev/fd/{}", open.as_raw_fd()));
+        // Without `/dev/fd`, the file keeps its name.
+        let path = if unlinked.exists() && fs::remove_file(&named).is_ok() {
+            unlinked
         } else {
             named
         };
@@ -40,13 +42,13 @@ impl Scratch {
 
 impl Drop for Scratch {
     fn drop(&mut self) {
-        // Does nothing to a file without a name, which ends with its descriptor.
+        // This has no effect on an unlinked file, which is freed with its descriptor.
         let _ = fs::remove_file(&self.path);
     }
 }
 
-/// A private temporary directory, removed with all that is in it when dropped: also what editors
-/// put beside the file they were given.
+/// A private temporary directory. Dropping it removes all its contents, including the swap files of
+/// editors.
 #[derive(Debug)]
 pub struct ScratchDirectory {
     path: PathBuf,
@@ -54,9 +56,9 @@ pub struct ScratchDirectory {
 
 impl ScratchDirectory {
     pub fn create() -> Result<Self, Error> {
-        let path = fresh("");
+        let path = unique_path("");
         let made = DirBuilder::new().mode(0o700).create(&path);
-        made.map_err(|error| unmade(&path, &error))?;
+        made.map_err(|error| create_error(&path, &error))?;
         Ok(Self { path })
     }
 
@@ -64,16 +66,16 @@ impl ScratchDirectory {
         &self.path
     }
 
-    /// Leaves it there, for what is in it is still wanted.
+    /// Keeps the directory instead of removing it.
     pub fn keep(self) {
         let _ = ManuallyDrop::new(self);
     }
 
     /// Writes a file that only this user can read.
     pub fn write(path: &Path, text: &str) -> Result<(), Error> {
-        private(path)?
+        create_private(path)?
             .write_all(text.as_bytes())
-            .map_err(|error| unmade(path, &error))
+            .map_err(|error| create_error(path, &error))
     }
 }
 
@@ -83,23 +85,23 @@ impl Drop for ScratchDirectory {
     }
 }
 
-fn fresh(ending: &str) -> PathBuf {
-    let name = format!("fleet-{:032x}{ending}", rand::random::<u128>());
+fn unique_path(suffix: &str) -> PathBuf {
+    let name = format!("fleet-{:032x}{suffix}", rand::random::<u128>());
     std::env::temp_dir().join(name)
 }
 
-fn private(path: &Path) -> Result<File, Error> {
+fn create_private(path: &Path) -> Result<File, Error> {
     File::options()
         .read(true)
         .write(true)
         .create_new(true)
         .mode(0o600)
         .open(path)
-        .map_err(|error| unmade(path, &error))
+        .map_err(|error| create_error(path, &error))
 }
 
-fn unmade(path: &Path, error: &std::io::Error) -> Error {
-    Error::failed(format!("cannot make {}: {error}", path.display()))
+fn create_error(path: &Path, error: &std::io::Error) -> Error {
+    Error::failed(format!("cannot create {}: {error}", path.display()))
 }
 
 #[cfg(test)]

@@ -3,22 +3,27 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-use super::Report;
 use super::dockerignore::DockerIgnore;
 use super::manifest::Build;
 use super::tree::{Entries, Entry, Tree, ensure_file, normalize};
+use super::{Error, Report};
 
 const IGNORE_FILE: &str = ".dockerignore";
 /// The cluster reads these, even if no image needs them.
 const CRONTABS: [&str; 2] = [".crontab-admin", ".crontab-fe"];
+
+/// A tree that can list the entries of a [`Selection`].
+pub(super) trait ListSelected: Tree {
+    fn list(&mut self, selection: &Selection, report: &mut Report) -> Result<Entries, Error>;
+}
 
 #[derive(Default)]
 pub(super) struct Selection {
     contexts: Vec<Context>,
     /// Applies wherever no Dockerfile has an ignore file.
     root_rules: DockerIgnore,
-    /// Dockerfiles and their ignore files, with content. The builder needs the ignore files
-    /// because the artefact holds more than any one context.
+    /// Dockerfiles and their ignore files, with content. The builder needs the ignore files,
+    /// because the artefact can contain more than one context.
     required: BTreeMap<PathBuf, Vec<u8>>,
     /// The sources of COPY and ADD instructions.
     copied: Vec<PathBuf>,

@@ -1,11 +1,11 @@
-//! What the user means by OBJECT|DIR|FILE.
+//! Resolves the argument OBJECT|DIR|FILE to a source.
 
 use std::path::{Path, PathBuf};
 
 use super::git::{self, Commit};
 use crate::error::Error;
 
-/// Endings that make a file an archive.
+/// The file extensions of archives.
 pub(super) const ARCHIVES: &[&str] = &[".tar", ".tar.gz", ".tgz", ".tar.zst", ".tzst"];
 
 /// Where an artefact comes from.
@@ -17,7 +17,7 @@ pub enum Source {
 }
 
 impl Source {
-    /// A warning if the name of the commit has two meanings.
+    /// Returns a warning if the name of the commit is ambiguous.
     pub fn ambiguity(&self) -> Option<String> {
         match self {
             Self::Commit(commit) => commit.ambiguity(),
@@ -25,8 +25,9 @@ impl Source {
         }
     }
 
-    /// Decides by what is there. A word with a slash, or a dot in front, is a path; any other word
-    /// is a git object or a path, and refused if it could be both.
+    /// An argument that starts with `.` or `/`, or ends with `/`, is a path. Any other argument is
+    /// a Git object or a path, whichever exists. It is refused if it names both a Git object and a
+    /// directory.
     pub fn find(word: &str, directory: &Path) -> Result<Self, Error> {
         let path = directory.join(word);
         let is_path = word.starts_with(['.', '/']) || word.ends_with('/');
@@ -43,16 +44,16 @@ impl Source {
                 "the directory: ./{word}; the git object: refs/heads/{word}, or its hash"
             ))),
             (Ok(Some(commit)), false, _) => Ok(Self::Commit(commit)),
-            // Also where git refuses to look: these need none.
+            // Directories and archives also work if Git refuses to read the repository.
             (_, true, _) => Ok(Self::Directory(path)),
             (_, _, true) if ARCHIVES.iter().any(|end| word.ends_with(end)) => {
                 Ok(Self::Archive(path))
             }
             (Err(refusal), ..) => Err(refusal),
-            (Ok(None), _, true) => Err(Error::usage(format!("{word} is no archive"))
+            (Ok(None), _, true) => Err(Error::usage(format!("{word} is not an archive"))
                 .hint(format!("archives end in {}", ARCHIVES.join(", ")))),
             (Ok(None), false, false) => {
-                let what = format!("{word} is no git object here, and no directory or archive");
+                let what = format!("{word} is not a git object, directory or archive");
                 let unknown = Error::not_found(what);
                 Err(if is_path {
                     unknown

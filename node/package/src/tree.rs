@@ -5,8 +5,7 @@ use std::fs::File;
 use std::io::{self, Read, Seek as _, SeekFrom};
 use std::path::{Component, Path, PathBuf};
 
-use super::selection::Selection;
-use super::{Report, Scratch};
+use super::Scratch;
 use crate::error::Error;
 
 /// The largest manifest, Dockerfile or ignore file.
@@ -26,15 +25,13 @@ pub(super) trait Tree {
     /// The names in the root directory.
     fn top_level(&self) -> Vec<PathBuf>;
 
-    fn list(&mut self, selection: &Selection, report: &mut Report) -> Result<Entries, Error>;
-
     /// The archive that was listed, if there is one.
     fn into_archive(self) -> Option<Scratch>;
 
     /// The modification time of all entries, in seconds since the epoch.
     fn modified(&self) -> u64;
 
-    /// What to call it in messages.
+    /// The name of the tree in messages.
     fn name(&self) -> String;
 }
 

@@ -220,7 +220,7 @@ async fn snapshot_including(handle: &Handle, index: u64) -> Result<SnapshotFile,
     let core = handle.core();
     let applied = handle.wait_applied(index, SNAPSHOT_TIMEOUT).await;
     applied.map_err(|error| Status::unavailable(error.to_string()))?;
-    // The library ignores the trigger while it writes an older snapshot. The caller's deadline ends
+    // openraft ignores the trigger while it writes an older snapshot. The caller's deadline ends
     // the loop.
     while handle.snapshot_index() < Some(index) {
         handle.trigger_snapshot().await;

@@ -1,4 +1,4 @@
-//! The life of a connection: admission, login, and the end of access.
+//! The lifecycle of a connection: admission, login and revocation.
 
 mod admission;
 mod handler;
@@ -15,7 +15,7 @@ use tokio::{
 
 use crate::KeyPair;
 
-/// Authenticated connections of one server.
+/// The limit for the authenticated connections of one server.
 pub const MAX_CONNECTIONS: usize = 256;
 /// Includes the time to confirm the host key and to type a passphrase.
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(60);

@@ -19,7 +19,6 @@ use crate::{Built, log, pull, sha256};
 pub(super) use adapt::adapt;
 pub(super) use stages::warn_of_base_volumes;
 use storage::Storage;
-pub(crate) use storage::remove_secrets;
 
 const OLDEST: Version = Version(1, 28, 0);
 

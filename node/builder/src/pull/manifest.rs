@@ -54,10 +54,13 @@ pub(super) async fn resolve(client: &Client, reference: &Reference) -> Result<Im
     if layers.len() != config.layers.len() {
         return Err(client.invalid("the manifest and the configuration list different layers"));
     }
-    if layers.iter().any(|blob| blob.size() > layer::LARGEST) {
+    if layers
+        .iter()
+        .any(|blob| blob.size() > layer::MAX_LAYER_BYTES)
+    {
         return Err(client.invalid(format!(
             "a layer is larger than {} GiB",
-            layer::LARGEST >> 30
+            layer::MAX_LAYER_BYTES >> 30
         )));
     }
     Ok(Image {

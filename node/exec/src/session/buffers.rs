@@ -63,7 +63,7 @@ struct Chunk {
 
 impl Output {
     /// How many bytes the next [`push`](Self::push) may add.
-    pub(super) fn room(&self) -> usize {
+    pub(super) fn capacity(&self) -> usize {
         match self.chunks.len() {
             MAX_CHUNKS.. => 0,
             _ => (WINDOW - (self.end - self.start) as usize).min(MAX_CHUNK),
@@ -93,8 +93,8 @@ impl Output {
     }
 
     /// Drops the oldest chunk if the buffer is full.
-    pub(super) fn make_room(&mut self) {
-        if self.room() == 0 {
+    pub(super) fn evict_if_full(&mut self) {
+        if self.capacity() == 0 {
             self.acknowledge(self.chunks[0].end);
         }
     }

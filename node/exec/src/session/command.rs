@@ -52,7 +52,8 @@ impl Streams {
         Ok((streams, ends))
     }
 
-    /// Replaces standard input and output. The third pipe stays, for errors of the start.
+    /// Replaces standard input and output with the terminal. The standard error pipe stays, for
+    /// errors while starting the command.
     pub fn use_terminal(&mut self, master: OwnedFd) -> io::Result<()> {
         self.input = Some(master.try_clone()?);
         self.outputs[0] = Some(master.try_clone()?);
@@ -109,7 +110,8 @@ impl Command {
         Ok(*self.status.insert(ExitStatus::from_raw(status.as_raw())))
     }
 
-    /// Standard input stays open, so that the command cannot take partial input for complete.
+    /// Sends SIGHUP, and SIGKILL after a grace period. Standard input stays open, so that the
+    /// command does not mistake partial input for complete input.
     pub(super) fn hang_up(mut self) -> io::Result<ExitStatus> {
         self.signal(Signal::HUP);
         if let Some(pidfd) = &self.pidfd {

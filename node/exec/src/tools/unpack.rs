@@ -53,24 +53,24 @@ pub fn unpack(input: impl Read, destination: &Path, name: &str) -> io::Result<To
         _ => (destination, OsStr::new(name)),
     };
     let directory = open(parent, DIRECTORY, Mode::empty()).map_err(cannot("write to", parent))?;
-    let place = Place {
+    let target = Destination {
         directory: &directory,
         name,
         path: &parent.join(name),
     };
-    unpacker.entry(&place, &top, 0)?;
+    unpacker.entry(&target, &top, 0)?;
     Ok(unpacker.totals)
 }
 
 /// Where an entry is created.
-struct Place<'a> {
+struct Destination<'a> {
     directory: &'a OwnedFd,
     name: &'a OsStr,
     /// Only for messages.
     path: &'a Path,
 }
 
-impl Place<'_> {
+impl Destination<'_> {
     /// Creates the entry under a temporary name, so that a failed copy keeps the previous file.
     fn replace(&self, create: impl FnOnce(&str) -> io::Result<()>) -> io::Result<()> {
         let temporary = format!(".fleet-cp-{:016x}", rand::random::<u64>());
@@ -91,36 +91,38 @@ struct Unpacker<R> {
 }
 
 impl<R: Read> Unpacker<R> {
-    fn entry(&mut self, place: &Place, header: &CopyRecord, depth: usize) -> io::Result<()> {
+    fn entry(&mut self, target: &Destination, header: &CopyRecord, depth: usize) -> io::Result<()> {
         let mode = Mode::from_raw_mode(header.mode & 0o777);
-        let failed = cannot("write", place.path);
+        let failed = cannot("write", target.path);
         match &header.kind {
-            Some(Kind::Directory(_)) => self.directory(place, mode, depth),
-            Some(Kind::File(_)) => place.replace(|name| {
-                let file = openat(place.directory, name, NEW_FILE | OFlags::WRONLY, mode);
+            Some(Kind::Directory(_)) => self.directory(target, mode, depth),
+            Some(Kind::File(_)) => target.replace(|name| {
+                let file = openat(target.directory, name, NEW_FILE | OFlags::WRONLY, mode);
                 let file = File::from(file.map_err(failed)?);
-                self.data(&file, place.path)?;
+                self.data(&file, target.path)?;
                 if let Ok(seconds) = u32::try_from(header.modified_unix_seconds) {
                     // Not every file system can set it.
                     drop(file.set_modified(UNIX_EPOCH + Duration::from_secs(seconds.into())));
                 }
                 Ok(())
             }),
-            Some(Kind::Link(target)) => {
-                place.replace(|name| symlinkat(&target[..], place.directory, name).map_err(failed))
+            Some(Kind::Link(link)) => {
+                target.replace(|name| symlinkat(&link[..], target.directory, name).map_err(failed))
             }
             _ => Err(record::invalid("expected an entry")),
         }
     }
 
-    fn directory(&mut self, place: &Place, mode: Mode, depth: usize) -> io::Result<()> {
-        record::check_depth(depth).map_err(cannot("write", place.path))?;
+    fn directory(&mut self, target: &Destination, mode: Mode, depth: usize) -> io::Result<()> {
+        record::check_depth(depth).map_err(cannot("write", target.path))?;
         let flags = DIRECTORY | OFlags::NOFOLLOW;
-        let directory = match mkdirat(place.directory, place.name, mode | Mode::RWXU) {
-            Ok(()) | Err(Errno::EXIST) => openat(place.directory, place.name, flags, Mode::empty()),
+        let directory = match mkdirat(target.directory, target.name, mode | Mode::RWXU) {
+            Ok(()) | Err(Errno::EXIST) => {
+                openat(target.directory, target.name, flags, Mode::empty())
+            }
             Err(error) => Err(error),
         };
-        let directory = directory.map_err(cannot("create directory", place.path))?;
+        let directory = directory.map_err(cannot("create directory", target.path))?;
         loop {
             let header = record::read(&mut self.input)?;
             if matches!(header.kind, Some(Kind::End(_))) {
@@ -130,12 +132,12 @@ impl<R: Read> Unpacker<R> {
                 return Err(record::invalid("a name is not a single path component"));
             }
             let name = OsStr::from_bytes(&header.name);
-            let place = Place {
+            let target = Destination {
                 directory: &directory,
                 name,
-                path: &place.path.join(name),
+                path: &target.path.join(name),
             };
-            self.entry(&place, &header, depth + 1)?;
+            self.entry(&target, &header, depth + 1)?;
         }
     }
 

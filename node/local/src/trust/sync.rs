@@ -125,7 +125,7 @@ impl ClusterSync<'_> {
             address: String::new(),
         };
         // A refused copy of this node must not keep overwriting the address of the original.
-        // Only workers are told that they are a copy, so an ingress-only node reports once.
+        // Only workers learn that they are a copy, so an ingress-only node reports once.
         let roles = &node.settings.roles;
         let repeats = roles.has(Role::Control) || roles.has(Role::Worker);
         if (self.address_pending || repeats) && self.refused.borrow().is_none() {

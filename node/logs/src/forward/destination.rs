@@ -9,26 +9,9 @@ use rustls::{
 };
 use tokio::time::timeout;
 
-use super::{Origin, Record, SEND_TIMEOUT, SendError, otlp::Otlp, syslog::Syslog};
-
-/// The messages do not quote the input, which can contain secrets.
-#[derive(Debug, PartialEq, Eq, thiserror::Error)]
-pub enum InvalidDestination {
-    #[error("a syslog URL has the form tcp://HOST[:PORT] or tls://HOST[:PORT]")]
-    SyslogUrl,
-    #[error(
-        "an OTLP URL has the form http[s]://HOST[:PORT][/PATH], without credentials or a query"
-    )]
-    OtlpUrl,
-    #[error(
-        "a header has the form NAME=VALUE, without control characters; the limit is 32 headers"
-    )]
-    Header,
-    #[error("the CA file must contain only valid certificates in PEM format")]
-    Ca,
-    #[error("cannot create the client: {0}")]
-    Client(String),
-}
+use super::{
+    InvalidDestination, Origin, Record, SEND_TIMEOUT, SendError, otlp::Otlp, syslog::Syslog,
+};
 
 /// A client for one collector. It connects when it first sends.
 pub struct Destination(Client);

@@ -72,7 +72,10 @@ fn cursors_and_tails_work_across_sealing_and_clock_steps() {
     assert_eq!(cursors.len(), 7);
     let mut reader = log.reader(all());
     for (index, cursor) in cursors.iter_mut().enumerate() {
-        assert_eq!(read_on(&mut reader, cursor).concat(), "abcdef"[index..]);
+        assert_eq!(
+            read_to_end_of_log(&mut reader, cursor).concat(),
+            "abcdef"[index..]
+        );
         assert_eq!(tail(&mut reader, 6 - index).concat(), "abcdef"[index..]);
     }
     assert_eq!(tail(&mut reader, 100).concat(), "abcdef");
@@ -90,10 +93,10 @@ fn a_follower_gets_each_line_once_while_segments_are_sealed() {
     std::thread::scope(|scope| {
         let writer = scope.spawn(|| (0..400).for_each(|n| log.write(WEB, 0, &batch(n))));
         while !writer.is_finished() {
-            lines.extend(read_on(&mut reader, &mut cursor));
+            lines.extend(read_to_end_of_log(&mut reader, &mut cursor));
         }
     });
-    lines.extend(read_on(&mut reader, &mut cursor));
+    lines.extend(read_to_end_of_log(&mut reader, &mut cursor));
     assert!(log.files(WEB).len() > 20);
     assert!(numbers(&lines).into_iter().eq(0..20_000));
 }
@@ -121,7 +124,7 @@ fn a_query_reads_only_the_segments_that_it_needs() {
     let before = kernel_bytes_read();
     let since_us = START + (seconds - 300) * SECOND;
     let mut reader = log.reader(Filter { since_us, ..all() });
-    let lines = read_on(&mut reader, &mut Cursor::default());
+    let lines = read_to_end_of_log(&mut reader, &mut Cursor::default());
     assert!(
         numbers(&lines)
             .into_iter()
@@ -142,7 +145,10 @@ fn a_query_reads_only_the_segments_that_it_needs() {
         process: Some(2),
         ..all()
     });
-    assert_eq!(read_on(&mut reader, &mut Cursor::default()), ["job"]);
+    assert_eq!(
+        read_to_end_of_log(&mut reader, &mut Cursor::default()),
+        ["job"]
+    );
     assert!(reader.bytes_read() < 2 * segment);
     let mut reader = log.reader(all());
     assert_eq!(tail(&mut reader, 100).len(), 100);

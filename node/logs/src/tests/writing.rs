@@ -10,7 +10,7 @@ fn a_torn_write_loses_only_its_record() {
         log.write(WEB, 0, "kept");
         log.write(WEB, 1, "torn");
         let mut cursor = Cursor::default();
-        read_on(&mut log.reader(all()), &mut cursor);
+        read_to_end_of_log(&mut log.reader(all()), &mut cursor);
         let file = fs::File::options()
             .write(true)
             .open(&log.files(WEB)[0])
@@ -21,7 +21,10 @@ fn a_torn_write_loses_only_its_record() {
         log.restart();
         log.write(WEB, 2, "new");
         assert_eq!(log.read(all()), ["kept", "new"]);
-        assert_eq!(read_on(&mut log.reader(all()), &mut cursor), ["new"]);
+        assert_eq!(
+            read_to_end_of_log(&mut log.reader(all()), &mut cursor),
+            ["new"]
+        );
     }
 }
 
@@ -63,7 +66,7 @@ fn old_lines_are_deleted_also_without_new_ones() {
     }
     let mut cursor = Cursor::default();
     assert_eq!(
-        read_on(&mut log.reader(all()), &mut cursor),
+        read_to_end_of_log(&mut log.reader(all()), &mut cursor),
         ["30", "60", "90"]
     );
     // The age of the open segment is that of its file.
@@ -72,7 +75,10 @@ fn old_lines_are_deleted_also_without_new_ones() {
         .unwrap();
     assert_eq!(log.size(), 0);
     log.write(WEB, 91, "new");
-    assert_eq!(read_on(&mut log.reader(all()), &mut cursor), ["new"]);
+    assert_eq!(
+        read_to_end_of_log(&mut log.reader(all()), &mut cursor),
+        ["new"]
+    );
 }
 
 #[test]

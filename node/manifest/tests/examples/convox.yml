@@ -1,4 +1,4 @@
-# What a Convox app may have and this version refuses when the release is loaded.
+# Keys of Convox that this version parses, but refuses when the release is loaded.
 environment:
   - SECRET_KEY
 appSettings:

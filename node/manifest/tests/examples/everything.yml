@@ -1,4 +1,4 @@
-# Every form of every key that works, at least once.
+# Every form of every supported key, at least once.
 environment:
   - HOST
   - EMPTY=

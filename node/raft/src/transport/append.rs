@@ -1,8 +1,8 @@
 //! Replication: one bidirectional stream, with one request in flight.
 //!
 //! Entries that arrive while a request is in flight travel together in the next one. openraft also
-//! matches answers to requests by log id: with several in flight, the answer to an earlier request
-//! could count as the answer to a later one without entries.
+//! matches responses to requests by log id: with several in flight, the response to an earlier request
+//! could count as the response to a later one without entries.
 
 use std::time::Duration;
 
@@ -112,12 +112,12 @@ fn one_at_a_time(
     (requests, sent)
 }
 
-/// The answers to the requests of one stream.
+/// The responses to the requests of one stream.
 struct Responses<'s> {
     network: &'s Network,
     responses: Streaming<RaftAppendResponse>,
     sent: mpsc::Receiver<Permit>,
-    /// Used when openraft asks for the next answer: by then it has handled the last one.
+    /// Used when openraft asks for the next response: by then it has handled the last one.
     answered: Option<Permit>,
     ended: bool,
 }

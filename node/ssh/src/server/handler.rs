@@ -17,7 +17,7 @@ use crate::key::fingerprint;
 const MAX_CHANNELS: usize = 64;
 const MAX_VARIABLES: usize = 32;
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
-/// Of a user name, a host name, and a variable with its value.
+/// The maximum length of a user name, a host name, or a variable with its value.
 const MAX_NAME_BYTES: usize = 255;
 /// The type of extended data (RFC 4254, section 5.2).
 const STDERR: u32 = 1;

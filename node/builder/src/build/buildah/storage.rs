@@ -175,18 +175,6 @@ impl<'a> Storage<'a> {
     }
 }
 
-/// Removes the copies of secrets that a killed build left in an entry of the cache.
-pub(crate) fn remove_secrets(entry: &Path) -> std::io::Result<()> {
-    let containers = entry.join("root/overlay-containers");
-    if !containers.is_dir() {
-        return Ok(());
-    }
-    cache::list(&containers)?
-        .iter()
-        .filter(|path| path.is_dir())
-        .try_for_each(|path| cache::remove(&path.join("userdata/secrets")))
-}
-
 fn read(path: &Path) -> String {
     fs::read_to_string(path).unwrap_or_default()
 }

@@ -4,8 +4,8 @@ use std::path::{Path, PathBuf};
 
 use prost::Message as _;
 
-/// What holds open keys and is printed without them (`src/silent.rs`).
-const WITH_KEYS: &[&str] = &[
+/// Messages that contain secrets. `src/redacted.rs` implements `Debug` for them.
+const WITH_SECRETS: &[&str] = &[
     ".fleet.v1.GetGitResponse",
     ".fleet.internal.WebhookRequest",
     ".fleet.v1.AddRegistryRequest",
@@ -27,17 +27,17 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
 
     let descriptors = protox::compile(&files, [&root])?;
     let out = PathBuf::from(std::env::var("OUT_DIR")?);
-    // What server reflection serves: the public package alone.
+    // Server reflection lists only the public package.
     let mut public = descriptors.clone();
     public
         .file
-        .retain(|file| !matches!(file.package(), "fleet.internal" | "fleet.stored"));
+        .retain(|file| file.package() != "fleet.internal");
     std::fs::write(out.join("fleet.v1.bin"), public.encode_to_vec())?;
 
     tonic_prost_build::configure()
         .bytes(".")
         .btree_map(".")
-        .skip_debug(WITH_KEYS)
+        .skip_debug(WITH_SECRETS)
         .compile_fds(descriptors)?;
     Ok(())
 }

@@ -3,6 +3,8 @@
 
 use std::collections::BTreeSet;
 
+use fleet_wire::{Wire, with};
+
 use crate::{State, Time, environment::Environment, ids::EnvironmentKey, network::Network};
 
 /// The whitelist that exists from the beginning, admits everybody and cannot be changed.
@@ -19,12 +21,16 @@ pub const MOST_WHITELISTS: usize = 1_000;
 pub const LARGEST_LIMIT: u32 = 1_000_000;
 
 /// Who may reach an environment.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct Whitelist {
+    #[wire(1)]
     pub name: String,
     /// Without any, nobody may.
+    #[wire(2)]
     pub rules: BTreeSet<Network>,
+    #[wire(3)]
     pub read_only: bool,
+    #[wire(4)]
     pub created: Time,
 }
 
@@ -44,29 +50,36 @@ impl Whitelist {
 
 /// What is let through at once, and at what pace; what is absent is without limit. Each ingress counts
 /// by itself.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Wire)]
 pub struct Limit {
     /// Requests in flight.
+    #[wire(1)]
     pub in_flight: Option<u32>,
+    #[wire(2)]
     pub rate: Option<Rate>,
 }
 
 /// Requests a second in the long run, and how many may come at once after a silence.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Wire)]
 pub struct Rate {
+    #[wire(1)]
     pub per_second: u32,
     /// At least 1.
+    #[wire(2)]
     pub burst: u32,
 }
 
 /// The limits of an environment.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Wire)]
 pub struct RequestLimits {
     /// Of all its clients together.
+    #[wire(500, with = with::omit_default)]
     pub all: Limit,
     /// Of each client address; of IPv6 each /64, which is what one subscriber is given.
+    #[wire(501, with = with::omit_default)]
     pub address: Limit,
     /// Bytes of a request's body.
+    #[wire(502, with = with::zero_is_none)]
     pub body: Option<u64>,
 }
 

@@ -9,6 +9,8 @@ pub mod renewal_info;
 
 use std::{collections::BTreeSet, sync::Arc};
 
+use fleet_wire::Wire;
+
 use self::renewal_info::RenewalWindow;
 use crate::{
     State, Time,
@@ -63,88 +65,119 @@ const PLACING_ATTEMPTS: u32 = 5;
 const MAX_STEP_BACKOFF: Millis = Millis::seconds(60);
 
 /// An account with an authority, by the address of its directory.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct Account {
+    #[wire(1)]
     pub directory: Arc<str>,
     /// Whom the authority may write to; empty for nobody.
+    #[wire(2)]
     pub email: String,
     /// DER of what the authority's server is believed by; none: what the system believes.
+    #[wire(3)]
     pub roots: Vec<Arc<[u8]>>,
     /// Its address and key, sealed by the cluster's key; `None` until it is made.
+    #[wire(4)]
     pub sealed: Option<Arc<[u8]>>,
     /// Log index at which it was last said how it shall be.
+    #[wire(5)]
     pub revision: u64,
     /// When the present window began.
+    #[wire(6)]
     pub window: Time,
     /// Orders begun in it.
+    #[wire(7)]
     pub begun: u32,
 }
 
 /// What a certificate has beside its content when an authority gives it.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct Managed {
     /// That of the account.
+    #[wire(1)]
     pub directory: Arc<str>,
     /// Hosts it shall be for; none: the domains of the environments that have it.
+    #[wire(2)]
     pub domains: BTreeSet<String>,
+    #[wire(3)]
     pub method: Method,
     /// What it shows came from somebody else: the next order is due at once, not when that ends.
+    #[wire(9)]
     pub anew: bool,
     /// Orders that failed since there was a certificate for all hosts.
+    #[wire(4)]
     pub failures: u32,
     /// Hosts that the authority did not believe to be ours when it was last asked about them.
+    #[wire(8)]
     pub refused: BTreeSet<String>,
     /// What went wrong last; empty after a success.
+    #[wire(5)]
     pub problem: String,
     /// No order begins before.
+    #[wire(6)]
     pub not_before: Time,
+    #[wire(7)]
     pub order: Option<Order>,
     /// What the ACME server suggests for the current certificate. Always `None` at format level 1.
+    #[wire(10)]
     pub renewal_window: Option<RenewalWindow>,
 }
 
 /// How it is shown that a host is ours.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Wire)]
 pub enum Method {
     /// A page on port 80 (RFC 8555, 8.3).
     #[default]
+    #[wire(1)]
     Http,
     /// A certificate on port 443 (RFC 8737).
+    #[wire(2)]
     TlsAlpn,
 }
 
 /// An order under way.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct Order {
     /// The log index it began with.
+    #[wire(1)]
     pub id: u64,
+    #[wire(2)]
     pub began: Time,
+    #[wire(3)]
     pub names: BTreeSet<String>,
     /// `None`: the leader has yet to place it.
+    #[wire(4)]
     pub placed: Option<Placed>,
 }
 
 /// An order that the authority knows.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct Placed {
     /// What the authority calls it.
+    #[wire(1)]
     pub url: String,
     /// Of the certificate to be; sealed by the cluster's key.
+    #[wire(2)]
     pub sealed_key: Arc<[u8]>,
     /// What ingresses answer. None where the authority still believes us.
+    #[wire(3)]
     pub answers: Vec<Answer>,
     /// The generation of the route table that brought the answers.
+    #[wire(4)]
     pub generation: u64,
     /// Every live ingress has the answers: the authority may look.
+    #[wire(5)]
     pub open: bool,
 }
 
 /// What the authority is answered at a host.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct Answer {
+    #[wire(1)]
     pub host: String,
+    #[wire(2)]
     pub token: String,
     /// The token and a digest of the account's key. No secret: it is answered to whoever asks.
+    #[wire(3)]
     pub proof: String,
 }
 

@@ -1,5 +1,7 @@
 //! Backups that the cluster takes by itself: how often, how many are kept, and when one is due.
 
+use fleet_wire::Wire;
+
 use crate::{Time, ids::NodeId, time::Millis};
 
 /// Shortest time between two: a backup reads the whole state, which at its largest takes seconds.
@@ -18,46 +20,61 @@ pub const KEPT: u32 = 7;
 const RETRY: Millis = Millis::seconds(600);
 
 /// What the cluster does about backups, and has done.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Wire)]
 pub struct Backups {
     /// `None`: only by hand.
+    #[wire(1)]
     pub schedule: Option<Schedule>,
     /// When the last one was tried, and what came of it.
+    #[wire(2)]
     pub last: Option<Attempt>,
     /// Those that are kept, oldest first, as many as the schedule says.
+    #[wire(3)]
     pub taken: Vec<Taken>,
 }
 
 /// How often, and how many are kept.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct Schedule {
+    #[wire(1)]
     pub every: Millis,
     /// Files that each node keeps, and lines that are listed.
+    #[wire(2)]
     pub keep: u32,
     /// Where the leader writes them; `None`: `backups` in its data directory.
+    #[wire(3)]
     pub directory: Option<String>,
 }
 
 /// A backup that was due.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct Attempt {
+    #[wire(1)]
     pub at: Time,
+    #[wire(2)]
     pub node: NodeId,
     /// Why there is none; `None` if there is one.
+    #[wire(3)]
     pub failure: Option<String>,
 }
 
 /// A backup that was written.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct Taken {
     /// Log index of the state in it.
+    #[wire(1)]
     pub index: u64,
+    #[wire(2)]
     pub at: Time,
     /// Whose disk it is on.
+    #[wire(3)]
     pub node: NodeId,
+    #[wire(4)]
     pub path: String,
+    #[wire(5)]
     pub bytes: u64,
     /// Hash of the state in it, in hexadecimal.
+    #[wire(6)]
     pub hash: String,
 }
 

@@ -1,15 +1,20 @@
 //! Moves that only spread better: how fast, and which one is under way.
 
+use fleet_wire::Wire;
+
 use crate::{State, Time, frontend::Desired, frontend::Frontend, ids::FrontendId, time::Millis};
 
 /// What the cluster remembers of moving frontends to nodes that joined or came back.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct Balance {
     /// At most so many moves a minute; 0: none at all.
+    #[wire(1)]
     pub per_minute: u32,
     /// No move begins before.
+    #[wire(2)]
     pub not_before: Time,
     /// The frontend that is being replaced elsewhere, if it is still there.
+    #[wire(3)]
     pub moving: Option<FrontendId>,
 }
 

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use fleet_wire::Wire;
 use imbl::OrdSet;
 
 use crate::{
@@ -13,35 +14,52 @@ use crate::{
 };
 
 /// An immutable artefact with its manifest and where it came from.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct Build {
+    #[wire(1)]
     pub id: BuildId,
+    #[wire(2)]
     pub app: AppName,
     /// What people call it: the short git hash, as `8ef9d2f`.
+    #[wire(3)]
     pub name: String,
     /// First line of the commit message, or what the user said instead.
+    #[wire(4)]
     pub message: String,
     /// The archive: as uploaded while a step is due, afterwards what the step has made of it.
+    #[wire(5)]
     pub digest: Digest,
     /// Bytes of the archive.
+    #[wire(6)]
     pub size: u64,
+    #[wire(7)]
     pub manifest: Arc<Manifest>,
+    #[wire(8)]
     pub status: BuildStatus,
     /// The step that is to make the artefact; `None` once it has, and where none is asked for.
+    #[wire(13)]
     pub step: Option<BuildStep>,
     /// What the step said, once it has ended.
+    #[wire(14)]
     pub log: Option<Blob>,
     /// Control nodes that hold a verified copy of the archive.
+    #[wire(9)]
     pub holders: OrdSet<NodeId>,
     /// Services that are in none of them run as plain processes.
+    #[wire(15)]
     pub images: Vec<BuildImage>,
     /// The distinct layers of all its images, sorted by digest.
+    #[wire(16)]
     pub layers: Vec<Blob>,
     /// The worker that built its Dockerfiles and has their layer cache.
+    #[wire(17)]
     pub builder: Option<NodeId>,
+    #[wire(10)]
     pub created: Time,
+    #[wire(11)]
     pub updated: Time,
     /// Log index of the last change.
+    #[wire(12)]
     pub revision: u64,
 }
 
@@ -133,14 +151,15 @@ impl Build {
 }
 
 /// `running`, `complete`, `failed`; shown as CREATING, AVAILABLE, FAILED by `release list`.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub enum BuildStatus {
     /// Its step has not ended, or its artefact is not on as many control nodes as it must be.
+    #[wire(1)]
     Running,
+    #[wire(2)]
     Complete,
-    Failed {
-        reason: String,
-    },
+    #[wire(3)]
+    Failed { reason: String },
 }
 
 /// Why a build failed of whose artefact no copy is left. It is AVAILABLE again once there is one.
@@ -152,23 +171,29 @@ pub const COPIES: usize = 2;
 
 /// A build step that is due or runs. A worker that was lost is replaced by another with a higher
 /// attempt, and nothing is heard of the lower ones any more.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Wire)]
 pub struct BuildStep {
     /// The worker that runs it; `None` while none was found.
+    #[wire(1)]
     pub node: Option<NodeId>,
     /// How often a worker was given it.
+    #[wire(2)]
     pub attempt: u32,
     /// When the present worker was given it.
+    #[wire(3)]
     pub since: Time,
 }
 
 /// A log or an image layer, stored and copied like an artefact.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct Blob {
+    #[wire(1)]
     pub digest: Digest,
     /// Bytes.
+    #[wire(2)]
     pub size: u64,
     /// Control nodes that hold a verified copy.
+    #[wire(3)]
     pub holders: OrdSet<NodeId>,
 }
 

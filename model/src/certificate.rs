@@ -7,6 +7,8 @@
 
 use std::sync::Arc;
 
+use fleet_wire::Wire;
+
 use crate::{
     State, Time, acme::Managed, environment::Environment, ids::EnvironmentKey, route, time::Millis,
 };
@@ -28,46 +30,63 @@ pub const WARNINGS: [u32; 4] = [30, 7, 1, 0];
 const DAY: Millis = Millis::seconds(86_400);
 
 /// A certificate by name.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct Certificate {
+    #[wire(1)]
     pub name: Arc<str>,
+    #[wire(2)]
     pub created: Time,
     /// When its present content came.
+    #[wire(400)]
     pub uploaded: Time,
     /// The generation of the route table that brought its present content.
+    #[wire(401)]
     pub generation: u64,
     /// `None`: the cluster's own until the leader has made it, and what an authority has yet to give.
+    #[wire(402)]
     pub issued: Option<Arc<Issued>>,
     /// The last of [`WARNINGS`] that was said of its present content.
+    #[wire(403)]
     pub warned: Option<u32>,
     /// An authority gives it.
+    #[wire(420)]
     pub managed: Option<Arc<Managed>>,
 }
 
 /// What a certificate says, and its key.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct Issued {
     /// DER, that of the server first, each signed by the next.
+    #[wire(1)]
     pub chain: Vec<Arc<[u8]>>,
     /// Its key, sealed by the cluster's key.
+    #[wire(2)]
     pub sealed_key: Arc<[u8]>,
     /// Of its subject; empty if it has none.
+    #[wire(3)]
     pub common_name: String,
+    #[wire(4)]
     pub organization: String,
     /// Hosts it is for, in lower case; the first label may be `*`.
+    #[wire(5)]
     pub names: Vec<String>,
+    #[wire(6)]
     pub begins: Time,
+    #[wire(7)]
     pub expires: Time,
     /// When the first of those that signed it ends; `None` when none came with it.
+    #[wire(8)]
     pub chain_expires: Option<Time>,
 }
 
 /// What ingresses need for TLS beside certificates.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Wire)]
 pub struct Tls {
     /// The generation of the route table in which a certificate or a key of tickets last came, went
     /// or changed.
+    #[wire(1)]
     pub generation: u64,
+    #[wire(flatten)]
     pub tickets: Tickets,
 }
 
@@ -76,17 +95,21 @@ pub struct Tls {
 /// Tickets are sealed with the present one. The next one is known everywhere a whole period before it
 /// is used, so an ingress that hears of a rotation first gives out no ticket that others cannot
 /// open; the previous one opens what was given out just before.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Wire)]
 pub struct Tickets {
+    #[wire(2)]
     pub keys: Vec<TicketKey>,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct TicketKey {
     /// The log index it came with.
+    #[wire(1)]
     pub id: u64,
     /// Sealed by the cluster's key.
+    #[wire(2)]
     pub sealed: Arc<[u8]>,
+    #[wire(3)]
     pub made: Time,
 }
 

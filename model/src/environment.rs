@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use fleet_wire::{Wire, with};
 use imbl::{OrdMap, OrdSet};
 
 use crate::{
@@ -21,80 +22,114 @@ use crate::{
 pub const DEFAULT_NAME: &str = "prod";
 
 /// An isolated place for releases of an app, with its variables and settings.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct Environment {
+    #[wire(1)]
     pub key: EnvironmentKey,
+    #[wire(2)]
     pub created: Time,
+    #[wire(3)]
     pub updated: Time,
     /// The one release that receives traffic on the environment's own host names.
+    #[wire(4)]
     pub active: Option<ReleaseId>,
+    #[wire(5)]
     pub previous: Previous,
     /// What the next release of this environment runs with.
+    #[wire(6)]
     pub variables: Variables,
     /// The release whose build the next release has, unless it brings its own.
+    #[wire(7)]
     pub newest: Option<ReleaseId>,
+    #[wire(8)]
     pub settings: Settings,
     /// Variables whose values are not shown on a terminal; a matter of display only.
+    #[wire(11)]
     pub masked: OrdSet<Arc<str>>,
     /// Being destroyed: everything in it is unloaded, then it is gone.
+    #[wire(9)]
     pub destroying: bool,
     /// Log index of the last change.
+    #[wire(10)]
     pub revision: u64,
 }
 
 /// What was active before; three different blanks in the predecessors' tables.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub enum Previous {
     /// Nothing was ever active.
+    #[wire(1)]
     Never,
     /// The release active now is the first.
+    #[wire(2)]
     None,
+    #[wire(3)]
     Release(ReleaseId),
 }
 
 /// What users set per environment.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct Settings {
+    #[wire(1)]
     pub whitelist: String,
+    #[wire(2)]
     pub certificate: String,
     /// Plain HTTP is sent to HTTPS once the certificate is one that clients believe.
+    #[wire(400, with = with::negated)]
     pub redirect: bool,
     /// ON: an unhealthy frontend is replaced. OFF: it only leaves routing.
+    #[wire(3)]
     pub recycling: bool,
     /// Guards destroy, deactivate and the unloading of the active release.
+    #[wire(4)]
     pub protected: bool,
     /// The ingress answers 503 with a page.
+    #[wire(5)]
     pub maintenance: bool,
+    #[wire(6)]
     pub limits: Limits,
     /// What is asked of it at most.
+    #[wire(flatten)]
     pub requests: RequestLimits,
+    #[wire(7)]
     pub tracked_branches: Vec<String>,
     /// How long requests in flight may hold back the stop of a frontend.
+    #[wire(8)]
     pub drain: Millis,
     /// How long a promoted release is watched after it took over; zero: not at all.
+    #[wire(9)]
     pub guard: Millis,
     /// What `scale` set by hand, stronger than the manifest.
+    #[wire(10)]
     pub scale: OrdMap<ServiceName, Scaling>,
     /// How counts follow the load.
+    #[wire(300, with = with::or_default)]
     pub autoscaling: Autoscaling,
+    #[wire(1000, with = with::omit_default)]
     pub logs: LogSettings,
 }
 
 /// What `scale` set for a service. An absent value leaves the manifest's or the environment's.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Wire)]
 pub struct Scaling {
+    #[wire(1)]
     pub min: Option<u32>,
+    #[wire(2)]
     pub max: Option<u32>,
     /// CPU of each frontend, in thousandths of a core.
+    #[wire(3)]
     pub cpu_millicores: Option<u32>,
     /// Memory of each frontend, in bytes.
+    #[wire(4)]
     pub memory_bytes: Option<u64>,
 }
 
 /// Bounds of the count of each scaled service of each loaded release.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Wire)]
 pub struct Limits {
+    #[wire(1)]
     pub min: u32,
+    #[wire(2)]
     pub max: u32,
 }
 
@@ -140,66 +175,141 @@ impl Settings {
 }
 
 /// A release loaded into an environment: its frontends exist.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
+#[wire(finish = count_failures)]
 pub struct Loaded {
+    #[wire(1, with = release_in_key)]
     pub release: ReleaseId,
+    #[wire(2)]
     pub build: BuildId,
     /// What it is called in this environment: the build's name, with `-2` and so on behind it when
     /// that is taken. A DNS label.
+    #[wire(3)]
     pub name: String,
+    #[wire(4)]
     pub status: LoadedStatus,
+    #[wire(5)]
     pub loaded: Time,
+    #[wire(6)]
     pub updated: Time,
     /// When `status` began.
+    #[wire(7)]
     pub since: Time,
+    #[wire(8)]
     pub manifest: Arc<Manifest>,
+    #[wire(9)]
     pub variables: Variables,
     /// The count wanted per service.
+    #[wire(10)]
     pub desired: OrdMap<ServiceName, u32>,
+    #[wire(11, with = slot_list)]
     pub slots: OrdMap<(ServiceName, u32), Slot>,
     /// Failures in a row of all slots together, kept with `slots` so that nobody has to walk them.
+    #[wire(skip)]
     pub failures: u32,
     /// Services whose frontends placed before a moment are to be replaced (`restart`).
+    #[wire(13)]
     pub restarts: OrdMap<ServiceName, Time>,
     /// When and why counts changed, of services whose count follows the load.
+    #[wire(300)]
     pub scaling: OrdMap<ServiceName, Past>,
     /// Log index of the last change of `status` or `desired`.
+    #[wire(12)]
     pub revision: u64,
 }
 
+fn count_failures(mut loaded: Loaded) -> fleet_wire::Result<Loaded> {
+    let failures = loaded.slots.values().map(|slot| slot.failures);
+    loaded.failures = failures.fold(0, u32::saturating_add);
+    Ok(loaded)
+}
+
+/// In a snapshot, field 1 is the key of the loaded release, which contains the release id.
+mod release_in_key {
+    use fleet_wire::{Field, Fields, Result, Writer};
+
+    use crate::ids::{LoadedKey, ReleaseId};
+
+    pub(super) fn write(_: &ReleaseId, _: u32, _: &mut Writer) {}
+
+    pub(super) fn read(number: u32, fields: &Fields<'_>) -> Result<ReleaseId> {
+        Ok(LoadedKey::read_field(number, fields)?.release)
+    }
+}
+
+/// Encodes each slot as one message, with the service as field 1 and the number as field 2.
+mod slot_list {
+    use fleet_wire::{Fields, Raw, Result, Wire, Writer};
+
+    use super::{OrdMap, ServiceName, Slot};
+
+    type Slots = OrdMap<(ServiceName, u32), Slot>;
+
+    pub(super) fn write(slots: &Slots, number: u32, out: &mut Writer) {
+        for (key, slot) in slots {
+            out.message(number, |out| {
+                key.write_fields(out);
+                slot.write_fields(out);
+            });
+        }
+    }
+
+    pub(super) fn read(number: u32, fields: &Fields<'_>) -> Result<Slots> {
+        let entry = |raw: Raw<'_>| {
+            let entry = raw.message()?;
+            Ok((
+                <(ServiceName, u32)>::read_fields(&entry)?,
+                Slot::read_fields(&entry)?,
+            ))
+        };
+        fields.all(number).map(entry).collect()
+    }
+}
+
 /// What is remembered of a slot across the frontends that occupied it.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Wire)]
 pub struct Slot {
     /// How many frontends it has seen; the incarnation of the newest.
+    #[wire(3)]
     pub incarnation: u64,
     /// Failures in a row.
+    #[wire(4)]
     pub failures: u32,
+    #[wire(5)]
     pub last_failure: Option<Failure>,
 }
 
 /// How the last frontend of a slot ended.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct Failure {
+    #[wire(1)]
     pub at: Time,
+    #[wire(2)]
     pub reason: String,
     /// The last lines it wrote.
+    #[wire(3)]
     pub output: Vec<String>,
 }
 
 /// States of a loaded release (surface.md A.2); who may follow whom stands in
 /// [`LoadedStatus::may_become`].
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub enum LoadedStatus {
+    #[wire(1)]
     Loading,
+    #[wire(2)]
     Running,
+    #[wire(3)]
     Activating,
+    #[wire(4)]
     Active,
     /// No longer active, but an ingress may still send to it or requests are in flight.
+    #[wire(5)]
     Deactivating,
+    #[wire(6)]
     Unloading,
-    Failed {
-        reason: String,
-    },
+    #[wire(7)]
+    Failed { reason: String },
 }
 
 impl LoadedStatus {

@@ -2,29 +2,40 @@
 
 use std::sync::Arc;
 
+use fleet_wire::Wire;
+
 use crate::{
     Time,
     ids::{AppName, EnvironmentKey},
 };
 
 /// One line of history.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct Event {
     /// Grows by one per event, never reused; what a follower of the history resumes from.
+    #[wire(1)]
     pub sequence: u64,
     /// Log index of the command that caused it.
+    #[wire(2)]
     pub index: u64,
+    #[wire(3)]
     pub at: Time,
     /// Who asked, or `fleet` when the cluster acted by itself.
+    #[wire(4)]
     pub actor: Arc<str>,
+    #[wire(5)]
     pub kind: Kind,
     /// The environment it happened in, if in one.
+    #[wire(6)]
     pub environment: Option<EnvironmentKey>,
     /// For an event about an app or a build, outside any environment. Always `None` at format level 1.
+    #[wire(9)]
     pub app: Option<AppName>,
     /// The object it happened to: a release, a frontend, a node.
+    #[wire(7)]
     pub subject: String,
     /// The sentence people read.
+    #[wire(8)]
     pub message: String,
 }
 
@@ -38,18 +49,29 @@ impl Event {
 }
 
 /// What an event is about, for filters. `fleet/v1/events.proto` lists the names.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Wire)]
 pub enum Kind {
+    #[wire(1)]
     Cluster,
+    #[wire(2)]
     Node,
+    #[wire(3)]
     App,
+    #[wire(4)]
     Build,
+    #[wire(5)]
     Environment,
+    #[wire(6)]
     Release,
+    #[wire(7)]
     Rollout,
+    #[wire(8)]
     Frontend,
+    #[wire(9)]
     Scaling,
+    #[wire(400)]
     Certificate,
+    #[wire(500)]
     Whitelist,
 }
 

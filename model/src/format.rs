@@ -6,6 +6,8 @@
 
 use std::{collections::BTreeMap, fmt};
 
+use fleet_wire::Wire;
+
 use crate::{
     Command, Rejection, State,
     command::{AcmeChange, Built, CertificateChange, Code},
@@ -15,7 +17,7 @@ use crate::{
 };
 
 /// A version of the replicated data. Each level includes the lower ones.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Wire)]
 pub struct FormatLevel(pub u32);
 
 impl FormatLevel {

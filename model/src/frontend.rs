@@ -5,56 +5,77 @@
 
 use std::fmt;
 
+use fleet_wire::Wire;
+
 use crate::{
     Time,
     ids::{FrontendId, LoadedKey, NodeId, ServiceName},
 };
 
 /// One instance, in one slot, on one node.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct Frontend {
+    #[wire(1)]
     pub id: FrontendId,
+    #[wire(2)]
     pub loaded: LoadedKey,
+    #[wire(3)]
     pub service: ServiceName,
     /// 1 to the service's count.
+    #[wire(4)]
     pub slot: u32,
     /// Grows with every frontend placed in the slot.
+    #[wire(5)]
     pub incarnation: u64,
+    #[wire(6)]
     pub node: NodeId,
+    #[wire(7)]
     pub placed: Time,
+    #[wire(8)]
     pub desired: Desired,
+    #[wire(9)]
     pub desired_since: Time,
+    #[wire(10)]
     pub observed: Observed,
     /// Log index of the last change; a planned step that assumed an older one is stale.
+    #[wire(11)]
     pub revision: u64,
 }
 
 /// What is wanted of a frontend. It only moves forward.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Wire)]
 pub enum Desired {
+    #[wire(1)]
     Run,
     /// Out of the route table since `generation`; runs on until no ingress can still send to it.
-    Withdrawn {
-        generation: u64,
-    },
+    #[wire(2)]
+    Withdrawn { generation: u64 },
+    #[wire(3)]
     Stop,
 }
 
 /// What its worker last said of it.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct Observed {
+    #[wire(1)]
     pub phase: Phase,
+    #[wire(2)]
     pub since: Time,
     /// Where it listens, `ip:port`; known from its start on.
+    #[wire(3)]
     pub address: Option<String>,
+    #[wire(4)]
     pub pid: Option<u32>,
     /// Why it is in this phase, if there is something to say.
+    #[wire(5)]
     pub reason: String,
+    #[wire(6)]
     pub exit: Option<Exit>,
     /// Whether it was healthy when last heard of, or before it was started again in its place. A
     /// lost frontend that was stays in the route table until its replacement is healthy: the ingress
     /// finds out by itself whether it still answers. One that starts again leaves it, but is not
     /// stopped before every ingress has heard that.
+    #[wire(7)]
     pub served: bool,
 }
 
@@ -75,22 +96,31 @@ impl Observed {
 }
 
 /// Where a frontend is in its life.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Wire)]
 pub enum Phase {
     /// Placed; its worker has not spoken of it yet.
+    #[wire(1)]
     Assigned,
     /// Its artefact is on the way.
+    #[wire(2)]
     Fetching,
+    #[wire(3)]
     Starting,
+    #[wire(4)]
     Healthy,
     /// Was healthy; three checks in a row failed.
+    #[wire(5)]
     Unhealthy,
+    #[wire(6)]
     Stopping,
     /// Stopped as ordered.
+    #[wire(7)]
     Stopped,
     /// Ended or never got healthy, unordered.
+    #[wire(8)]
     Failed,
     /// Its node's lease ran out; it may run on there.
+    #[wire(9)]
     Lost,
 }
 
@@ -134,12 +164,16 @@ impl fmt::Display for Phase {
 }
 
 /// How a process ended.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct Exit {
+    #[wire(1)]
     pub code: Option<i32>,
+    #[wire(2)]
     pub signal: Option<i32>,
+    #[wire(3)]
     pub out_of_memory: bool,
     /// The last lines it wrote, oldest first.
+    #[wire(4)]
     pub output: Vec<String>,
 }
 

@@ -6,6 +6,7 @@ mod names;
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use fleet_wire::Wire;
 use imbl::OrdMap;
 
 pub use self::names::{BranchName, CommitId, Remote};
@@ -22,70 +23,115 @@ pub const MAX_PENDING: usize = 10;
 pub const MAX_ANCESTORS: usize = 50;
 
 /// The Git state of one app.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Wire)]
 pub struct Repository {
     /// Where webhooks fetch from.
+    #[wire(2)]
     pub remote: Option<Remote>,
     /// The deploy key and the webhook secret are derived from the cluster key and these versions.
+    #[wire(3)]
     pub key_version: u64,
+    #[wire(4)]
     pub secret_version: u64,
+    #[wire(5)]
     pub branches: OrdMap<BranchName, Branch>,
+    #[wire(6)]
     pub trackers: OrdMap<EnvironmentName, Tracker>,
 }
 
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Wire)]
 pub struct Branch {
     /// The last commit whose builds succeeded.
+    #[wire(1)]
     pub head: Option<Commit>,
     /// Later pushes, oldest first.
+    #[wire(2)]
     pub pending: Vec<Push>,
     /// Log index of the last webhook, until a fetch that began after it has ended.
+    #[wire(3)]
     pub fetch_request: Option<u64>,
     /// What the remote had at the last fetch.
+    #[wire(4)]
     pub fetched: Option<CommitId>,
     /// Log index of the last push.
+    #[wire(5)]
     pub revision: u64,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct Commit {
+    #[wire(1)]
     pub id: CommitId,
     /// The nearest ones, to recognise a remote that is behind a direct push.
+    #[wire(2)]
     pub ancestors: Vec<CommitId>,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct Push {
+    #[wire(1)]
     pub commit: Commit,
+    #[wire(2)]
     pub user: Arc<str>,
     /// By the environment whose variables the build uses.
+    #[wire(3)]
     pub builds: BTreeMap<EnvironmentName, BuildId>,
 }
 
 /// An environment that follows a branch.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct Tracker {
+    #[wire(1)]
     pub branch: BranchName,
+    #[wire(2)]
     pub action: Action,
     /// The next build to start, and the user who pushed it. A newer one replaces it.
+    #[wire(3)]
     pub queued: Option<(BuildId, Arc<str>)>,
+    #[wire(4, with = last_attempt)]
     pub last: Option<(BuildId, Attempt)>,
     /// The release that [`Action::Load`] loaded last.
+    #[wire(5)]
     pub loaded: Option<ReleaseId>,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// Encodes the build as field 1 of the message of its attempt.
+mod last_attempt {
+    use fleet_wire::{Fields, Result, Writer, with::keyed};
+
+    use super::{Attempt, BuildId};
+
+    pub(super) fn write(last: &Option<(BuildId, Attempt)>, number: u32, out: &mut Writer) {
+        keyed::write(
+            last.iter().map(|(build, attempt)| (build, attempt)),
+            number,
+            out,
+        );
+    }
+
+    pub(super) fn read(number: u32, fields: &Fields<'_>) -> Result<Option<(BuildId, Attempt)>> {
+        Ok(keyed::read::<_, _, Vec<_>>(number, fields)?.pop())
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Wire)]
 pub enum Action {
+    #[wire(1)]
     Build,
+    #[wire(2)]
     Load,
+    #[wire(3)]
     Deploy,
 }
 
 /// The result of starting a queued build.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub enum Attempt {
+    #[wire(2)]
     Loading(ReleaseId),
+    #[wire(3)]
     Deploying(RolloutId),
+    #[wire(4)]
     Refused(String),
 }
 

@@ -2,6 +2,8 @@
 
 use std::{fmt, sync::Arc};
 
+use fleet_wire::{Wire, text_value};
+
 /// Why a name was refused; the sentence is ready to print.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{kind} name {name:?} {problem}")]
@@ -16,6 +18,8 @@ macro_rules! name {
         $(#[$doc])*
         #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
         pub struct $type(Arc<str>);
+
+        text_value!($type, |name| name.0, |text| Self::parse(text).ok());
 
         impl $type {
             /// Checks and takes a name; see [`InvalidName`] for what can be wrong with it.
@@ -83,6 +87,8 @@ macro_rules! letters {
         $(#[$doc])*
         #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
         pub struct $type(Arc<str>);
+
+        text_value!($type, |id| id.0, |text| Self::parse(text));
 
         impl $type {
             /// The id of what the command at log index `index` creates. An index is used once, so
@@ -166,7 +172,7 @@ fn spell(prefix: char, index: u64) -> String {
 macro_rules! number {
     ($(#[$doc:meta])* $type:ident) => {
         $(#[$doc])*
-        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Wire)]
         pub struct $type(pub u64);
 
         impl fmt::Display for $type {
@@ -192,13 +198,15 @@ number!(
 );
 
 /// What a client calls one intention, so that a retry takes effect once.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Wire)]
 pub struct RequestId(pub Arc<str>);
 
 /// An environment of an app.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Wire)]
 pub struct EnvironmentKey {
+    #[wire(1)]
     pub app: AppName,
+    #[wire(2)]
     pub name: EnvironmentName,
 }
 
@@ -215,15 +223,19 @@ impl fmt::Debug for EnvironmentKey {
 }
 
 /// A release loaded into an environment.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Wire)]
 pub struct LoadedKey {
+    #[wire(1)]
     pub environment: EnvironmentKey,
+    #[wire(2)]
     pub release: ReleaseId,
 }
 
 /// The sha256 of an artefact, as 64 lowercase hexadecimal digits.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Digest(Arc<str>);
+
+text_value!(Digest, |digest| digest.0, |text| Self::parse(text));
 
 impl Digest {
     #[must_use]

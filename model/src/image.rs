@@ -9,6 +9,8 @@ use std::{
 };
 
 pub use self::select::{BuildInput, BuildOptions, Selection, SourceTree, select, source_path};
+use fleet_wire::Wire;
+
 use crate::{
     ids::{Digest, EnvironmentName, ServiceName},
     node::Node,
@@ -21,56 +23,71 @@ pub const CONTAINERS: &str = "containers";
 pub const BUILDER: &str = "image builder";
 
 /// One image of a build. Services with the same source share it.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct BuildImage {
+    #[wire(flatten)]
     pub source: ImageSource,
     /// The services that run it.
+    #[wire(4)]
     pub services: BTreeSet<ServiceName>,
     /// The services that name it in `initContainer.image`.
+    #[wire(5)]
     pub init_steps: BTreeSet<ServiceName>,
     /// `None` until a worker has built or pulled it.
+    #[wire(6)]
     pub image: Option<Image>,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub enum ImageSource {
+    #[wire(1)]
     Dockerfile(Dockerfile),
-    Registry {
-        reference: String,
-    },
+    #[wire(2)]
+    Registry { reference: String },
     /// The client uploaded its layers.
-    Upload {
-        name: String,
-    },
+    #[wire(3)]
+    Upload { name: String },
 }
 
 /// A Dockerfile with the inputs of its build.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct Dockerfile {
     /// Both paths are relative to the root of the source, as [`source_path`] returns them.
+    #[wire(1)]
     pub context: String,
+    #[wire(2)]
     pub file: String,
+    #[wire(3)]
     pub args: BTreeMap<String, String>,
     /// Names of variables of `environment`. Their values are not stored with the build.
+    #[wire(4)]
     pub secrets: BTreeSet<String>,
+    #[wire(5)]
     pub environment: EnvironmentName,
     /// The stage to build; `None` is the last one.
+    #[wire(6)]
     pub target: Option<String>,
+    #[wire(7)]
     pub no_cache: bool,
 }
 
 /// The immutable content of an image.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct Image {
     /// sha256 of its original configuration: Docker's image ID.
+    #[wire(1)]
     pub id: Digest,
     /// The reference with the digest that its tag resolved to, if it was pulled.
+    #[wire(2)]
     pub pinned: Option<String>,
     /// As in OCI: `amd64`.
+    #[wire(3)]
     pub architecture: String,
     /// Digests of the uncompressed layers, lowest first.
+    #[wire(4)]
     pub layers: Vec<Digest>,
     /// The OCI configuration without history, as JSON. The model does not read it.
+    #[wire(5)]
     pub config: Arc<str>,
 }
 

@@ -5,6 +5,7 @@
 
 use std::{collections::BTreeMap, fmt, sync::Arc};
 
+use fleet_wire::{Wire, with};
 use imbl::OrdMap;
 
 use crate::{
@@ -39,88 +40,126 @@ pub const START_DEADLINE: Millis = Millis::seconds(900);
 pub const LOST_DEADLINE: Millis = Millis::seconds(600);
 
 /// What a job runs, and how.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct JobSpec {
+    #[wire(1)]
     pub environment: EnvironmentKey,
+    #[wire(2)]
     pub service: ServiceName,
     /// A line is run like the command of a service. For words, see [`JobOptions::expand`].
+    #[wire(3)]
     pub command: Run,
+    #[wire(flatten)]
     pub origin: Origin,
+    #[wire(flatten)]
     pub options: JobOptions,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub enum Origin {
     /// `fleet run`.
+    #[wire(4)]
     Command {
         /// No client is waiting for the output.
+        #[wire(1)]
         detached: bool,
+        #[wire(2)]
         terminal: Option<Terminal>,
     },
+    #[wire(5)]
     Timer {
+        #[wire(1)]
         name: String,
         /// `None` for `fleet timers run`.
+        #[wire(2)]
         scheduled: Option<Time>,
         /// `TIMER_INDEX`.
+        #[wire(3)]
         index: u32,
     },
 }
 
 /// The initial size of a pseudo-terminal.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Wire)]
 pub struct Terminal {
+    #[wire(1)]
     pub rows: u32,
+    #[wire(2)]
     pub columns: u32,
 }
 
 /// How a job differs from a frontend of its service.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Wire)]
 pub struct JobOptions {
     /// Added to the variables of the service.
+    #[wire(6)]
     pub variables: BTreeMap<String, String>,
     /// Unset values are filled in from the service when the job is created.
+    #[wire(7)]
     pub requests: Resources,
+    #[wire(8)]
     pub limits: Resources,
     /// Replaces the labels that the service requires of a node.
+    #[wire(9, with = with::wrapped)]
     pub node_selector: Option<BTreeMap<String, String>>,
     /// The only node that may run it.
+    #[wire(10)]
     pub node: Option<NodeId>,
     /// Counts from the start.
+    #[wire(11)]
     pub timeout: Option<Millis>,
     /// `${NAME}` in the words of the command is replaced, as for a service.
+    #[wire(14)]
     pub expand: bool,
     /// ENTRYPOINT of the image does not precede the command.
+    #[wire(12)]
     pub skip_entrypoint: bool,
     /// A worker without contact to control kills it, so it has ended once its node is lost.
+    #[wire(13)]
     pub singleton: bool,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct Job {
+    #[wire(1)]
     pub id: FrontendId,
+    #[wire(2)]
     pub spec: JobSpec,
     /// Kept, with its build, until the job ends. It need not be loaded.
+    #[wire(3)]
     pub release: ReleaseId,
+    #[wire(4)]
     pub release_name: String,
+    #[wire(5)]
     pub user: Arc<str>,
+    #[wire(6)]
     pub created: Time,
+    #[wire(7)]
     pub node: Option<NodeId>,
     /// When its worker was allowed to start it. From then on `node` does not change.
+    #[wire(8)]
     pub started: Option<Time>,
+    #[wire(9)]
     pub pid: Option<u32>,
     /// Why it is being stopped.
+    #[wire(10)]
     pub stopping: Option<String>,
+    #[wire(11)]
     pub end: Option<End>,
     /// Log index of the last change.
+    #[wire(12)]
     pub revision: u64,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct End {
+    #[wire(1)]
     pub at: Time,
     /// Without output, which is in the logs.
+    #[wire(2)]
     pub exit: Option<Exit>,
     /// Empty if the command exited by itself.
+    #[wire(3)]
     pub reason: String,
 }
 

@@ -5,8 +5,8 @@
 //! and deterministic: there is no clock, no I/O, no randomness and no hash order in this crate, so
 //! that every node computes the same state from the same log, and a test can replay any night.
 //!
-//! What is absent on purpose: nothing here knows of openraft, tokio, protobuf or HTTP. Conversion
-//! to and from wire and stored types lives in the node's `control/convert`.
+//! The stored types carry their protobuf field numbers (`#[wire(N)]`, see [`fleet_wire`]). These
+//! define the format of the log, of snapshots and of backups.
 
 pub mod access;
 pub mod acme;

@@ -2,6 +2,7 @@
 
 use std::{ops::RangeInclusive, sync::Arc};
 
+use fleet_wire::Wire;
 use imbl::OrdMap;
 
 use crate::{Time, ids::ReleaseId, time::Millis};
@@ -16,28 +17,37 @@ const MAX_COLLECTOR_BYTES: usize = 16 * 1024;
 
 pub const MAX_DELETED_RELEASES: usize = 200;
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct LogSettings {
+    #[wire(1)]
     pub keep: Millis,
     /// Bytes on each node, after compression.
+    #[wire(2)]
     pub size: u64,
+    #[wire(3)]
     pub syslog: Option<Collector>,
+    #[wire(4)]
     pub otlp: Option<Collector>,
     /// The time before which the lines of a release count as deleted.
+    #[wire(5)]
     pub deleted_until: OrdMap<ReleaseId, Time>,
 }
 
 /// A server that receives a copy of the logs.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Wire)]
 pub struct Collector {
     /// Contains no credentials.
+    #[wire(1)]
     pub url: Arc<str>,
     /// Empty: the system's CA certificates.
+    #[wire(2)]
     pub ca_pem: Arc<str>,
     /// Encrypted with the cluster key; empty without headers.
+    #[wire(3)]
     pub sealed_headers: Arc<[u8]>,
     /// When forwarding was turned on; set by `apply`. It identifies the workers' cursors, so a
     /// clock step does not change it.
+    #[wire(4)]
     pub since: Time,
 }
 

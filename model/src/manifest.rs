@@ -29,20 +29,29 @@ pub use self::{
     timer::{Concurrency, MAX_TIMERS, Parallelism, Timer},
     variables::{Declared, Variable},
 };
+use fleet_wire::{Wire, with};
+
 use crate::ids::{ServiceName, TimerName};
 
 /// The manifest of a build: its text as written, and what of it this version understands.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Wire)]
 pub struct Manifest {
+    #[wire(1)]
     pub text: String,
     /// Variables declared for every service.
+    #[wire(3, with = with::omit_default)]
     pub environment: Declared,
+    #[wire(2, with = with::keyed)]
     pub services: BTreeMap<ServiceName, Service>,
+    #[wire(1100)]
     pub timers: BTreeMap<TimerName, Timer>,
     /// Version 0.1.0 stored only the names of timers, so such a build cannot be loaded.
+    #[wire(4)]
     pub v1_timers: BTreeSet<String>,
     /// Names of the resources; see [`Manifest::unsupported`].
+    #[wire(5)]
     pub resources: BTreeSet<String>,
     /// Names of the balancers; see [`Manifest::unsupported`].
+    #[wire(6)]
     pub balancers: BTreeSet<String>,
 }

@@ -16,6 +16,10 @@ pub struct Network {
     bits: u8,
 }
 
+fleet_wire::text_value!(Network, |network| network.to_string(), |text| text
+    .parse()
+    .ok());
+
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NetworkError {
     #[error("{0:?} is not an address or a network, as 192.0.2.7 or 10.0.0.0/8")]

@@ -2,47 +2,70 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use fleet_wire::Wire;
+
 use crate::{Time, ids::NodeId, time::Millis};
 
 /// A machine that runs `fleetd`.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct Node {
+    #[wire(1)]
     pub id: NodeId,
+    #[wire(2)]
     pub name: String,
     /// Where its control process is reached, `host:port`.
+    #[wire(3)]
     pub address: String,
+    #[wire(4)]
     pub roles: BTreeSet<Role>,
+    #[wire(5)]
     pub labels: BTreeMap<String, String>,
+    #[wire(6)]
     pub architecture: String,
+    #[wire(7)]
     pub joined: Time,
     /// The worker's lease, as last committed.
+    #[wire(8)]
     pub lease: Lease,
+    #[wire(9)]
     pub lease_since: Time,
     /// Nothing new comes to it, and what is there moves elsewhere.
+    #[wire(10)]
     pub draining: bool,
     /// From then on what is still there is sent away, replaced or not. Only of a node that is
     /// drained.
+    #[wire(60)]
     pub drain_until: Option<Time>,
     /// It is about to be removed: it takes no part in consensus any more.
+    #[wire(61)]
     pub leaving: bool,
+    #[wire(62)]
     pub vote: Vote,
     /// Since when its control process was known to be silent for longer than [`MUTE_AFTER`].
+    #[wire(63)]
     pub mute: Option<Time>,
     /// How often it was lost and came back without being steady between
     /// ([`Node::held_back_until`]), and when it did last.
+    #[wire(64)]
     pub relapses: u32,
+    #[wire(65)]
     pub returned: Option<Time>,
     /// The worker's version, capacity and ladder; `None` until it was heard once.
+    #[wire(11)]
     pub facts: Option<Facts>,
     /// Log index of the last change.
+    #[wire(12)]
     pub revision: u64,
 }
 
 /// What a node is for; all three by default.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Wire)]
 pub enum Role {
+    #[wire(1)]
     Control,
+    #[wire(2)]
     Worker,
+    #[wire(3)]
     Ingress,
 }
 
@@ -65,14 +88,18 @@ impl Role {
 }
 
 /// How long a worker has been silent, as a committed state.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Wire)]
 pub enum Lease {
     /// Never heard since it joined.
+    #[wire(1)]
     New,
+    #[wire(2)]
     Ready,
     /// Silent for [`SUSPECT_AFTER`]: nothing moves, nothing new is placed there.
+    #[wire(3)]
     Suspect,
     /// Silent for [`LOST_AFTER`]: its frontends are replaced elsewhere.
+    #[wire(4)]
     Lost,
 }
 
@@ -89,14 +116,17 @@ impl Lease {
 }
 
 /// Whether a control node may vote; what was asked for, not what is.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Wire)]
 pub enum Vote {
     /// As the cluster finds best.
     #[default]
+    #[wire(1)]
     Automatic,
     /// `node promote`: before all others.
+    #[wire(2)]
     Always,
     /// `node demote`: it learns, and never votes.
+    #[wire(3)]
     Never,
 }
 
@@ -142,22 +172,30 @@ const _: () = assert!(
 );
 
 /// What a worker says of its machine.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Wire)]
 pub struct Facts {
+    #[wire(1)]
     pub version: String,
+    #[wire(2)]
     pub boot: String,
+    #[wire(3)]
     pub cpu_millicores: u64,
+    #[wire(4)]
     pub memory_bytes: u64,
     /// The rungs of the capability ladder it stands on.
+    #[wire(5)]
     pub capabilities: Vec<Capability>,
 }
 
 /// One thing a node can or cannot enforce.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct Capability {
+    #[wire(1)]
     pub name: String,
     /// `false`: promised as *advisory* only.
+    #[wire(2)]
     pub enforced: bool,
+    #[wire(3)]
     pub detail: String,
 }
 

@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use fleet_wire::{Wire, with};
+
 use crate::{Rejection, command::Code};
 
 pub const MOST_REGISTRIES: usize = 100;
@@ -10,21 +12,27 @@ pub const MOST_MIRRORS: usize = 10;
 /// Bytes of a user name with its password. Keys of cloud registries have 2 to 3 KiB.
 pub const LONGEST_LOGIN: usize = 32 << 10;
 
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Wire)]
 pub struct Registry {
     /// As [`server`] returns it.
+    #[wire(1)]
     pub server: String,
+    #[wire(2)]
     pub login: Option<Login>,
     /// Servers that are tried first, in order.
+    #[wire(3)]
     pub mirrors: Vec<String>,
     /// Plain HTTP is allowed.
+    #[wire(4, with = with::required)]
     pub insecure: bool,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct Login {
+    #[wire(1)]
     pub username: String,
     /// Encrypted with the cluster key.
+    #[wire(2)]
     pub sealed_password: Arc<[u8]>,
 }
 

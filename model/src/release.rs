@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use fleet_wire::Wire;
 use imbl::OrdMap;
 
 use crate::{
@@ -21,35 +22,49 @@ pub fn differing<'a>(a: &'a Variables, b: &'a Variables) -> impl Iterator<Item =
 }
 
 /// A build with the variables of an environment. These two never change.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct Release {
+    #[wire(1)]
     pub id: ReleaseId,
+    #[wire(2)]
     pub environment: EnvironmentKey,
     /// `None` when variables were set before anything was built.
+    #[wire(3)]
     pub build: Option<BuildId>,
+    #[wire(4)]
     pub variables: Variables,
     /// `build 0a1b2c3d4e my commit message`, `env add:FOO`.
+    #[wire(5)]
     pub description: String,
+    #[wire(6)]
     pub created: Time,
     /// Who created it; empty at format level 1.
+    #[wire(1160)]
     pub user: Arc<str>,
     /// When it last became the active release and stayed healthy; what a rollback may return to.
+    #[wire(7)]
     pub served: Option<Time>,
     /// When it last became active. This and the following fields are empty at format level 1.
+    #[wire(8)]
     pub activated: Option<Time>,
     /// When it stopped being active after that.
+    #[wire(9)]
     pub deactivated: Option<Time>,
+    #[wire(10)]
     pub outcome: Option<Outcome>,
     /// The release that it is a copy of, if a rollback created it.
+    #[wire(11)]
     pub rollback_of: Option<ReleaseId>,
 }
 
 /// Why a release is not used as a base or as the default target of a rollback.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Wire)]
 pub enum Outcome {
     /// Its build failed, or it failed before it became active.
+    #[wire(1)]
     Failed,
     /// It was rolled back after it became active, or its rollout was cancelled.
+    #[wire(2)]
     Reverted,
 }
 

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use fleet_wire::{Wire, with};
 use imbl::OrdMap;
 
 use crate::{
@@ -13,103 +14,143 @@ use crate::{
 
 /// A change of the active release, under way or ended. An environment has one at most; the last one
 /// is kept so that whoever waits for it learns how it ended.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct Rollout {
+    #[wire(1)]
     pub id: RolloutId,
+    #[wire(2)]
     pub environment: EnvironmentKey,
     /// `None`: a deactivation.
+    #[wire(3)]
     pub incoming: Option<ReleaseId>,
+    #[wire(4)]
     pub outgoing: Option<ReleaseId>,
+    #[wire(flatten, with = strategy_or_switch)]
     pub strategy: Strategy,
+    #[wire(5)]
     pub phase: Phase,
+    #[wire(6)]
     pub started: Time,
     /// Who requested it; empty at format level 1.
+    #[wire(1160)]
     pub user: Arc<str>,
     /// When `phase` began.
+    #[wire(7)]
     pub since: Time,
     /// Still Warming, Rolling or Reverting at this moment: it fails.
+    #[wire(8)]
     pub deadline: Time,
     /// Log index of the last change.
+    #[wire(9)]
     pub revision: u64,
 }
 
 /// How traffic gets from the outgoing release to the incoming one (docs/rollout.md).
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub enum Strategy {
     /// One committed pointer moves between two releases that both stand (`activate`).
+    #[wire(10)]
     Switch {
         /// Frontends the incoming release had before it was warmed up, of each service.
+        #[wire(1)]
         before: OrdMap<ServiceName, u32>,
     },
     /// Frontends are replaced a few at a time, and both releases serve meanwhile (`promote`).
+    #[wire(11)]
     Roll(Roll),
 }
 
+/// A rollout that was stored without a strategy is a switch.
+mod strategy_or_switch {
+    use fleet_wire::{Fields, OneOf, Result, Wire, Writer};
+
+    use super::{OrdMap, Strategy};
+
+    pub(super) fn write(strategy: &Strategy, out: &mut Writer) {
+        strategy.write_fields(out);
+    }
+
+    pub(super) fn read(fields: &Fields<'_>) -> Result<Strategy> {
+        let before = OrdMap::new();
+        Ok(Strategy::find(fields)?.unwrap_or(Strategy::Switch { before }))
+    }
+}
+
 /// What a promotion aims at, and what it returns to.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct Roll {
     /// Frontends of each service of the incoming release when it is through.
+    #[wire(1)]
     pub targets: OrdMap<ServiceName, u32>,
     /// Frontends the outgoing release had when it began.
+    #[wire(2)]
     pub outgoing: OrdMap<ServiceName, u32>,
     /// How many of them autoscaling added since.
+    #[wire(flatten)]
     pub grown: Grown,
     /// Frontends the incoming release had: it was loaded before, and is RUNNING again after a
     /// reversal. `None`: the promotion loaded it.
+    #[wire(3, with = with::wrapped)]
     pub incoming: Option<OrdMap<ServiceName, u32>>,
     /// What was active before the outgoing release.
+    #[wire(4)]
     pub previous: Previous,
     /// Failures of frontends of the outgoing release in the time a guard lasts before it began: so
     /// much does not speak against the incoming one.
+    #[wire(5)]
     pub tolerated: u32,
     /// The services whose old frontends stay on standby, each with the number of new frontends that
     /// take over its traffic. Empty at format level 1.
+    #[wire(6)]
     pub standby: OrdMap<ServiceName, u32>,
     /// A rollback to a release that ran well: it has no guard period.
+    #[wire(7)]
     pub proven: bool,
 }
 
 /// What autoscaling added to the counts of a promotion under way. They are wanted like the others,
 /// but the promotion neither waits for them nor keeps old frontends for them: a cluster that has no
 /// room for more must not hold it up.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Wire)]
 pub struct Grown {
     /// Of [`Roll::targets`].
+    #[wire(300)]
     pub targets: OrdMap<ServiceName, u32>,
     /// Of [`Roll::outgoing`].
+    #[wire(301)]
     pub outgoing: OrdMap<ServiceName, u32>,
 }
 
 /// docs/rollout.md has a picture of each strategy.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub enum Phase {
     /// The incoming release is brought to the count of the outgoing one.
+    #[wire(1)]
     Warming,
     /// The pointer moved with route table `generation`; not every live ingress has confirmed it.
-    Switching {
-        generation: u64,
-    },
+    #[wire(2)]
+    Switching { generation: u64 },
     /// Every live ingress confirmed; requests sent to the outgoing release before are ending.
-    Draining {
-        generation: u64,
-    },
+    #[wire(3)]
+    Draining { generation: u64 },
     /// Frontends are being replaced, both releases serve.
+    #[wire(6)]
     Rolling,
     /// The incoming release has taken over, and is watched.
+    #[wire(7)]
     Guarding {
+        #[wire(1)]
         generation: u64,
+        #[wire(2)]
         until: Time,
     },
     /// The outgoing release is being brought back.
-    Reverting {
-        reason: String,
-    },
-    Complete {
-        generation: u64,
-    },
-    Failed {
-        reason: String,
-    },
+    #[wire(8)]
+    Reverting { reason: String },
+    #[wire(4)]
+    Complete { generation: u64 },
+    #[wire(5)]
+    Failed { reason: String },
 }
 
 impl Phase {

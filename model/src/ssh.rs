@@ -2,6 +2,8 @@
 
 use std::{collections::BTreeSet, net::IpAddr};
 
+use fleet_wire::Wire;
+
 use crate::{
     Rejection, State, Time,
     command::Code,
@@ -14,18 +16,43 @@ pub const MAX_ENVIRONMENTS: usize = 100;
 /// The name of an environment's SSH endpoint, and the first label of its host name.
 pub const ENDPOINT: &str = "adminssh";
 
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Wire)]
 pub struct SshKey {
+    #[wire(1)]
     pub name: String,
     /// In OpenSSH's format. The API validates it and computes the fingerprint.
+    #[wire(2)]
     pub public_key: String,
+    #[wire(3)]
     pub fingerprint: String,
     /// May run commands, copy files and forward ports.
+    #[wire(4)]
     pub shell: bool,
+    #[wire(5)]
     pub push: bool,
     /// `None`: all. A destroyed environment is removed, so the set can become empty.
+    #[wire(flatten, with = environment_scope)]
     pub environments: Option<BTreeSet<EnvironmentKey>>,
+    #[wire(8)]
     pub created: Time,
+}
+
+/// Field 6 is set for all environments. Otherwise, field 7 lists them.
+mod environment_scope {
+    use fleet_wire::{Field, Fields, Result, Writer};
+
+    use super::{BTreeSet, EnvironmentKey};
+
+    pub(super) fn write(environments: &Option<BTreeSet<EnvironmentKey>>, out: &mut Writer) {
+        match environments {
+            None => true.write_field(6, out),
+            Some(environments) => environments.write_field(7, out),
+        }
+    }
+
+    pub(super) fn read(fields: &Fields<'_>) -> Result<Option<BTreeSet<EnvironmentKey>>> {
+        Ok((!bool::read_field(6, fields)?).then_some(BTreeSet::read_field(7, fields)?))
+    }
 }
 
 impl SshKey {

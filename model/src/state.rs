@@ -4,6 +4,7 @@ mod group;
 
 use std::sync::Arc;
 
+use fleet_wire::Wire;
 use imbl::{OrdMap, OrdSet};
 
 pub use self::group::Group;
@@ -96,38 +97,50 @@ pub struct State {
 }
 
 /// What the cluster is called and where its hosts live.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Wire)]
 pub struct Cluster {
     /// Empty until `node init`.
+    #[wire(1)]
     pub id: String,
+    #[wire(2)]
     pub name: String,
     /// Hosts end in it; `localhost` in development, because those names resolve by themselves.
+    #[wire(3)]
     pub domain: String,
+    #[wire(4)]
     pub created: Time,
     /// How often the log began anew, by a restore or a recovery; 0 for the log that the cluster was
     /// founded with. Logs of different generations never mix.
+    #[wire(100)]
     pub generation: u64,
     /// The backup it was restored from, if it was.
+    #[wire(101)]
     pub origin: Option<Origin>,
 }
 
 /// Where a restored cluster comes from.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct Origin {
     /// Id of the cluster that the backup was taken of.
+    #[wire(1)]
     pub cluster: String,
     /// Log index at which this one began.
+    #[wire(2)]
     pub index: u64,
     /// Time of the last command in the backup.
+    #[wire(3)]
     pub taken: Time,
 }
 
 /// The first answer to a request, given again to every retry.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct Answered {
+    #[wire(2)]
     pub index: u64,
+    #[wire(3)]
     pub answer: Result<Outcome, Rejection>,
     /// `None` at format level 1, and for requests that the cluster makes itself.
+    #[wire(4)]
     pub fingerprint: Option<RequestFingerprint>,
 }
 
@@ -136,6 +149,18 @@ pub struct Answered {
 /// Commands cannot be compared instead: they contain random keys and resolved defaults, which differ between attempts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RequestFingerprint(pub u64);
+
+impl fleet_wire::Value for RequestFingerprint {
+    const KIND: fleet_wire::Kind = fleet_wire::Kind::Fixed64;
+
+    fn write(&self, out: &mut fleet_wire::Writer) {
+        out.bytes(&self.0.to_le_bytes());
+    }
+
+    fn read(raw: fleet_wire::Raw<'_>) -> fleet_wire::Result<Self> {
+        raw.fixed64().map(Self)
+    }
+}
 
 /// How many answers are remembered. At 100 commands a second a retry may come 100 s late; the CLI
 /// gives up long before.

@@ -5,6 +5,7 @@
 
 mod schedule;
 
+use fleet_wire::Wire;
 use imbl::OrdMap;
 
 pub use self::schedule::{InvalidSchedule, Schedule};
@@ -24,18 +25,22 @@ pub const KEPT_SKIPPED: usize = 20;
 pub type Timers = OrdMap<TimerName, TimerState>;
 
 /// What a timer keeps across releases.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Wire)]
 pub struct TimerState {
     /// Only scheduled times after this are still to run.
+    #[wire(1)]
     pub cursor: Time,
     /// Oldest first.
+    #[wire(2)]
     pub skipped: Vec<Skipped>,
 }
 
 /// A scheduled time for which no job was created.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct Skipped {
+    #[wire(1)]
     pub scheduled: Time,
+    #[wire(2)]
     pub reason: String,
 }
 

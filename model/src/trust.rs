@@ -6,6 +6,7 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
+use fleet_wire::{Wire, with};
 use imbl::OrdMap;
 
 use crate::{
@@ -16,41 +17,53 @@ use crate::{
 };
 
 /// Part of the state.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Wire)]
 pub struct Trust {
     /// The sha256 of the operator's token; `None` until the cluster is made.
+    #[wire(1)]
     pub operator: Option<Digest>,
     /// By number, which is the log index they came with. One; two while one replaces the other.
+    #[wire(2, with = with::keyed)]
     pub authorities: OrdMap<u64, Authority>,
+    #[wire(3)]
     pub rotation: Option<Rotation>,
+    #[wire(4, with = with::keyed)]
     pub tokens: OrdMap<Arc<str>, Token>,
     /// What each node was given.
+    #[wire(5, with = with::keyed)]
     pub held: OrdMap<NodeId, Held>,
 }
 
 /// An authority whose nodes are believed.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct Authority {
     /// Its certificate, DER.
+    #[wire(2)]
     pub certificate: Arc<[u8]>,
     /// Its key, sealed by the cluster's key.
+    #[wire(3)]
     pub sealed_key: Arc<[u8]>,
+    #[wire(4)]
     pub made: Time,
 }
 
 /// One authority replaces another.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct Rotation {
+    #[wire(1)]
     pub stage: Stage,
+    #[wire(2)]
     pub since: Time,
 }
 
 /// How far a rotation is. Each stage ends when every live node has gone along.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Wire)]
 pub enum Stage {
     /// Nodes learn to believe the new authority; the old one still signs.
+    #[wire(1)]
     Dual,
     /// The new one signs; nodes get new certificates.
+    #[wire(2)]
     Reissue,
 }
 
@@ -65,28 +78,37 @@ impl Stage {
 }
 
 /// Lets machines in.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct Token {
     /// The sha256 of its secret.
+    #[wire(2)]
     pub digest: Digest,
     /// What a machine may become with it.
+    #[wire(3)]
     pub roles: BTreeSet<Role>,
     /// How many machines it still lets in.
+    #[wire(4)]
     pub uses: u32,
     /// By committed time: no clock of one machine makes it live longer.
+    #[wire(5)]
     pub expires: Time,
+    #[wire(6)]
     pub made: Time,
 }
 
 /// What a node was given, and says of itself.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct Held {
     /// Of the key that its newest certificate is for.
+    #[wire(2)]
     pub key: Digest,
+    #[wire(3)]
     pub expires: Time,
     /// The number of the authority that signed what it last showed; 0 until it showed something.
+    #[wire(4)]
     pub shown: u64,
     /// The numbers of the authorities that it believes.
+    #[wire(5)]
     pub believes: BTreeSet<u64>,
 }
 

@@ -181,7 +181,7 @@ fn a_webhook_during_a_fetch_causes_another_and_only_new_commits_are_built() {
     let request = || GitChange::RequestFetch(branch("main"));
     assert_eq!(shop.change(request()).unwrap_err().code, Code::NotReady);
     shop.change(GitChange::SetRemote(
-        Remote::parse("git@host:shop", "").ok(),
+        Remote::parse("git@host:shop", "").unwrap(),
     ))
     .unwrap();
     let [first, second] = [(); 2].map(|()| shop.change(request()).unwrap().index);

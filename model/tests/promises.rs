@@ -244,8 +244,7 @@ fn an_environment_that_ends_is_nobodys_default() {
     };
     checked.commit(Time(13), destroy).unwrap();
     let default = Command::SetDefaultEnvironment {
-        app: staging.app,
-        environment: staging.name,
+        environment: staging,
     };
     let refused = checked.commit(Time(14), default).unwrap_err();
     assert_eq!(refused.code.as_str(), "DESTROYING");

@@ -1,12 +1,10 @@
-//! Wire and stored types of fleet, generated from the `.proto` files beside this crate.
+//! The gRPC services and messages of fleet, generated from the `.proto` files of this crate.
 //!
-//! `v1` is the public API, `internal` is what nodes say to each other, `stored` is what lies on
-//! disk. Nothing here decides anything: conversion to and from the domain lives at the edges
-//! (`node/src/control/convert`, `client/src`).
+//! The replicated data has no `.proto` file: the types of `fleet-model` define its encoding.
 
 #![allow(clippy::all, missing_docs, unreachable_pub)]
 
-mod silent;
+mod redacted;
 
 /// Every ingress accepts the webhooks of an app at this path, followed by the name of the app.
 pub const WEBHOOK_PATH: &str = "/.well-known/fleet/git/";
@@ -16,17 +14,12 @@ pub mod v1 {
     tonic::include_proto!("fleet.v1");
 }
 
-/// What nodes say to each other, package `fleet.internal`.
+/// Messages between nodes and processes, package `fleet.internal`.
 pub mod internal {
     tonic::include_proto!("fleet.internal");
 }
 
-/// What lies on disk, package `fleet.stored`.
-pub mod stored {
-    tonic::include_proto!("fleet.stored");
-}
-
-/// The metadata key under which a client states its `user@host`.
+/// The metadata key in which a client sends its `user@host`.
 pub const USER_METADATA: &str = "fleet-user";
 
 /// The file descriptors of `fleet.v1`, for server reflection.

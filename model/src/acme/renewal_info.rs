@@ -1,5 +1,7 @@
 //! ACME renewal information (RFC 9773): the server suggests when to renew, for example before it revokes.
 
+use fleet_wire::Wire;
+
 use super::{Managed, spread};
 use crate::{
     State, Time,
@@ -22,9 +24,11 @@ const QUICK_RETRIES: u32 = 4;
 const MIN_AGE: Millis = Millis::seconds(3_600);
 
 /// The `suggestedWindow`. Like the validity of a certificate, it does not move when cluster time is corrected.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Wire)]
 pub struct RenewalWindow {
+    #[wire(1)]
     pub start: Time,
+    #[wire(2)]
     pub end: Time,
 }
 

@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use fleet_wire::{Wire, with};
+
 use super::{Code, Detail, Rejection, settings};
 use crate::{
     State,
@@ -13,44 +15,58 @@ use crate::{
 };
 
 /// A change of whitelists, or of what an environment lets through.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub enum Change {
     /// One without rules: it admits nobody yet.
-    Create {
-        name: Arc<str>,
-    },
-    Destroy {
-        name: Arc<str>,
-    },
+    #[wire(1)]
+    Create { name: Arc<str> },
+    #[wire(2)]
+    Destroy { name: Arc<str> },
+    #[wire(3)]
     Allow {
+        #[wire(1)]
         name: Arc<str>,
+        #[wire(2)]
         network: Network,
     },
+    #[wire(4)]
     Revoke {
+        #[wire(1)]
         name: Arc<str>,
+        #[wire(2)]
         network: Network,
     },
     /// Which one an environment has.
+    #[wire(5)]
     Choose {
+        #[wire(1)]
         environment: EnvironmentKey,
+        #[wire(2)]
         name: Arc<str>,
     },
     /// What is asked of an environment at most.
+    #[wire(6)]
     Limit {
+        #[wire(1)]
         environment: EnvironmentKey,
+        #[wire(2, with = with::or_default)]
         all: LimitChange,
+        #[wire(3, with = with::or_default)]
         address: LimitChange,
         /// Bytes of a request's body. 0: without limit.
+        #[wire(4)]
         body: Option<u64>,
     },
 }
 
 /// A change of a limit; what is absent stays.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Wire)]
 pub struct LimitChange {
     /// 0: without limit.
+    #[wire(1)]
     pub in_flight: Option<u32>,
     /// None a second: without limit.
+    #[wire(2)]
     pub rate: Option<Rate>,
 }
 

@@ -5,6 +5,8 @@ mod account;
 
 use std::{collections::BTreeSet, sync::Arc};
 
+use fleet_wire::{Wire, with};
+
 use super::{Code, Detail, Rejection, certificate, itself};
 use crate::{
     State, Time,
@@ -19,82 +21,124 @@ use crate::{
 };
 
 /// A change of what is ordered from authorities.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub enum Change {
     /// A certificate shall come from an authority from now on.
+    #[wire(1)]
     Manage(NewManaged),
     /// From the leader: an account was made.
+    #[wire(2)]
     Register {
+        #[wire(1)]
         directory: Arc<str>,
+        #[wire(2)]
         sealed: Arc<[u8]>,
         /// The revision of the account it was made for.
+        #[wire(3)]
         assumed: u64,
     },
     /// From the planner: an order is due.
+    #[wire(3)]
     Begin { name: Arc<str> },
     /// From the leader: the authority knows an order.
+    #[wire(4)]
     Place {
+        #[wire(1)]
         name: Arc<str>,
+        #[wire(2)]
         order: u64,
+        #[wire(flatten)]
         placed: NewPlaced,
     },
     /// From the planner: all ingresses have the answers, the authority may look.
-    Open { name: Arc<str>, order: u64 },
-    /// From the leader: the authority gave the certificate.
-    Issue {
+    #[wire(5)]
+    Open {
+        #[wire(1)]
         name: Arc<str>,
+        #[wire(2)]
         order: u64,
+    },
+    /// From the leader: the authority gave the certificate.
+    #[wire(6)]
+    Issue {
+        #[wire(1)]
+        name: Arc<str>,
+        #[wire(2)]
+        order: u64,
+        #[wire(3)]
         issued: Issued,
     },
     /// From the leader or the planner: an order came to nothing.
+    #[wire(7)]
     Fail(Failed),
     /// From the leader: the ACME server suggests another renewal window. Needs format level 2.
+    #[wire(8)]
     SetRenewalWindow {
+        #[wire(1)]
         name: Arc<str>,
         /// That of the certificate that was queried.
+        #[wire(2)]
         generation: u64,
+        #[wire(3)]
         window: RenewalWindow,
         /// The server's `explanationURL`, or empty.
+        #[wire(4)]
         explanation: String,
     },
 }
 
 /// A certificate that an authority shall give.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct NewManaged {
+    #[wire(1)]
     pub name: Arc<str>,
+    #[wire(2)]
     pub directory: Arc<str>,
     /// For the account; `None`: as it is.
+    #[wire(3)]
     pub email: Option<String>,
     /// For the account; `None`: as it is.
+    #[wire(4, with = with::wrapped)]
     pub roots: Option<Vec<Arc<[u8]>>>,
     /// None: the domains of the environments that have it.
+    #[wire(5)]
     pub domains: BTreeSet<String>,
+    #[wire(6)]
     pub method: Method,
     /// Of one that there is already; its content stays until the authority gives another.
+    #[wire(7)]
     pub replace: bool,
 }
 
 /// An order as the authority took it.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct NewPlaced {
+    #[wire(3)]
     pub url: String,
+    #[wire(4)]
     pub sealed_key: Arc<[u8]>,
+    #[wire(5)]
     pub answers: Vec<Answer>,
 }
 
 /// An order that came to nothing.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct Failed {
+    #[wire(1)]
     pub name: Arc<str>,
+    #[wire(2)]
     pub order: u64,
     /// In the words of whoever says so.
+    #[wire(3)]
     pub problem: String,
     /// The authority wants to hear nothing before.
+    #[wire(4)]
     pub not_before: Option<Time>,
     /// It does not know the account: another is made for the next order.
+    #[wire(5)]
     pub stranger: bool,
     /// Hosts of the order that it does not believe to be ours.
+    #[wire(6)]
     pub refused: BTreeSet<String>,
 }
 

@@ -6,6 +6,8 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
+use fleet_wire::Wire;
+
 use super::{Code, Detail, Registration, Rejection, build, certificate, itself, node};
 use crate::{
     State,
@@ -19,24 +21,57 @@ use crate::{
 };
 
 /// A cluster made of a backup.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct Restored {
     /// Id of the new cluster.
+    #[wire(1)]
     pub id: String,
+    #[wire(2)]
     pub generation: u64,
     /// Time of the last command in the backup.
+    #[wire(3)]
     pub taken: crate::Time,
     /// The one node there is.
+    #[wire(4)]
     pub founder: Registration,
     /// Artefacts that came with the backup.
+    #[wire(5, with = binary_digests)]
     pub held: BTreeSet<Digest>,
 }
 
+/// Encodes digests as 32 bytes instead of 64 digits, because one command contains thousands.
+mod binary_digests {
+    use fleet_wire::{Error, Field, Fields, Result, Value, Writer};
+
+    use super::{BTreeSet, Digest};
+
+    pub(super) fn write(digests: &BTreeSet<Digest>, number: u32, out: &mut Writer) {
+        for hex in digests.iter().map(Digest::as_str) {
+            let byte = |at: usize| u8::from_str_radix(&hex[at..at + 2], 16).unwrap_or_default();
+            let bytes: Vec<u8> = (0..hex.len()).step_by(2).map(byte).collect();
+            bytes.write_present(number, out);
+        }
+    }
+
+    pub(super) fn read(number: u32, fields: &Fields<'_>) -> Result<BTreeSet<Digest>> {
+        let digest = |bytes: &Vec<u8>| {
+            let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
+            Digest::parse(&hex).ok_or_else(|| Error::invalid(hex))
+        };
+        Vec::read_field(number, fields)?
+            .iter()
+            .map(digest)
+            .collect()
+    }
+}
+
 /// A cluster that goes on with one of its control nodes.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct Recovered {
+    #[wire(1)]
     pub generation: u64,
     /// Whose log is the cluster's from now on.
+    #[wire(2)]
     pub survivor: NodeId,
 }
 

@@ -156,15 +156,11 @@ pub(super) fn lock(
 
 pub(super) fn set_default_environment(
     state: &mut State,
-    app: &AppName,
-    name: &EnvironmentName,
+    key: &EnvironmentKey,
     actor: &Arc<str>,
 ) -> Result<Detail, Rejection> {
-    let key = EnvironmentKey {
-        app: app.clone(),
-        name: name.clone(),
-    };
-    refuse_if_destroying(reference::environment(state, &key)?)?;
+    let EnvironmentKey { app, name } = key;
+    refuse_if_destroying(reference::environment(state, key)?)?;
     let index = state.index;
     if let Some(app) = state.apps.get_mut(app) {
         app.default_environment = name.clone();

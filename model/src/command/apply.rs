@@ -83,8 +83,8 @@ impl State {
             Command::CreateApp { name } => app::create(self, &name, actor),
             Command::DeleteApp { app } => app::delete(self, &app, actor),
             Command::SetLocked { app, on } => app::lock(self, &app, on, actor),
-            Command::SetDefaultEnvironment { app, environment } => {
-                app::set_default_environment(self, &app, &environment, actor)
+            Command::SetDefaultEnvironment { environment } => {
+                app::set_default_environment(self, &environment, actor)
             }
             Command::CreateBuild(build) => build::create(self, build, actor),
             Command::Git(app, change) => super::git::change(self, &app, *change, actor),

@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use fleet_wire::Wire;
+
 use super::{Code, Detail, Rejection, itself};
 use crate::{
     State, Time,
@@ -12,18 +14,22 @@ use crate::{
 };
 
 /// What became of a backup that was due.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub enum BackupResult {
     /// Written and durable.
+    #[wire(3)]
     Taken {
+        #[wire(1)]
         index: u64,
+        #[wire(2)]
         path: String,
+        #[wire(3)]
         bytes: u64,
+        #[wire(4)]
         hash: String,
     },
-    Failed {
-        reason: String,
-    },
+    #[wire(4)]
+    Failed { reason: String },
 }
 
 /// Longest name of a directory, in bytes: that of Linux.

@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use fleet_wire::Wire;
+
 use super::{AcmeChange, Code, Detail, Rejection, acme, itself, settings};
 use crate::{
     State, Time,
@@ -15,54 +17,76 @@ use crate::{
 };
 
 /// A change of the certificates of a cluster, or of what an environment does with them.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub enum Change {
+    #[wire(1)]
     Add(NewCertificate),
-    Remove {
-        name: Arc<str>,
-    },
+    #[wire(2)]
+    Remove { name: Arc<str> },
     /// Which one an environment shows.
+    #[wire(6)]
     Choose {
+        #[wire(1)]
         environment: EnvironmentKey,
+        #[wire(2)]
         name: Arc<str>,
     },
     /// Whether plain HTTP is sent to HTTPS, once there is a certificate that clients believe.
+    #[wire(7)]
     Redirect {
+        #[wire(1)]
         environment: EnvironmentKey,
+        #[wire(2)]
         on: bool,
     },
     /// From the leader: the cluster's own, for `domain`.
+    #[wire(3)]
     Own {
+        #[wire(1)]
         domain: String,
+        #[wire(2)]
         issued: Issued,
         /// The generation of the one it replaces.
+        #[wire(3)]
         assumed: u64,
     },
     /// From the leader: the next key of tickets.
+    #[wire(4)]
     Ticket {
+        #[wire(1)]
         sealed: Arc<[u8]>,
         /// The id of the newest there is; 0 when there is none.
+        #[wire(2)]
         assumed: u64,
     },
     /// From the planner: a certificate ends soon.
+    #[wire(5)]
     Warn {
+        #[wire(1)]
         name: Arc<str>,
+        #[wire(2)]
         days: u32,
         /// The generation of the content that it is said of.
+        #[wire(3)]
         assumed: u64,
     },
     /// What is ordered from authorities.
+    #[wire(420)]
     Acme(AcmeChange),
 }
 
 /// A certificate to be.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct NewCertificate {
+    #[wire(1)]
     pub name: Arc<str>,
+    #[wire(2)]
     pub issued: Issued,
     /// Takes the place of the one of that name.
+    #[wire(3)]
     pub replace: bool,
     /// Although it is not valid now.
+    #[wire(4)]
     pub force: bool,
 }
 

@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use fleet_wire::Wire;
+
 use super::{
     Code, Detail, Rejection, access,
     app::{self, invalid},
@@ -16,10 +18,13 @@ use crate::{
 };
 
 /// How an environment shall be from its first moment on. Empty names leave what is usual.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Wire)]
 pub struct EnvironmentOptions {
+    #[wire(3)]
     pub protected: bool,
+    #[wire(4)]
     pub certificate: String,
+    #[wire(5)]
     pub whitelist: String,
 }
 

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use fleet_wire::Wire;
+
 use super::{Code, Detail, Rejection, itself, job};
 use crate::{
     State,
@@ -15,43 +17,60 @@ use crate::{
 };
 
 /// A frontend to be: which slot, on which node.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct Placement {
+    #[wire(1)]
     pub loaded: LoadedKey,
+    #[wire(2)]
     pub service: ServiceName,
+    #[wire(3)]
     pub slot: u32,
+    #[wire(4)]
     pub node: NodeId,
     /// Revision of the loaded release this was planned for.
+    #[wire(5)]
     pub assumed: u64,
 }
 
 /// One step of one frontend towards its end.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct Step {
+    #[wire(1)]
     pub frontend: FrontendId,
     /// Revision of the frontend this was planned for.
+    #[wire(2)]
     pub assumed: u64,
+    #[wire(flatten)]
     pub action: Action,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub enum Action {
     /// Out of the route table; it runs on until no ingress can send to it any more.
+    #[wire(3)]
     Withdraw { why: String },
     /// SIGTERM, grace, SIGKILL.
+    #[wire(4)]
     Stop { why: String },
     /// It is over: forget it, and let its worker clean up.
+    #[wire(5)]
     Forget,
 }
 
 /// What a worker saw of one of its frontends.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct Report {
+    #[wire(1)]
     pub frontend: FrontendId,
+    #[wire(2)]
     pub phase: Phase,
+    #[wire(3)]
     pub address: Option<String>,
+    #[wire(4)]
     pub pid: Option<u32>,
+    #[wire(5)]
     pub reason: String,
+    #[wire(6)]
     pub exit: Option<Exit>,
 }
 

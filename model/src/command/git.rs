@@ -4,6 +4,8 @@ mod start;
 
 use std::sync::Arc;
 
+use fleet_wire::Wire;
+
 use super::{Code, Detail, Rejection, environment::refuse_if_destroying, load::touch};
 use crate::{
     State,
@@ -19,33 +21,74 @@ use crate::{
 /// Characters of an error in an event.
 const MAX_ERROR: usize = 1000;
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub enum GitChange {
-    Track(EnvironmentName, BranchName, Action),
+    #[wire(2)]
+    Track(
+        #[wire(1)] EnvironmentName,
+        #[wire(2)] BranchName,
+        #[wire(3)] Action,
+    ),
+    #[wire(3)]
     Untrack(EnvironmentName),
-    SetRemote(Option<Remote>),
+    #[wire(4)]
+    SetRemote(Remote),
+    #[wire(5)]
+    UnsetRemote,
     /// The host key that the first fetch saw.
+    #[wire(6)]
     PinHostKey(Remote),
+    #[wire(7)]
     RotateKey,
+    #[wire(8)]
     RotateSecret,
     /// Moves a branch if its tip is still `expected`. Without `push`, deletes it.
+    #[wire(9)]
     Update {
+        #[wire(1)]
         branch: BranchName,
+        #[wire(2)]
         expected: Option<CommitId>,
+        #[wire(3)]
         push: Option<Push>,
     },
     /// From a webhook.
+    #[wire(10)]
     RequestFetch(BranchName),
     /// A fetch has ended.
+    #[wire(11)]
     Fetched {
+        #[wire(1)]
         branch: BranchName,
+        #[wire(2)]
         request: u64,
+        #[wire(flatten, with = fetch_result)]
         result: Result<CommitId, String>,
     },
     /// From the planner: the builds of a pending push have ended.
+    #[wire(12)]
     Settle(BranchName),
     /// From the planner: load or deploy the queued build.
+    #[wire(13)]
     Start(EnvironmentName),
+}
+
+/// Encodes the commit as field 3, or the error as field 4.
+mod fetch_result {
+    use fleet_wire::{Field, Fields, Result, Value, Writer};
+
+    use super::CommitId;
+
+    pub(super) fn write(result: &Result<CommitId, String>, out: &mut Writer) {
+        match result {
+            Ok(commit) => commit.write_present(3, out),
+            Err(error) => error.write_field(4, out),
+        }
+    }
+
+    pub(super) fn read(fields: &Fields<'_>) -> Result<Result<CommitId, String>> {
+        Ok(Option::read_field(3, fields)?.ok_or(String::read_field(4, fields)?))
+    }
 }
 
 /// One command in progress. `repository` is written back if it succeeds.
@@ -75,7 +118,8 @@ pub(super) fn change(
     match change {
         GitChange::Track(name, branch, action) => edit.track(name, Some((branch, action)))?,
         GitChange::Untrack(name) => edit.track(name, None)?,
-        GitChange::SetRemote(remote) => edit.set_remote(remote),
+        GitChange::SetRemote(remote) => edit.set_remote(Some(remote)),
+        GitChange::UnsetRemote => edit.set_remote(None),
         GitChange::PinHostKey(remote) => edit.pin_host_key(remote)?,
         GitChange::RotateKey => {
             edit.repository.key_version = index;

@@ -4,6 +4,8 @@ mod spec;
 
 use std::sync::Arc;
 
+use fleet_wire::Wire;
+
 use super::{
     Action, Code, Detail, Rejection, Report, Step, environment::refuse_if_destroying, frontend,
     itself, load,
@@ -18,20 +20,26 @@ use crate::{
     reference,
 };
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub enum JobCommand {
     /// Returns [`Detail::Placed`] with the id of the job.
+    #[wire(1)]
     Run {
+        #[wire(1)]
         spec: Box<JobSpec>,
         /// As typed, for example `active`.
+        #[wire(2)]
         release: String,
     },
     /// Stops a job, or a frontend, which is then replaced.
+    #[wire(2)]
     Stop(FrontendId),
     /// From the planner.
-    Place(Vec<(FrontendId, NodeId)>),
+    #[wire(3)]
+    Place(#[wire(1)] Vec<(FrontendId, NodeId)>),
     /// From the planner: these jobs have reached a deadline.
-    Expire(Vec<FrontendId>),
+    #[wire(4)]
+    Expire(#[wire(1)] Vec<FrontendId>),
 }
 
 pub(super) fn apply(

@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use fleet_wire::{Wire, with};
+
 use super::{Code, Detail, Rejection, settings};
 use crate::{
     State, Time,
@@ -12,14 +14,20 @@ use crate::{
 };
 
 /// Settings that are `None` stay as they are.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct LogChange {
+    #[wire(flatten)]
     pub environment: EnvironmentKey,
+    #[wire(3)]
     pub keep: Option<Millis>,
+    #[wire(4)]
     pub size: Option<u64>,
     /// `Some(None)` turns forwarding off.
+    #[wire(5, with = with::wrapped)]
     pub syslog: Option<Option<Collector>>,
+    #[wire(6, with = with::wrapped)]
     pub otlp: Option<Option<Collector>>,
+    #[wire(7)]
     pub delete_release: Option<ReleaseId>,
 }
 

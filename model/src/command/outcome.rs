@@ -2,78 +2,115 @@
 
 use std::fmt;
 
+use fleet_wire::Wire;
+
 use crate::{
     ids::{BuildId, FrontendId, NodeId, ReleaseId, RolloutId},
     reference::nearest,
 };
 
 /// A command took effect.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct Outcome {
     /// Log index at which it did.
+    #[wire(1)]
     pub index: u64,
+    #[wire(flatten)]
     pub detail: Detail,
 }
 
 /// What there is to say beside "done".
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub enum Detail {
+    #[wire(2)]
     Done,
-    Node(NodeId),
+    #[wire(3)]
+    Node(#[wire(1)] NodeId),
+    #[wire(4)]
     Build {
+        #[wire(1)]
         id: BuildId,
+        #[wire(2)]
         name: String,
         /// The release made of it, where one was asked for.
+        #[wire(3)]
         release: Option<ReleaseId>,
     },
     /// A release was made; nothing runs it yet.
+    #[wire(10)]
     Release {
+        #[wire(1)]
         release: ReleaseId,
+        #[wire(2)]
         description: String,
     },
     /// A copy of an earlier release is being promoted.
+    #[wire(11)]
     RolledBack {
+        #[wire(1)]
         source: ReleaseId,
+        #[wire(2)]
         copy: ReleaseId,
+        #[wire(3)]
         rollout: RolloutId,
     },
     /// A loaded release and what it is called in its environment.
+    #[wire(5)]
     Loaded {
+        #[wire(1)]
         release: ReleaseId,
+        #[wire(2)]
         name: String,
     },
     /// A rollout began, and with `complete` already ended (nothing had to be switched).
+    #[wire(6)]
     Rollout {
+        #[wire(1)]
         id: RolloutId,
+        #[wire(2)]
         release: Option<ReleaseId>,
+        #[wire(3)]
         name: String,
     },
     /// Variables changed; `release` is what the next load runs.
+    #[wire(7)]
     Variables {
+        #[wire(1)]
         release: ReleaseId,
+        #[wire(2)]
         description: String,
+        #[wire(3)]
         forked_inactive: Option<ReleaseId>,
     },
-    Placed(Vec<FrontendId>),
+    #[wire(8)]
+    Placed(#[wire(1)] Vec<FrontendId>),
     /// The frontend or job of a session.
+    #[wire(1060)]
     Session(FrontendId),
     /// Of a batch, how many items still fitted the state and how many had become stale.
+    #[wire(9)]
     Batch {
+        #[wire(1)]
         applied: u32,
+        #[wire(2)]
         stale: u32,
     },
 }
 
 /// A command that had no effect, and why.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, Wire)]
 #[error("{message}")]
 pub struct Rejection {
+    #[wire(1)]
     pub code: Code,
     /// What is wrong and where, one sentence without a full stop.
+    #[wire(2)]
     pub message: String,
     /// What to do about it: usually a command to type.
+    #[wire(3)]
     pub hint: Option<String>,
     /// Nearest names, or all objects an ambiguous reference could mean.
+    #[wire(4)]
     pub candidates: Vec<String>,
 }
 
@@ -132,44 +169,81 @@ impl Rejection {
 }
 
 /// Machine-readable reason of a rejection. Stable: scripts match on it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Wire)]
 pub enum Code {
+    #[wire(1)]
     InvalidName,
+    #[wire(2)]
     InvalidValue,
+    #[wire(1800)]
     RequestIdReused,
+    #[wire(3)]
     UnknownApp,
+    #[wire(4)]
     UnknownEnvironment,
+    #[wire(5)]
     UnknownRelease,
+    #[wire(6)]
     UnknownNode,
+    #[wire(7)]
     UnknownVariable,
+    #[wire(24)]
     UnknownService,
+    #[wire(1100)]
     UnknownTimer,
+    #[wire(40)]
     UnknownToken,
+    #[wire(1120)]
     UnknownKey,
+    #[wire(400)]
     UnknownCertificate,
+    #[wire(500)]
     UnknownWhitelist,
+    #[wire(600)]
     UnknownRegistry,
+    #[wire(501)]
     UnknownRule,
+    #[wire(41)]
     TokenRefused,
+    #[wire(8)]
     AlreadyExists,
+    #[wire(9)]
     Ambiguous,
+    #[wire(10)]
     NotInitialised,
+    #[wire(11)]
     AlreadyInitialised,
+    #[wire(12)]
     BuildNotAvailable,
+    #[wire(13)]
     NotLoaded,
+    #[wire(14)]
     AlreadyLoaded,
+    #[wire(15)]
     AlreadyActive,
+    #[wire(16)]
     NotReady,
+    #[wire(17)]
     NothingActive,
+    #[wire(18)]
     Protected,
+    #[wire(19)]
     InUse,
+    #[wire(20)]
     RolloutInProgress,
+    #[wire(25)]
     NoRollout,
+    #[wire(21)]
     Destroying,
+    #[wire(26)]
     Locked,
+    #[wire(27)]
     MissingVariables,
+    #[wire(28)]
     Unsupported,
+    #[wire(22)]
     LimitReached,
+    #[wire(23)]
     Stale,
 }
 

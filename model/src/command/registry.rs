@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use fleet_wire::Wire;
+
 use super::{Code, Detail, Rejection};
 use crate::{
     State,
@@ -10,11 +12,15 @@ use crate::{
 };
 
 /// Settings that are absent or empty stay as they are.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Wire)]
 pub struct RegistryChange {
+    #[wire(1)]
     pub server: String,
+    #[wire(2)]
     pub login: Option<Login>,
+    #[wire(3)]
     pub mirrors: Vec<String>,
+    #[wire(4)]
     pub insecure: Option<bool>,
 }
 

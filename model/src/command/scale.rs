@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use fleet_wire::Wire;
+
 use super::{
     Code, Detail, Rejection,
     environment::{refuse_if_destroying, refuse_if_rolling},
@@ -15,16 +17,23 @@ use crate::{
 };
 
 /// What `scale` is asked for; what is absent stays as it is.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct Scale {
+    #[wire(1)]
     pub environment: EnvironmentKey,
+    #[wire(2)]
     pub service: String,
+    #[wire(3)]
     pub count: Option<u32>,
+    #[wire(4)]
     pub min: Option<u32>,
+    #[wire(5)]
     pub max: Option<u32>,
     /// In thousandths of a core, of each frontend.
+    #[wire(6)]
     pub cpu_millicores: Option<u32>,
     /// In bytes, of each frontend.
+    #[wire(7)]
     pub memory_bytes: Option<u64>,
 }
 

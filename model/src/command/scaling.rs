@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use fleet_wire::{Wire, with};
+
 use super::{Code, Detail, Rejection, itself, settings::change};
 use crate::{
     State,
@@ -16,39 +18,56 @@ use crate::{
 };
 
 /// A change of how the counts of an environment follow the load.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Wire)]
 pub enum AutoscalingChange {
     /// CPU below which there shall be fewer, and above which more.
+    #[wire(2)]
     Thresholds {
+        #[wire(1)]
         down_percent: u32,
+        #[wire(2)]
         up_percent: u32,
     },
     /// How many are removed at once, and how many are added, in percent of the count.
+    #[wire(3)]
     Rates {
+        #[wire(1)]
         remove: u32,
+        #[wire(2)]
         add_percent: u32,
     },
+    #[wire(4)]
     GracePeriod(Millis),
+    #[wire(5)]
     Policy(PolicyKind),
+    #[wire(6)]
     Targets(TargetsChange),
+    #[wire(7)]
     Cooldown(Millis),
 }
 
 /// New targets. An absent one stays as it is; `Some(None)` takes it away.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Wire)]
 pub struct TargetsChange {
+    #[wire(1, with = with::wrapped)]
     pub cpu_percent: Option<Option<u32>>,
+    #[wire(2, with = with::wrapped)]
     pub memory_percent: Option<Option<u32>>,
+    #[wire(3, with = with::wrapped)]
     pub rps: Option<Option<u32>>,
+    #[wire(4, with = with::wrapped)]
     pub concurrency: Option<Option<u32>>,
 }
 
 /// A decision about the count of a service of a loaded release. Stale when the count is not the one
 /// it was decided from.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct Rescale {
+    #[wire(1)]
     pub loaded: LoadedKey,
+    #[wire(2)]
     pub service: ServiceName,
+    #[wire(3)]
     pub decision: Decision,
 }
 

@@ -2,16 +2,20 @@
 
 use std::sync::Arc;
 
+use fleet_wire::Wire;
+
 use super::{Detail, Rejection};
 use crate::{State, event::Kind, ids::FrontendId, session::Process};
 
 const MAX_ACTION_CHARS: usize = 200;
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct NewSession {
     /// A frontend or job.
+    #[wire(1)]
     pub process: FrontendId,
     /// What the session does, such as `exec bash`.
+    #[wire(2)]
     pub action: String,
 }
 

@@ -1,5 +1,7 @@
 //! Build steps: given to workers, reported by them, given up.
 
+use fleet_wire::Wire;
+
 use super::{Detail, Rejection, build as library, itself};
 use crate::{
     State,
@@ -11,33 +13,51 @@ use crate::{
 };
 
 /// What a worker says of a build step that has ended.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct BuildReport {
+    #[wire(1)]
     pub build: BuildId,
     /// Who ran it, and in which attempt; a report of any other is stale.
+    #[wire(2)]
     pub node: NodeId,
+    #[wire(3)]
     pub attempt: u32,
     /// The control node that holds what is named here.
+    #[wire(4)]
     pub holder: NodeId,
     /// Digest and bytes of what the step said; `None` if that is lost.
+    #[wire(5)]
     pub log: Option<(Digest, u64)>,
+    #[wire(flatten)]
     pub end: Built,
     /// One for each of [`Build::pending_images`], unless the step failed.
+    #[wire(9)]
     pub images: Vec<Image>,
     /// Digest and size of the layers that were sent to `holder`. Other builds provide the rest.
+    #[wire(10)]
     pub layers: Vec<(Digest, u64)>,
 }
 
 /// How a build step ended.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub enum Built {
     /// With an artefact, of so many bytes.
-    Artefact { digest: Digest, size: u64 },
+    #[wire(6)]
+    Artefact {
+        #[wire(1)]
+        digest: Digest,
+        #[wire(2)]
+        size: u64,
+    },
     /// It made only images; the source archive is unchanged.
+    #[wire(8)]
     Images,
+    #[wire(7)]
     Failed {
+        #[wire(1)]
         reason: String,
         /// Its last lines, oldest first.
+        #[wire(2)]
         output: Vec<String>,
     },
 }

@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use fleet_wire::Wire;
+
 use super::{Code, Detail, Rejection};
 use crate::{
     State,
@@ -13,13 +15,13 @@ use crate::{
 
 const MAX_NAME_BYTES: usize = 64;
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub enum KeyChange {
     /// `created` is set when the command is applied.
+    #[wire(1)]
     Add(SshKey),
-    Remove {
-        name: String,
-    },
+    #[wire(2)]
+    Remove { name: String },
 }
 
 pub(super) fn apply(

@@ -2,6 +2,8 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
+use fleet_wire::{Field, Fields, Wire, Writer};
+
 use super::{Code, Detail, Rejection, clock::update, itself, job};
 use crate::{
     State, Time,
@@ -33,6 +35,34 @@ pub enum TimerCommand {
         environment: EnvironmentKey,
         name: TimerName,
     },
+}
+
+/// Both variants are one message. `Fire` has field 3, with the first and the last time.
+impl Wire for TimerCommand {
+    fn write_fields(&self, out: &mut Writer) {
+        let (Self::Fire {
+            environment, name, ..
+        }
+        | Self::Run { environment, name }) = self;
+        environment.write_field(1, out);
+        name.write_field(2, out);
+        if let Self::Fire { first, last, .. } = self {
+            (*first, *last).write_field(3, out);
+        }
+    }
+
+    fn read_fields(fields: &Fields<'_>) -> fleet_wire::Result<Self> {
+        let (environment, name) = Wire::read_fields(fields)?;
+        Ok(match Option::read_field(3, fields)? {
+            Some((first, last)) => Self::Fire {
+                environment,
+                name,
+                first,
+                last,
+            },
+            None => Self::Run { environment, name },
+        })
+    }
 }
 
 pub(super) fn apply(

@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
+use fleet_wire::Wire;
 use imbl::OrdMap;
 
 use super::{Code, Detail, Registration, Rejection, itself, node};
@@ -17,70 +18,99 @@ use crate::{
 };
 
 /// A change of whom the cluster trusts.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub enum Change {
     /// Once, by the node that makes the cluster.
+    #[wire(1)]
     Found {
+        #[wire(1)]
         authority: NewAuthority,
         /// The sha256 of the operator's token.
+        #[wire(2)]
         operator: Digest,
     },
+    #[wire(2)]
     CreateToken(NewToken),
+    #[wire(3)]
     RevokeToken {
+        #[wire(1)]
         id: Arc<str>,
     },
     /// A machine becomes a node, if its token lets it in.
+    #[wire(4)]
     Join {
+        #[wire(1)]
         registration: Registration,
+        #[wire(flatten)]
         token: Presented,
         /// Of the key it wants a certificate for. A repeated request gets one for this key only.
+        #[wire(4)]
         key: Digest,
+        #[wire(5)]
         expires: Time,
     },
     /// A certificate was signed for a node.
+    #[wire(5)]
     Issue {
+        #[wire(1)]
         node: NodeId,
+        #[wire(2)]
         key: Digest,
+        #[wire(3)]
         expires: Time,
     },
     /// What a node shows and believes by now.
+    #[wire(6)]
     Confirm {
+        #[wire(1)]
         node: NodeId,
+        #[wire(2)]
         shown: u64,
+        #[wire(3)]
         believes: BTreeSet<u64>,
     },
     /// Begins to replace the authority.
+    #[wire(7)]
     Rotate {
+        #[wire(1)]
         authority: NewAuthority,
     },
     /// From the planner: every live node has gone along with this stage.
-    Advance {
-        from: Stage,
-    },
+    #[wire(8)]
+    Advance { from: Stage },
 }
 
 /// An authority to be.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct NewAuthority {
+    #[wire(1)]
     pub certificate: Arc<[u8]>,
+    #[wire(2)]
     pub sealed_key: Arc<[u8]>,
 }
 
 /// A token to be.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct NewToken {
+    #[wire(1)]
     pub id: Arc<str>,
+    #[wire(2)]
     pub digest: Digest,
+    #[wire(3)]
     pub roles: BTreeSet<Role>,
+    #[wire(4)]
     pub uses: u32,
+    #[wire(5)]
     pub ttl: Millis,
 }
 
 /// A token as somebody showed it.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct Presented {
+    #[wire(2)]
     pub id: Arc<str>,
     /// Of the secret that came with it.
+    #[wire(3)]
     pub digest: Digest,
 }
 

@@ -2,6 +2,8 @@
 
 use std::{fmt, sync::Arc};
 
+use fleet_wire::{Wire, text_value};
+
 use crate::{Rejection, command::Code};
 
 const MAX_BRANCH: usize = 200;
@@ -11,6 +13,8 @@ const MAX_HOST_KEY: usize = 4096;
 /// A branch, without `refs/heads/`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct BranchName(Arc<str>);
+
+text_value!(BranchName, |name| name.0, |text| Self::parse(text).ok());
 
 impl BranchName {
     /// Applies the rules of git-check-ref-format(1).
@@ -57,6 +61,8 @@ impl fmt::Display for BranchName {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct CommitId(Arc<str>);
 
+text_value!(CommitId, |id| id.0, |text| Self::parse(text));
+
 impl CommitId {
     /// Git's spelling of "no commit".
     pub const NONE: &str = "0000000000000000000000000000000000000000";
@@ -80,10 +86,12 @@ impl fmt::Display for CommitId {
 }
 
 /// A repository on a Git server.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct Remote {
+    #[wire(1)]
     pub url: String,
     /// `TYPE BASE64`.
+    #[wire(2)]
     pub host_key: Option<String>,
 }
 

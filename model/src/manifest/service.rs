@@ -5,99 +5,159 @@ use std::{
     fmt,
 };
 
+use fleet_wire::{Wire, with};
+
 use super::{
     Declared, Health, Liveness, Manifest, Resources, Scale, SecurityContext, Startup, Targets,
 };
 use crate::{ids::ServiceName, time::Millis};
 
 /// An entry of `services`. Defaults are those of surface.md B.4.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct Service {
     /// How its frontends are started; without one, its image or Dockerfile says how.
+    #[wire(flatten, with = inline_command)]
     pub command: Option<Run>,
     /// An image to run instead of what was built.
+    #[wire(9)]
     pub image: Option<String>,
     /// How the artefact is made of the source; `None` only beside an image or where nothing is said.
+    #[wire(10)]
     pub build: Option<Build>,
     /// A service without one has no endpoint, is not probed over the network and is healthy while
     /// it runs.
+    #[wire(4)]
     pub port: Option<Port>,
     /// Not reachable from outside.
+    #[wire(5)]
     pub internal: bool,
+    #[wire(6)]
     pub health: Health,
     /// Frontends that fail it are replaced.
+    #[wire(11)]
     pub liveness: Option<Liveness>,
     /// Asked until it passes; nothing else is asked before.
+    #[wire(12)]
     pub startup: Option<Startup>,
     /// `None`: the environment's autoscaling bounds scale it. `Some`: the manifest does.
+    #[wire(7)]
     pub scale: Option<Scale>,
     /// What a frontend is reckoned to need: a share, not a bound.
+    #[wire(13, with = with::omit_default)]
     pub requests: Resources,
     /// What a frontend cannot exceed.
+    #[wire(14, with = with::omit_default)]
     pub limits: Resources,
     /// What the count follows, of the requests.
+    #[wire(15, with = with::omit_default)]
     pub targets: Targets,
     /// How many frontends there are while a release is rolled out.
+    #[wire(16, with = with::omit_default)]
     pub deployment: Deployment,
     /// The old frontend stops before the new one starts.
+    #[wire(17)]
     pub singleton: bool,
     /// One frontend on each node.
+    #[wire(18)]
     pub agent: bool,
     /// A client keeps its frontend.
+    #[wire(19)]
     pub sticky: bool,
     /// A reaper of orphans runs as the first process.
+    #[wire(20, with = with::negated)]
     pub init: bool,
     /// Runs to its end, in the place of the frontend, before the command starts.
+    #[wire(21)]
     pub init_step: Option<Run>,
+    #[wire(flatten)]
     pub lifecycle: Lifecycle,
+    #[wire(33, with = with::omit_default)]
     pub runtime: RuntimeOptions,
     /// From SIGTERM to SIGKILL.
+    #[wire(8)]
     pub termination_grace: Millis,
     /// From withdrawal to SIGTERM, for requests under way.
+    #[wire(24)]
     pub drain: Option<Millis>,
     /// How long the ingress waits for an answer.
+    #[wire(25)]
     pub timeout: Option<Millis>,
     /// Host names of its own, as `shop.example.org` or `*.example.org`.
+    #[wire(26)]
     pub domains: Vec<String>,
     /// Networks of the clients that are let in, as `10.0.0.0/8`; empty: everybody is.
+    #[wire(27)]
     pub whitelist: Vec<String>,
     /// Variables declared for this service alone.
+    #[wire(28, with = with::omit_default)]
     pub environment: Declared,
     /// Names of the resources it is linked to.
+    #[wire(29)]
     pub resources: Vec<String>,
     /// Labels a node must carry.
+    #[wire(30)]
     pub node_selector: BTreeMap<String, String>,
     /// Labels a node should carry.
+    #[wire(31)]
     pub node_affinity: Vec<Affinity>,
     /// Keys that ask for what does not exist yet, as `volumes`; see
     /// [`super::Manifest::unsupported`].
+    #[wire(32)]
     pub later: BTreeSet<String>,
 }
 
+/// The command of a service is a `oneof` with the numbers 2 and 3, unlike every other [`Run`].
+mod inline_command {
+    use fleet_wire::{Field, Fields, Result, Value, Writer, with::wrapped};
+
+    use super::Run;
+
+    pub(super) fn write(command: &Option<Run>, out: &mut Writer) {
+        match command {
+            Some(Run::Shell(line)) => line.write_present(2, out),
+            Some(Run::Argv(words)) => out.message(3, |out| words.write_field(1, out)),
+            None => {}
+        }
+    }
+
+    pub(super) fn read(fields: &Fields<'_>) -> Result<Option<Run>> {
+        let shell = Option::read_field(2, fields)?.map(Run::Shell);
+        Ok(wrapped::read(3, fields)?.map(Run::Argv).or(shell))
+    }
+}
+
 /// Settings that need format level 2. Most apply either to plain processes or to containers.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Wire)]
 pub struct RuntimeOptions {
     /// Where in the artefact a plain process starts; `None` is the root. Set when the build is created.
+    #[wire(1)]
     pub directory: Option<String>,
     /// `initContainer.image`.
+    #[wire(2)]
     pub init_image: Option<String>,
     /// The manifest has its own `health`, which replaces HEALTHCHECK of the image.
+    #[wire(3)]
     pub overrides_healthcheck: bool,
+    #[wire(4)]
     pub security: SecurityContext,
     /// What is wrong with `securityContext`. Plain processes ignore that key, so it is an error
     /// only for a service with an image.
+    #[wire(5)]
     pub security_error: Option<String>,
     /// `bufferRequests: false`.
+    #[wire(20)]
     pub streams_requests: bool,
 }
 
 /// How something is started.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub enum Run {
     /// One string, as Convox writes it: handed to `/bin/sh -c`.
+    #[wire(1)]
     Shell(String),
     /// A list: executed as it is, no shell involved.
-    Argv(Vec<String>),
+    #[wire(2)]
+    Argv(#[wire(1)] Vec<String>),
 }
 
 impl fmt::Display for Run {
@@ -111,19 +171,25 @@ impl fmt::Display for Run {
 }
 
 /// How source becomes an artefact.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct Build {
     /// Directory of the source, seen from the manifest.
+    #[wire(1)]
     pub path: String,
     /// The Dockerfile, seen from `path`.
+    #[wire(2)]
     pub manifest: String,
     /// Arguments of the Dockerfile and of the step, by name, with defaults as given.
+    #[wire(3)]
     pub args: BTreeMap<String, String>,
     /// Variables that the Dockerfile can mount as secrets.
+    #[wire(5)]
     pub secrets: BTreeSet<String>,
     /// The stage of the Dockerfile to build.
+    #[wire(6)]
     pub target: Option<String>,
     /// A step to run on the source before it becomes the artefact. `None`: it is one as it is.
+    #[wire(4)]
     pub command: Option<Run>,
 }
 
@@ -173,18 +239,24 @@ impl Manifest {
 
 /// Port and scheme a service speaks; the number is what the app would choose by itself, the worker
 /// hands the real one over in `PORT`.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct Port {
+    #[wire(1)]
     pub scheme: Scheme,
+    #[wire(2)]
     pub number: u16,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Wire)]
 pub enum Scheme {
+    #[wire(1)]
     Http,
+    #[wire(2)]
     Https,
+    #[wire(3)]
     Grpc,
     /// gRPC over TLS.
+    #[wire(4)]
     SecureGrpc,
 }
 
@@ -204,11 +276,13 @@ impl fmt::Display for Scheme {
 }
 
 /// Bounds of a rolling update, in percent of the count.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Wire)]
 pub struct Deployment {
     /// Healthy frontends are never fewer; 0 to 100.
+    #[wire(1)]
     pub minimum: u32,
     /// Frontends of old and new together are never more; 100 to 200.
+    #[wire(2)]
     pub maximum: u32,
 }
 
@@ -230,20 +304,25 @@ impl Default for Deployment {
 }
 
 /// What runs beside the command, in the place of the frontend.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Wire)]
 pub struct Lifecycle {
     /// Before SIGTERM, within the termination grace.
+    #[wire(22)]
     pub pre_stop: Option<Run>,
     /// As soon as the command runs.
+    #[wire(23)]
     pub post_start: Option<Run>,
 }
 
 /// A label that draws frontends to a node.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct Affinity {
     /// 1 to 100; those of all matching labels are summed.
+    #[wire(1)]
     pub weight: u32,
+    #[wire(2)]
     pub label: String,
+    #[wire(3)]
     pub value: String,
 }
 

@@ -2,34 +2,46 @@
 
 use std::collections::BTreeMap;
 
+use fleet_wire::{Field, Fields, Value, Wire, Writer};
+
 use super::Run;
 use crate::{ids::ServiceName, timer::Schedule};
 
 /// Timers of one build, including those from crontabs.
 pub const MAX_TIMERS: usize = 100;
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct Timer {
+    #[wire(1)]
     pub schedule: Schedule,
+    #[wire(2)]
     pub command: Run,
     /// Whether `${NAME}` in the words of the command is replaced. A crontab leaves that to its shell.
+    #[wire(7)]
     pub expand: bool,
     /// Provides the code, variables, limits and placement rules.
+    #[wire(3)]
     pub service: ServiceName,
+    #[wire(4)]
     pub concurrency: Concurrency,
+    #[wire(5)]
     pub parallelism: Parallelism,
     /// Assignments of a crontab. They override the variables of the release.
+    #[wire(6)]
     pub variables: BTreeMap<String, String>,
 }
 
 /// What happens when a timer is due while an earlier run has not ended.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Wire)]
 pub enum Concurrency {
     #[default]
+    #[wire(1)]
     Allow,
     /// The new run is skipped.
+    #[wire(2)]
     Forbid,
     /// The earlier run is stopped first.
+    #[wire(3)]
     Replace,
 }
 
@@ -52,4 +64,17 @@ pub enum Parallelism {
     Count(u32),
     /// One on each node that runs a frontend of the service.
     EachNode,
+}
+
+/// An optional count.
+impl Field for Parallelism {
+    fn write_field(&self, number: u32, out: &mut Writer) {
+        if let Self::Count(count) = self {
+            count.write_present(number, out);
+        }
+    }
+
+    fn read_field(number: u32, fields: &Fields<'_>) -> fleet_wire::Result<Self> {
+        Ok(Option::read_field(number, fields)?.map_or(Self::EachNode, Self::Count))
+    }
 }

@@ -7,23 +7,29 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use fleet_wire::Wire;
+
 use super::{Manifest, Service};
 use crate::{command::SYSTEM, ids::ServiceName, release::Variables};
 
 /// An `environment` section.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Wire)]
 pub struct Declared {
     /// `"*"`: every variable there is.
+    #[wire(1)]
     pub everything: bool,
     /// In the order of the text; of two of the same name the later counts.
+    #[wire(2)]
     pub variables: Vec<Variable>,
 }
 
 /// `NAME` or `NAME=default`.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct Variable {
+    #[wire(1)]
     pub name: String,
     /// `None`: it must be set before a release can run. An empty text is a default like any other.
+    #[wire(2)]
     pub default: Option<String>,
 }
 

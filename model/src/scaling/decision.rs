@@ -1,64 +1,99 @@
 //! Decisions about counts, with the numbers they were reached by, and what is remembered of them.
 
+use fleet_wire::Wire;
 use imbl::Vector;
 
 use super::PolicyKind;
 use crate::{Time, environment::Limits, time::Millis};
 
 /// What was decided about the count of a service, and everything that is needed to say why.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct Decision {
+    #[wire(1)]
     pub at: Time,
     /// The count that was wanted before.
+    #[wire(2)]
     pub from: u32,
     /// The count that is wanted now.
+    #[wire(3)]
     pub to: u32,
+    #[wire(4)]
     pub cause: Cause,
+    #[wire(5)]
     pub policy: PolicyKind,
+    #[wire(6)]
     pub bounds: Limits,
     /// Healthy frontends.
+    #[wire(7)]
     pub ready: u32,
     /// Those of them that nobody heard of lately: `target` grows as if they did what the others do.
+    #[wire(300)]
     pub unheard: u32,
     /// What was measured and what it asked for, the most demanding first.
+    #[wire(8)]
     pub readings: Vec<Reading>,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Wire)]
 pub enum Cause {
     /// The load asks for more.
+    #[wire(1)]
     Grew,
     /// The load asks for less.
+    #[wire(2)]
     Shrank,
     /// The count was outside of its bounds.
+    #[wire(3)]
     Bounded,
+    #[wire(flatten)]
     Held(Hold),
 }
 
 /// Why a count stays as it is.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Wire)]
 pub enum Hold {
     /// The load asks for nothing else.
+    #[wire(10)]
     Steady,
     /// The load asks for more than the maximum.
+    #[wire(11)]
     AtMaximum,
     /// The grace period or the cooldown since the last change is not over.
+    #[wire(12)]
     Grace { rest: Millis },
     /// Fewer would do, and no frontend leaves while a rollout is under way.
+    #[wire(13)]
     Rollout,
     /// Fewer would do, and the release is kept warm for this long, to be switched to at once.
+    #[wire(14)]
     Warm { rest: Millis },
     /// The windows are not filled: the leader is new, or the service is.
+    #[wire(15)]
     Filling { rest: Millis },
     /// Not every frontend was heard of lately.
-    UnheardFrontends { heard: u32, of: u32 },
+    #[wire(16)]
+    UnheardFrontends {
+        #[wire(1)]
+        heard: u32,
+        #[wire(2)]
+        of: u32,
+    },
     /// Not every ingress was heard of lately.
-    UnheardIngresses { heard: u32, of: u32 },
+    #[wire(17)]
+    UnheardIngresses {
+        #[wire(1)]
+        heard: u32,
+        #[wire(2)]
+        of: u32,
+    },
     /// Something was missing or made no sense within the window; it is whole again in this time.
+    #[wire(18)]
     Gap { rest: Millis },
     /// No frontend is ready that could be measured.
+    #[wire(19)]
     NothingReady,
     /// The policy has no target, or none that can be measured of this service.
+    #[wire(20)]
     NoTarget,
 }
 
@@ -82,15 +117,19 @@ impl Cause {
 }
 
 /// What the count may follow.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Wire)]
 pub enum Signal {
     /// In percent of a frontend's request.
+    #[wire(1)]
     Cpu,
     /// In percent of a frontend's request.
+    #[wire(2)]
     Memory,
     /// Sent, a second.
+    #[wire(3)]
     Requests,
     /// Requests in flight.
+    #[wire(4)]
     InFlight,
 }
 
@@ -119,27 +158,36 @@ impl Signal {
 }
 
 /// One signal over one window, against what it is held to.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Wire)]
 pub struct Reading {
+    #[wire(1)]
     pub signal: Signal,
+    #[wire(2)]
     pub window: Millis,
     /// In thousandths of the signal's unit: of `target` the sum over all frontends, of `step` the
     /// mean of them.
+    #[wire(3)]
     pub value: u64,
     /// In thousandths: the target of one frontend, or the threshold.
+    #[wire(4)]
     pub limit: u64,
     /// The count it asks for, before bounds.
+    #[wire(5)]
     pub asks: u32,
 }
 
 /// What is remembered of the counts of one service of a loaded release.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Wire)]
 pub struct Past {
+    #[wire(1)]
     pub grew: Option<Time>,
+    #[wire(2)]
     pub shrank: Option<Time>,
     /// When somebody last set the count.
+    #[wire(3)]
     pub set: Option<Time>,
     /// The last decisions, oldest first.
+    #[wire(4)]
     pub decisions: Vector<Decision>,
 }
 

@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use fleet_wire::Wire;
+
 use crate::{
     environment::{Loaded, Settings},
     ids::ServiceName,
@@ -10,20 +12,25 @@ use crate::{
 };
 
 /// How the counts of an environment follow the load (`env autoscaling`).
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Wire)]
 pub struct Autoscaling {
     /// Which of the two rules counts; the numbers of the other are kept.
+    #[wire(1)]
     pub policy: PolicyKind,
+    #[wire(2)]
     pub step: Step,
+    #[wire(3)]
     pub target: Target,
 }
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Wire)]
 pub enum PolicyKind {
+    #[wire(1)]
     Step,
     /// What environments begin with: by simulation `step` misses twenty times the minutes
     /// (docs/adr/0011).
     #[default]
+    #[wire(2)]
     Target,
 }
 
@@ -47,17 +54,22 @@ impl fmt::Display for PolicyKind {
 
 /// Fleet's rule (surface.md A.3, A.4): above one threshold of CPU a share is added, below another
 /// a few are removed, and then nothing for the grace period.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Wire)]
 pub struct Step {
     /// Fewer when the mean CPU of [`Step::DOWN_WINDOW`] is below it.
+    #[wire(1)]
     pub down_percent: u32,
     /// More when the mean CPU of [`Step::UP_WINDOW`] is above it.
+    #[wire(2)]
     pub up_percent: u32,
     /// Frontends removed at once.
+    #[wire(3)]
     pub remove: u32,
     /// Frontends added at once, in percent of the count, rounded down, and at least one.
+    #[wire(4)]
     pub add_percent: u32,
     /// From one change to the next.
+    #[wire(5)]
     pub grace: Millis,
 }
 
@@ -84,18 +96,23 @@ pub const LEAST_GRACE: Millis = Millis::seconds(60);
 /// As many frontends as carry the load with each at its target; the signal that asks for most wins.
 /// The fast window is that of the Knative pod autoscaler, the tolerance and the memory for shrinking
 /// those of the Kubernetes horizontal pod autoscaler (docs/autoscaling.md).
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Wire)]
 pub struct Target {
     /// CPU of a frontend, in percent of what it requests; of one core where it requests nothing.
+    #[wire(1)]
     pub cpu_percent: Option<u32>,
     /// Memory of a frontend, in percent of what it requests; else of its limit; else this is no
     /// signal.
+    #[wire(2)]
     pub memory_percent: Option<u32>,
     /// Requests a second, of one frontend.
+    #[wire(3)]
     pub rps: Option<u32>,
     /// Requests in flight, of one frontend.
+    #[wire(4)]
     pub concurrency: Option<u32>,
     /// The count is not lowered below what the load of this time asked for.
+    #[wire(5)]
     pub cooldown: Millis,
 }
 

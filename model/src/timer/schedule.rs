@@ -29,6 +29,10 @@ pub struct Schedule {
     cron: Option<Arc<Cron>>,
 }
 
+fleet_wire::text_value!(Schedule, |schedule| schedule.text, |text| Some(
+    Self::unchecked(text.to_owned())
+));
+
 /// It does not quote the schedule, which may contain the value of a variable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidSchedule {

@@ -274,8 +274,7 @@ fn command(words: &[&str]) -> Command {
             environment: key(name),
         },
         ["default-env", name] => Command::SetDefaultEnvironment {
-            app: app("shop"),
-            environment: key(name).name,
+            environment: key(name),
         },
         ["release", "destroy", name] => Command::DestroyBuild {
             app: app("shop"),

@@ -22,7 +22,7 @@ use fleet_proto::internal::{
 };
 use imbl::OrdSet;
 
-use fleet_blobs::image::security_to_wire;
+use fleet_wire::Wire as _;
 
 /// What was last said to a worker of each of its frontends and jobs. Everything else of an
 /// assignment is fixed when it is placed.
@@ -160,7 +160,7 @@ fn of_service(
             .filter(|_| service.public())
             .map(|environment| route::public_host(state, environment, name, service))
             .unwrap_or_default(),
-        security: Some(security_to_wire(&service.runtime.security)),
+        security: Some(service.runtime.security.encode().into()),
         ..Assignment::default()
     })
 }

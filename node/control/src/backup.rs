@@ -12,12 +12,51 @@ use fleet_model::{
     State,
     ids::{Digest, NodeId},
 };
-use fleet_proto::stored::{BackupArtefact, BackupHeader};
-use prost::Message as _;
+use fleet_wire::Wire as _;
 
 use super::codec::{self, DecodeError};
 use fleet_blobs::{Object, Store};
-use fleet_raft::framed::{self, Reader, Writer};
+use fleet_raft::framed::{self, Header, Reader, Writer};
+
+/// The header of a backup file.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct BackupHeader {
+    #[prost(string, tag = "1")]
+    pub cluster_id: String,
+    #[prost(string, tag = "2")]
+    pub cluster_name: String,
+    /// The index of the last applied command.
+    #[prost(uint64, tag = "3")]
+    pub index: u64,
+    /// The Raft term at the time of the backup.
+    #[prost(uint64, tag = "4")]
+    pub term: u64,
+    /// The node that wrote the backup.
+    #[prost(uint64, tag = "5")]
+    pub node_id: u64,
+    #[prost(uint64, tag = "6")]
+    pub taken_ms: u64,
+    /// The SHA-256 of the records of the state.
+    #[prost(bytes = "bytes", tag = "7")]
+    pub state_hash: bytes::Bytes,
+    /// The version of fleet that wrote the backup.
+    #[prost(string, tag = "8")]
+    pub version: String,
+    #[prost(bool, tag = "9")]
+    pub with_artefacts: bool,
+    /// The number of artefacts after the state. Each follows a message with its digest and size.
+    #[prost(uint64, tag = "10")]
+    pub artefacts: u64,
+    /// The total size of the artefacts.
+    #[prost(uint64, tag = "11")]
+    pub artefact_bytes: u64,
+}
+
+impl Header for BackupHeader {
+    const KIND: &'static str = "backup";
+    const MAGIC: &'static [u8; 8] = b"FLEETBAK";
+    const VERSION: u32 = 1;
+}
 
 /// A backup cannot be written or used.
 #[derive(Debug, thiserror::Error)]
@@ -102,11 +141,7 @@ fn write_artefact(object: &Object, store: &Store, out: &mut dyn Write) -> Result
         digest: object.digest.clone(),
     })?;
     let size = file.metadata()?.len();
-    let head = BackupArtefact {
-        digest: object.digest.to_string(),
-        size,
-    };
-    out.write_all(&head.encode_length_delimited_to_vec())?;
+    codec::write_delimited(&(object.digest.clone(), size), out)?;
     io::copy(&mut file, out)?;
     Ok(())
 }
@@ -163,15 +198,9 @@ impl Backup {
     /// [`BackupError`].
     pub fn artefacts_into(&mut self, store: &Store) -> Result<u64, BackupError> {
         for _ in 0..self.header.artefacts {
-            let head = self.artefact()?;
-            let digest = Digest::parse(&head.digest).ok_or_else(|| {
-                BackupError::State(DecodeError::Invalid {
-                    field: "artefact.digest",
-                    value: head.digest.clone(),
-                })
-            })?;
+            let (digest, size) = self.next_artefact().map_err(BackupError::State)?;
             let mut upload = store.begin()?;
-            let mut left = (&mut self.body).take(head.size);
+            let mut left = (&mut self.body).take(size);
             let mut chunk = vec![0; framed::BLOCK];
             loop {
                 match left.read(&mut chunk)? {
@@ -184,18 +213,11 @@ impl Backup {
         Ok(self.header.artefacts)
     }
 
-    fn artefact(&mut self) -> Result<BackupArtefact, BackupError> {
-        let mut length = [0];
-        self.body.read_exact(&mut length)?;
-        // A digest and a number are shorter than 128 bytes, so the varint is one byte.
-        let mut head = vec![0; usize::from(length[0])];
-        self.body.read_exact(&mut head)?;
-        BackupArtefact::decode(&head[..]).map_err(|source| {
-            BackupError::State(DecodeError::Malformed {
-                what: "an artefact of the backup",
-                source,
-            })
-        })
+    /// Reads the digest and the size of the next artefact.
+    fn next_artefact(&mut self) -> Result<(Digest, u64), DecodeError> {
+        let bytes = codec::read_delimited(&mut self.body)?;
+        let bytes = bytes.ok_or_else(|| io::Error::from(io::ErrorKind::UnexpectedEof))?;
+        Ok(<(Digest, u64)>::decode(&bytes)?)
     }
 }
 

@@ -1,28 +1,146 @@
-//! The bytes of commands, answers and states: what lies in the log, travels to whoever proposed,
-//! and fills snapshots.
+//! Encodes commands for the log, their results for the proposer, and the state for snapshots.
 //!
-//! Invariants: encoding is total and canonical (equal values are equal bytes on every node), and
-//! decoding is total too: whatever the bytes, it answers a value or a [`DecodeError`].
+//! The model's types define the fields. This module adds the envelopes with their versions.
 
-mod answer;
-mod command;
-mod error;
 mod state;
 #[cfg(test)]
 mod tests;
 
-use fleet_model::format::FormatLevel;
+use std::sync::Arc;
 
-pub use answer::{decode_answer, encode_answer};
-pub use command::{decode_command, encode_command, encode_request};
-pub use error::DecodeError;
-pub use state::{hash, read_state, write_state};
+use bytes::Bytes;
+use fleet_model::{
+    Command, Entry, Outcome, Rejection, Time, format::FormatLevel, ids::RequestId,
+    state::RequestFingerprint,
+};
+use fleet_wire::Wire;
 
-/// The level in the version field of a command or a state, if this build supports it.
-fn format_level(what: &'static str, found: u32) -> Result<FormatLevel, DecodeError> {
-    let level = FormatLevel(found);
-    if level.is_supported() {
-        return Ok(level);
+pub use self::state::{hash, read_state, write_state};
+pub(crate) use self::state::{read_delimited, write_delimited};
+
+const RESULT_VERSION: u32 = 1;
+
+/// The bytes are not in a format that this version of fleet reads.
+#[derive(Debug, thiserror::Error)]
+pub enum DecodeError {
+    #[error(transparent)]
+    Wire(#[from] fleet_wire::Error),
+    #[error("{what} has version {found}, this fleet reads version {known}")]
+    Version {
+        what: &'static str,
+        found: u32,
+        known: u32,
+    },
+    #[error("record {record} of the state is out of order")]
+    Order { record: u64 },
+    #[error("the state is truncated after {records} records")]
+    Truncated { records: u64 },
+    #[error("failed reading the state")]
+    Read(#[from] std::io::Error),
+}
+
+/// The first field of every envelope. It is checked first, because the rest of a newer envelope may
+/// not decode.
+#[derive(Wire)]
+struct Versioned {
+    #[wire(1)]
+    version: u32,
+}
+
+#[derive(Wire)]
+struct CommandEnvelope {
+    /// The lowest format level that has this command.
+    #[wire(1)]
+    version: FormatLevel,
+    /// `None` for a command that the cluster issues itself.
+    #[wire(2)]
+    request: Option<RequestId>,
+    #[wire(3)]
+    actor: Arc<str>,
+    /// Ignored at format level 1.
+    #[wire(4)]
+    fingerprint: Option<RequestFingerprint>,
+    #[wire(flatten)]
+    command: Command,
+}
+
+#[derive(Wire)]
+struct ResultEnvelope {
+    #[wire(1)]
+    version: u32,
+    #[wire(2)]
+    result: Result<Outcome, Rejection>,
+}
+
+/// Returns the payload of the log entry for a command.
+#[must_use]
+pub fn encode_command(request: Option<&RequestId>, actor: &str, command: &Command) -> Bytes {
+    encode_request(request, None, actor, command)
+}
+
+/// [`encode_command`] with the fingerprint of the API request.
+#[must_use]
+pub fn encode_request(
+    request: Option<&RequestId>,
+    fingerprint: Option<RequestFingerprint>,
+    actor: &str,
+    command: &Command,
+) -> Bytes {
+    let envelope = CommandEnvelope {
+        version: command.format_level(),
+        request: request.cloned(),
+        actor: actor.into(),
+        fingerprint,
+        command: command.clone(),
+    };
+    envelope.encode().into()
+}
+
+/// Decodes the log entry at `index`, which the leader accepted at `time_ms`.
+pub fn decode_command(
+    payload: &[u8],
+    index: u64,
+    time_ms: u64,
+) -> Result<(Entry, Option<RequestFingerprint>), DecodeError> {
+    check_format_level("a command", payload)?;
+    let envelope = CommandEnvelope::decode(payload)?;
+    let entry = Entry {
+        index,
+        time: Time(time_ms),
+        request: envelope.request,
+        actor: envelope.actor,
+        command: envelope.command,
+    };
+    Ok((entry, envelope.fingerprint))
+}
+
+/// Encodes the result of a command.
+#[must_use]
+pub fn encode_answer(result: &Result<Outcome, Rejection>) -> Bytes {
+    let envelope = ResultEnvelope {
+        version: RESULT_VERSION,
+        result: result.clone(),
+    };
+    envelope.encode().into()
+}
+
+/// Decodes the result of a command.
+pub fn decode_answer(bytes: &[u8]) -> Result<Result<Outcome, Rejection>, DecodeError> {
+    match Versioned::decode(bytes)?.version {
+        RESULT_VERSION => Ok(ResultEnvelope::decode(bytes)?.result),
+        found => Err(DecodeError::Version {
+            what: "a result",
+            found,
+            known: RESULT_VERSION,
+        }),
+    }
+}
+
+/// Fails unless this build supports the format level in the first field of `message`.
+fn check_format_level(what: &'static str, message: &[u8]) -> Result<(), DecodeError> {
+    let found = Versioned::decode(message)?.version;
+    if FormatLevel(found).is_supported() {
+        return Ok(());
     }
     let known = FormatLevel::LATEST.0;
     Err(DecodeError::Version { what, found, known })

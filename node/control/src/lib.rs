@@ -14,7 +14,6 @@ mod certificates;
 mod cluster_time;
 pub mod codec;
 mod context;
-mod convert;
 mod copies;
 mod discovery;
 mod errors;

@@ -121,7 +121,7 @@ fn write(
 
 fn write_file(
     subject: &Subject,
-    header: &fleet_proto::stored::BackupHeader,
+    header: &crate::backup::BackupHeader,
     store: &Store,
     file: File,
 ) -> Result<u64, BackupError> {

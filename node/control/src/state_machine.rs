@@ -57,7 +57,7 @@ impl ReplicatedState {
             Ok((entry, fingerprint)) => self.state.apply_request(entry, fingerprint),
             // A known command with an invalid value is rejected by every node alike. Stopping here
             // would let one bad request stop the whole cluster.
-            Err(error @ DecodeError::Invalid { .. }) => {
+            Err(DecodeError::Wire(error)) if error.is_invalid_value() => {
                 tracing::error!(
                     index,
                     error = &error as &dyn std::error::Error,
@@ -76,7 +76,7 @@ impl ReplicatedState {
     }
 }
 
-fn unreadable(error: &DecodeError) -> Rejection {
+fn unreadable(error: &fleet_wire::Error) -> Rejection {
     Rejection::new(
         Code::InvalidValue,
         format!("this command cannot be read by the version of fleet in control: {error}"),

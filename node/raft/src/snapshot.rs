@@ -45,12 +45,6 @@ pub(crate) enum SnapshotError {
     Foreign { found: String, expected: String },
 }
 
-impl Header for fleet_proto::stored::BackupHeader {
-    const KIND: &'static str = "backup";
-    const MAGIC: &'static [u8; 8] = b"FLEETBAK";
-    const VERSION: u32 = 1;
-}
-
 impl Header for RaftSnapshotHeader {
     const KIND: &'static str = "snapshot";
     const MAGIC: &'static [u8; 8] = b"FLEETSNP";

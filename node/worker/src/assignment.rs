@@ -12,8 +12,8 @@ use fleet_model::manifest::SecurityContext;
 use fleet_proto::internal as wire;
 
 use super::runtime::JobSession;
-use fleet_blobs::image::security_from_wire;
 use fleet_local::config::Endpoint;
+use fleet_wire::Wire as _;
 
 mod wire_form;
 
@@ -260,7 +260,8 @@ impl TryFrom<wire::Assignment> for Assignment {
             init_image: wire.init_image.map(image).transpose()?,
             directory: source_path(&wire.directory).ok_or(Unusable::Directory(wire.directory))?,
             init: wire.init,
-            security: wire.security.map(security_from_wire).unwrap_or_default(),
+            security: SecurityContext::decode(&wire.security.unwrap_or_default())
+                .map_err(|_| Unusable::Missing("security context"))?,
             manifest_port: wire.manifest_port.try_into().ok().filter(|port| *port != 0),
             variables: wire.variables,
             wants_port: wire.wants_port,

@@ -7,7 +7,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use fleet_proto::stored::WorkerLedger;
+use fleet_proto::internal::WorkerLedger;
 use prost::Message as _;
 
 use fleet_local::config::write_atomic;

@@ -30,7 +30,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use fleet_model::ids::FrontendId;
-use fleet_proto::stored;
+use fleet_proto::internal as stored;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;

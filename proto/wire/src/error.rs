@@ -10,6 +10,7 @@ pub struct Error {
     /// Innermost name first.
     path: Vec<&'static str>,
     problem: String,
+    is_invalid_value: bool,
 }
 
 impl Error {
@@ -19,6 +20,7 @@ impl Error {
         Self {
             path: Vec::new(),
             problem: problem.into(),
+            is_invalid_value: false,
         }
     }
 
@@ -30,7 +32,16 @@ impl Error {
 
     /// The type of the field does not accept `value`.
     pub fn invalid(value: impl fmt::Debug) -> Self {
-        Self::new(format!("cannot be {value:?}"))
+        Self {
+            is_invalid_value: true,
+            ..Self::new(format!("cannot be {value:?}"))
+        }
+    }
+
+    /// Whether this is [`Self::invalid`]. Any other error can mean that the writer has a newer version.
+    #[must_use]
+    pub fn is_invalid_value(&self) -> bool {
+        self.is_invalid_value
     }
 
     /// An enum has no variant with this number.

@@ -5,6 +5,8 @@ use std::{
     sync::Arc,
 };
 
+use fleet_wire::Wire;
+
 use super::{find, forget, plain};
 use crate::{
     State,
@@ -17,32 +19,40 @@ use crate::{
 };
 
 /// A change of one node.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub enum NodeChange {
     /// Its frontends move elsewhere. After `deadline` they are sent away in any case.
+    #[wire(2)]
     Drain {
+        #[wire(1)]
         deadline: Option<Millis>,
     },
+    #[wire(3)]
     Undrain,
     /// `Always` and `Never` are wishes; the reconciler follows them as soon as that is safe.
+    #[wire(4)]
     Vote(Vote),
+    #[wire(5)]
     SetLabels {
+        #[wire(1)]
         set: BTreeMap<String, String>,
+        #[wire(2)]
         unset: BTreeSet<String>,
     },
     /// It gives up its part in consensus; removing it comes after.
+    #[wire(6)]
     Leave,
     /// For good. With `force` also while it is silent and not yet called lost.
-    Remove {
-        force: bool,
-    },
+    #[wire(7)]
+    Remove { force: bool },
     /// Another machine spoke with its identity, from this boot, and was refused.
-    Twin {
-        boot: String,
-    },
+    #[wire(9)]
+    Twin { boot: String },
     /// From the planner: its control process has been silent for long, or is heard again.
+    #[wire(8)]
     Mute(bool),
     /// The node advertises another address.
+    #[wire(10)]
     Address(String),
 }
 

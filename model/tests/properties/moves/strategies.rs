@@ -106,10 +106,7 @@ fn command() -> impl Strategy<Value = Command> {
             wishes: EnvironmentOptions::default(),
         }),
         key().prop_map(|environment| Command::DestroyEnvironment { environment }),
-        key().prop_map(|key| Command::SetDefaultEnvironment {
-            app: key.app,
-            environment: key.name
-        }),
+        key().prop_map(|environment| Command::SetDefaultEnvironment { environment }),
         (key(), 0..4_u32, 0..6_u32).prop_map(|(environment, min, max)| Command::SetLimits {
             environment,
             limits: Limits { min, max }

@@ -2,7 +2,7 @@
 
 mod backup;
 
-use fleet_model::{Command, State, format::FormatLevel, ids::EnvironmentName, node::Role};
+use fleet_model::{Command, State, format::FormatLevel, node::Role};
 use fleet_proto::v1::{self, cluster_server::Cluster};
 use tonic::{Code, Request, Status};
 
@@ -48,8 +48,9 @@ impl Cluster for Api {
         let (state, app) = self.target_app(&request.app).await?;
         let name = request.default_environment.unwrap_or_default();
         let key = resolve::environment(&state, app.as_str(), &name)?;
-        let environment: EnvironmentName = key.name.clone();
-        let command = Command::SetDefaultEnvironment { app, environment };
+        let command = Command::SetDefaultEnvironment {
+            environment: key.clone(),
+        };
         let outcome = self.commit(&id, command).await?;
         let state = self.0.read(false).await?;
         reply(v1::SetConfigResponse {

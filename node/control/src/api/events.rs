@@ -141,10 +141,9 @@ fn event(state: &State, event: &Event) -> v1::Event {
 
 #[cfg(test)]
 mod tests {
-    use fleet_proto::stored::EventKind;
+    use fleet_wire::{Raw, Value as _};
 
     use super::*;
-    use crate::convert::Stored as _;
 
     #[test]
     fn the_proto_file_lists_exactly_the_kinds_that_are_sent() {
@@ -153,8 +152,8 @@ mod tests {
         let (_, comment) = before.rsplit_once(';').unwrap();
         let listed: Vec<_> = comment.split('"').skip(1).step_by(2).collect();
         let sent: Vec<_> = (1..10_000)
-            .filter_map(|number| EventKind::try_from(number).ok())
-            .map(|kind| Kind::from_stored(kind.into()).unwrap().as_str())
+            .filter_map(|number| Kind::read(Raw::Varint(number)).ok())
+            .map(Kind::as_str)
             .collect();
         assert_eq!(listed, sent);
     }

@@ -108,9 +108,9 @@ fn change(state: &State, app: &AppName, change: Option<Change>) -> Result<GitCha
         Change::SetRemote(remote) => {
             // Checked before it is proposed, so that a password in a URL does not reach the log.
             let remote = Remote::parse(&remote.url, &remote.host_key).map_err(rejected)?;
-            GitChange::SetRemote(Some(remote))
+            GitChange::SetRemote(remote)
         }
-        Change::UnsetRemote(_) => GitChange::SetRemote(None),
+        Change::UnsetRemote(_) => GitChange::UnsetRemote,
         Change::Rotate(credential) => match GitCredential::try_from(credential) {
             Ok(GitCredential::DeployKey) => GitChange::RotateKey,
             Ok(GitCredential::WebhookSecret) => GitChange::RotateSecret,

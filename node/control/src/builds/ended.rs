@@ -12,10 +12,10 @@ use fleet_model::{
 };
 use fleet_proto::internal::{BuildEnded, Object, build_ended::End};
 use fleet_raft::MAX_PROPOSAL_BYTES;
-use prost::Message as _;
+use fleet_wire::Wire as _;
 use tonic::Status;
 
-use crate::{context::Context, convert::Stored, errors::CommandError};
+use crate::{context::Context, errors::CommandError};
 
 /// The delay before a proposal that found no quorum is repeated.
 const RETRY: Duration = Duration::from_millis(200);
@@ -78,7 +78,7 @@ fn with_orphaned_layers(context: &Context, mut report: BuildReport) -> BuildRepo
 /// A report that does not fit into a log entry fails its build.
 fn within_limit(report: BuildReport) -> BuildReport {
     const LIMIT: usize = MAX_PROPOSAL_BYTES - 1024;
-    if report.to_stored().encoded_len() <= LIMIT {
+    if report.encode().len() <= LIMIT {
         return report;
     }
     BuildReport {
@@ -133,7 +133,7 @@ fn parse(context: &Context, node: NodeId, ended: BuildEnded) -> Option<BuildRepo
         images: ended
             .images
             .into_iter()
-            .map(|image| Stored::from_stored(image).ok())
+            .map(|image| fleet_model::image::Image::decode(&image).ok())
             .collect::<Option<_>>()?,
         layers: ended
             .layers

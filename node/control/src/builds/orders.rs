@@ -12,11 +12,11 @@ use fleet_model::{
 use fleet_proto::internal::{
     BuildCommand, BuildOrder, BuildOrders, ImageOrder, image_order::Source,
 };
+use fleet_wire::Wire as _;
 
 use crate::{
     Context,
     assignments::{artefact, command},
-    convert::Stored as _,
     copies, registries,
 };
 
@@ -93,7 +93,7 @@ fn image(state: &State, build: &Build, image: &BuildImage) -> ImageOrder {
                 let value = environment?.variables.get(name.as_str())?;
                 Some((name.clone(), value.to_string()))
             }));
-            Some(Source::Dockerfile(dockerfile.to_stored()))
+            Some(Source::Dockerfile(dockerfile.encode().into()))
         }
         ImageSource::Registry { reference } => Some(Source::Reference(reference.clone())),
         ImageSource::Upload { .. } => None,

@@ -1,39 +1,98 @@
-//! The whole state as a stream of records: header, every map in order, end.
+//! The state as a stream of records: a header, the entries of every map, and an end marker.
 //!
-//! A record is a [`StateRecord`] behind its length as a varint. Records are written one by one, so
-//! that a snapshot never needs the state twice in memory, and read back in the one order they may
-//! stand in, so that no two streams mean the same state.
+//! Each record follows its length as a varint. Records are written one at a time, so a snapshot does
+//! not need a second copy of the state. Their order is fixed, so equal states have equal streams.
 
-mod read;
-mod write;
+pub(super) mod record;
 
-use std::io;
+use std::io::{self, Read, Write};
 
 use fleet_model::State;
+use fleet_wire::Wire;
 use sha2::{Digest as _, Sha256};
 
-pub use self::{read::read_state, write::write_state};
+use self::record::Record;
+use super::{DecodeError, check_format_level};
 
-/// A fingerprint of a state, equal on all nodes at the same log index.
-#[must_use]
-pub fn hash(state: &State) -> [u8; 32] {
-    let mut digest = Digest(Sha256::new());
-    // Hashing cannot fail, and nothing else in writing a state can.
-    if write_state(state, &mut digest).is_err() {
-        unreachable!("a digest refuses no bytes");
-    }
-    digest.0.finalize().into()
+/// Twice the largest valid record, an environment with 500 variables of 64 KiB.
+const MAX_RECORD: usize = 64 << 20;
+
+/// The maximum length of a varint.
+const MAX_PREFIX: usize = 10;
+
+/// The first record before its header is decoded, so that the format level can be checked first.
+#[derive(Wire)]
+struct EncodedHeader {
+    #[wire(1)]
+    header: Option<Vec<u8>>,
 }
 
-struct Digest(Sha256);
-
-impl io::Write for Digest {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.0.update(bytes);
-        Ok(bytes.len())
+/// Returns a hash that is equal on all nodes at the same log index.
+#[must_use]
+pub fn hash(state: &State) -> [u8; 32] {
+    let mut digest = Sha256::new();
+    if write_state(state, &mut digest).is_err() {
+        unreachable!("writing to a digest cannot fail");
     }
+    digest.finalize().into()
+}
 
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
+pub fn write_state(state: &State, out: &mut dyn Write) -> io::Result<()> {
+    let mut records = 0;
+    for record in record::split(state) {
+        write_delimited(&record, out)?;
+        records += 1;
     }
+    write_delimited(&Record::End { records }, out)
+}
+
+pub(crate) fn write_delimited(message: &impl Wire, out: &mut dyn Write) -> io::Result<()> {
+    let bytes = message.encode();
+    let mut prefix = Vec::with_capacity(MAX_PREFIX);
+    prost::encode_length_delimiter(bytes.len(), &mut prefix)?;
+    out.write_all(&prefix)?;
+    out.write_all(&bytes)
+}
+
+/// Reads a state that [`write_state`] wrote. Reads nothing after the end marker.
+pub fn read_state(input: &mut dyn Read) -> Result<State, DecodeError> {
+    let mut next = |records| read_delimited(input)?.ok_or(DecodeError::Truncated { records });
+    let first = next(0)?;
+    if let Some(header) = EncodedHeader::decode(&first)?.header {
+        check_format_level("a state", &header)?;
+    }
+    let Record::Header(header) = Record::decode(&first)? else {
+        return Err(DecodeError::Order { record: 0 });
+    };
+    let mut state = header.into_state();
+    let (mut position, mut section) = (1, 0);
+    loop {
+        let record = Record::decode(&next(position)?)?;
+        if matches!(record, Record::End { records } if records == position) {
+            return Ok(state);
+        }
+        let previous = std::mem::replace(&mut section, record.section());
+        if section < previous || !record.add_to(&mut state) {
+            return Err(DecodeError::Order { record: position });
+        }
+        position += 1;
+    }
+}
+
+/// Returns the bytes that [`write_delimited`] wrote, or `None` if the input ends first.
+pub(crate) fn read_delimited(input: &mut dyn Read) -> Result<Option<Vec<u8>>, DecodeError> {
+    let mut prefix = Vec::with_capacity(MAX_PREFIX);
+    while prefix.len() < MAX_PREFIX && prefix.last().is_none_or(|byte| *byte >= 0x80) {
+        if input.take(1).read_to_end(&mut prefix)? == 0 {
+            return Ok(None);
+        }
+    }
+    let length = prost::decode_length_delimiter(&prefix[..]).unwrap_or(usize::MAX);
+    if length > MAX_RECORD {
+        return Err(fleet_wire::Error::invalid(length).in_field("length").into());
+    }
+    // The buffer grows with the input, because a damaged length can be too large.
+    let mut bytes = Vec::new();
+    let found = input.take(length as u64).read_to_end(&mut bytes)?;
+    Ok((found == length).then_some(bytes))
 }

@@ -2,25 +2,19 @@
 
 mod arbitrary;
 mod cluster;
+mod fixtures;
 
-use fleet_model::{
-    Entry, State, Time,
-    ids::{Digest, RequestId},
-    plan::plan,
-    state::RequestFingerprint,
-    time::Millis,
-};
-use fleet_proto::stored::{
-    CommandEnvelope, MarkNode, StateHeader, StateRecord, command_envelope, state_record::Record,
-};
+use fleet_model::{State, ids::Digest, plan::plan, time::Millis};
 use proptest::prelude::*;
-use prost::Message as _;
 
-use super::*;
+use super::{
+    state::record::{Header, Record},
+    *,
+};
 
 proptest! {
     #[test]
-    fn a_command_is_read_as_it_was_written(
+    fn commands_round_trip(
         request in proptest::option::of("[ -~]{0,12}"),
         actor in ".{0,12}",
         command in arbitrary::command(),
@@ -34,34 +28,34 @@ proptest! {
     }
 
     #[test]
-    fn an_answer_is_read_as_it_was_written(answer in arbitrary::answer()) {
+    fn results_round_trip(answer in arbitrary::answer()) {
         prop_assert_eq!(decode_answer(&encode_answer(&answer)).unwrap(), answer);
     }
 
     #[test]
-    fn a_state_is_read_as_it_was_written(moves in proptest::collection::vec(arbitrary::command(), 0..60)) {
-        let state = lived(moves);
-        let bytes = written(&state);
+    fn states_round_trip(commands in proptest::collection::vec(arbitrary::command(), 0..60)) {
+        let state = state_after(commands);
+        let bytes = encode_state(&state);
         let mut input = bytes.as_slice();
         let read = read_state(&mut input).unwrap();
         prop_assert!(input.is_empty());
         prop_assert_eq!(hash(&read), hash(&state));
-        prop_assert_eq!(written(&read), bytes);
+        prop_assert_eq!(encode_state(&read), bytes);
         prop_assert_eq!(read, state);
     }
 
     #[test]
-    fn no_bytes_make_decoding_panic(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
+    fn random_bytes_do_not_panic(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
         let _ = decode_command(&bytes, 1, 1);
         let _ = decode_answer(&bytes);
         let _ = read_state(&mut bytes.as_slice());
     }
 
     #[test]
-    fn damaged_bytes_never_make_decoding_panic(
+    fn damaged_bytes_do_not_panic(
         command in arbitrary::command(),
         answer in arbitrary::answer(),
-        moves in proptest::collection::vec(arbitrary::command(), 0..20),
+        commands in proptest::collection::vec(arbitrary::command(), 0..20),
         at in any::<prop::sample::Index>(),
         bit in 0..8_u8,
     ) {
@@ -73,15 +67,15 @@ proptest! {
         };
         let _ = decode_command(&damage(&encode_command(None, "ada", &command)), 1, 1);
         let _ = decode_answer(&damage(&encode_answer(&answer)));
-        let _ = read_state(&mut damage(&written(&lived(moves))).as_slice());
+        let _ = read_state(&mut damage(&encode_state(&state_after(commands))).as_slice());
     }
 }
 
-/// A state after `moves`, with what the planner and two workers make of them in between.
-fn lived(moves: Vec<fleet_model::Command>) -> State {
+/// Applies `commands`. After each one, also applies the plan and the reports of two workers.
+fn state_after(commands: Vec<fleet_model::Command>) -> State {
     let mut state = State::genesis();
     let mut entries = cluster::beginning();
-    entries.extend(moves);
+    entries.extend(commands);
     for command in entries {
         commit(&mut state, command);
         let planned = plan(&state, &cluster::load(&state), state.now);
@@ -111,16 +105,16 @@ fn commit(state: &mut State, command: fleet_model::Command) {
     let _ = state.apply_request(entry, Some(RequestFingerprint(index)));
 }
 
-fn written(state: &State) -> Vec<u8> {
+fn encode_state(state: &State) -> Vec<u8> {
     let mut bytes = Vec::new();
     write_state(state, &mut bytes).unwrap();
     bytes
 }
 
 #[test]
-fn lived_states_hold_something_of_everything() {
-    // Else the round trip above would prove little.
-    let state = lived(Vec::new());
+fn the_sample_state_has_entries_in_its_maps() {
+    // Otherwise the round trips would cover few types.
+    let state = state_after(Vec::new());
     assert!(!state.nodes.is_empty() && !state.apps.is_empty() && !state.builds.is_empty());
     assert!(!state.releases.is_empty() && !state.environments.is_empty());
     assert!(!state.loaded.is_empty() && !state.frontends.is_empty() && !state.rollouts.is_empty());
@@ -144,143 +138,116 @@ fn the_state_of_timers_survives_a_snapshot() {
         }],
     };
     let timers = Timers::unit(TimerName::parse("tick").unwrap(), timer);
-    let mut state = lived(Vec::new());
+    let mut state = state_after(Vec::new());
     state
         .timers
         .insert(arbitrary::environment("shop", "prod"), timers);
-    assert_eq!(read_state(&mut written(&state).as_slice()).unwrap(), state);
+    assert_eq!(
+        read_state(&mut encode_state(&state).as_slice()).unwrap(),
+        state
+    );
 }
 
 #[test]
-fn a_stream_that_was_cut_off_is_no_state() {
-    let bytes = written(&lived(Vec::new()));
+fn a_truncated_state_is_rejected() {
+    let bytes = encode_state(&state_after(Vec::new()));
     for length in 0..bytes.len() {
         let read = read_state(&mut &bytes[..length]);
         assert!(
             read.is_err(),
-            "the first {length} bytes were taken for a state"
+            "the first {length} bytes were accepted as a state"
         );
     }
 }
 
 #[test]
-fn records_stand_in_one_order_only() {
-    let header = |version| {
-        Record::Header(StateHeader {
-            version,
-            cluster: Some(Default::default()),
-            ..Default::default()
-        })
+fn records_must_be_in_order() {
+    let header = |level| {
+        let mut state = State::default();
+        state.format = FormatLevel(level);
+        Record::Header(Header::of(&state))
     };
-    let change = |app: &str, generation| {
-        let environment = Some(fleet_proto::stored::EnvironmentKey {
-            app: app.to_owned(),
-            name: "prod".to_owned(),
-        });
-        Record::RouteChange(fleet_proto::stored::RouteChange {
-            environment,
-            generation,
-        })
-    };
-    let end = |records| Record::End(fleet_proto::stored::StateEnd { records });
+    let change = |app, version| Record::RouteChange(arbitrary::environment(app, "prod"), version);
+    let end = |records| Record::End { records };
+    let whitelist = || Record::Whitelist(fleet_model::access::Whitelist::allow_all());
+    let out_of_order = |record| format!("record {record} of the state is out of order");
     let cases = [
-        (vec![header(1), end(1)], "taken"),
+        (vec![header(1), end(1)], "accepted".to_owned()),
         (
             vec![header(1), change("a", 1), change("b", 1), end(3)],
-            "taken",
+            "accepted".to_owned(),
         ),
         (
             vec![header(9), end(1)],
-            "a state has version 9, this fleet reads version 2",
+            "a state has version 9, this fleet reads version 2".to_owned(),
         ),
-        (vec![end(0)], "record 0 of the state is out of order"),
-        (
-            vec![header(1), end(2)],
-            "record 1 of the state is out of order",
-        ),
-        (
-            vec![header(1), header(1), end(2)],
-            "record 1 of the state is out of order",
-        ),
+        (vec![end(0)], out_of_order(0)),
+        (vec![header(1), end(2)], out_of_order(1)),
+        (vec![header(1), header(1), end(2)], out_of_order(1)),
         (
             vec![header(1), change("b", 1), change("a", 1), end(3)],
-            "record 2 of the state is out of order",
+            out_of_order(2),
         ),
         (
             vec![header(1), change("a", 1), change("a", 2), end(3)],
-            "record 2 of the state is out of order",
+            out_of_order(2),
+        ),
+        (
+            vec![header(1), change("a", 1), whitelist(), end(3)],
+            out_of_order(2),
         ),
         (
             vec![header(1)],
-            "the state ends after 1 records, before its end",
+            "the state is truncated after 1 records".to_owned(),
         ),
     ];
     for (records, expected) in cases {
-        let bytes: Vec<u8> = records
-            .into_iter()
-            .flat_map(|record| {
-                let record = StateRecord {
-                    record: Some(record),
-                };
-                record.encode_length_delimited_to_vec()
-            })
-            .collect();
-        let said = match read_state(&mut bytes.as_slice()) {
-            Ok(_) => "taken".to_owned(),
-            Err(error) => error.to_string(),
-        };
-        assert_eq!(said, expected);
+        let mut bytes = Vec::new();
+        for record in records {
+            write_delimited(&record, &mut bytes).unwrap();
+        }
+        let result = read_state(&mut bytes.as_slice());
+        assert_eq!(
+            result.map_or_else(|e| e.to_string(), |_| "accepted".to_owned()),
+            expected
+        );
     }
 }
 
 #[test]
-fn what_is_not_understood_is_named() {
-    let envelope = |version, command| CommandEnvelope {
-        version,
-        fingerprint: None,
-        request: None,
-        actor: "ada".to_owned(),
-        command,
-    };
-    let mark = |from, to| {
-        command_envelope::Command::MarkNode(MarkNode {
-            node: 1,
-            from,
-            to,
-            assumed: 0,
-        })
-    };
-    let app = |name: &str| {
-        command_envelope::Command::DeleteApp(fleet_proto::stored::DeleteApp {
-            app: name.to_owned(),
-        })
-    };
-    let cases = [
+fn decoding_errors_name_the_field() {
+    // Field 1 is the version, 14 is `MarkNode` and 21 is `DeleteApp`.
+    let cases: [(&[u8], &str); 5] = [
         (
-            envelope(9, None),
+            b"\x08\x09",
             "a command has version 9, this fleet reads version 2",
         ),
-        (envelope(1, None), "command is missing"),
+        (b"\x08\x01", "command is missing"),
         (
-            envelope(1, Some(mark(0, 2))),
-            "node.lease has the unknown value 0",
+            b"\x08\x01\x72\x02\x18\x02",
+            "command.MarkNode.from has the unknown value 0",
         ),
         (
-            envelope(1, Some(mark(2, 99))),
-            "node.lease has the unknown value 99",
+            b"\x08\x01\x72\x04\x10\x02\x18\x63",
+            "command.MarkNode.to has the unknown value 99",
         ),
-        (envelope(1, Some(app("../etc"))), "app cannot be \"../etc\""),
+        (
+            b"\x08\x01\xaa\x01\x08\x0a\x06../etc",
+            "command.DeleteApp.app cannot be \"../etc\"",
+        ),
     ];
-    for (envelope, expected) in cases {
-        let error = decode_command(&envelope.encode_to_vec(), 1, 1).unwrap_err();
-        assert_eq!(error.to_string(), expected);
+    for (bytes, expected) in cases {
+        assert_eq!(
+            decode_command(bytes, 1, 1).unwrap_err().to_string(),
+            expected
+        );
     }
 }
 
 #[test]
 fn manifests_are_shared_again_after_reading() {
-    let state = lived(Vec::new());
-    let read = read_state(&mut written(&state).as_slice()).unwrap();
+    let state = state_after(Vec::new());
+    let read = read_state(&mut encode_state(&state).as_slice()).unwrap();
     for loaded in read.loaded.values() {
         let build = &read.builds[&loaded.build];
         assert!(std::sync::Arc::ptr_eq(&build.manifest, &loaded.manifest));

@@ -13,10 +13,10 @@ use fleet_model::{
 };
 use fleet_proto::internal::{FrontendObserved, frontend_observed};
 use fleet_raft::{MAX_PROPOSAL_BYTES, ProposeError};
-use prost::Message as _;
+use fleet_wire::Wire as _;
 use tokio::sync::mpsc;
 
-use crate::{context::Context, convert::Stored as _, errors::CommandError};
+use crate::{context::Context, errors::CommandError};
 
 /// The delay before a batch that found no quorum is proposed again.
 const RETRY: Duration = Duration::from_millis(200);
@@ -77,7 +77,7 @@ fn next_batch(state: &State, node: NodeId, pending: &mut VecDeque<Report>) -> Op
         // `state` is out of date for a frontend that an earlier report of this batch changes.
         if changed.contains(&report.frontend) || report.is_news(state, node) {
             changed.insert(report.frontend);
-            bytes += report.to_stored().encoded_len();
+            bytes += report.encode().len();
             batch.push(report);
         }
     }

@@ -2,10 +2,8 @@
 
 use fleet_model::{
     Command, Detail,
-    ids::{AppName, EnvironmentName, RequestId},
+    ids::{AppName, EnvironmentKey, EnvironmentName, RequestId},
 };
-use fleet_proto::stored::CommandEnvelope;
-use prost::Message as _;
 
 use super::*;
 
@@ -59,21 +57,11 @@ fn a_retry_returns_the_first_result_even_after_a_restore() {
 #[test]
 fn an_entry_that_cannot_be_decoded_is_not_skipped() {
     let shop = create_app("shop", None);
-    let envelope = CommandEnvelope::decode(shop.clone()).unwrap();
-    let newer = CommandEnvelope {
-        version: 99,
-        ..envelope.clone()
-    };
-    // An unknown variant of a oneof is decoded as none.
-    let unknown = CommandEnvelope {
-        command: None,
-        ..envelope
-    };
-    for payload in [
-        vec![0xff, 0xff],
-        newer.encode_to_vec(),
-        unknown.encode_to_vec(),
-    ] {
+    let malformed = vec![0xff, 0xff];
+    // Field 1 is the version. No command has the number 9.
+    let newer_version = [&shop[..], b"\x08\x63"].concat();
+    let unknown_command = b"\x08\x01\x4a\x00".to_vec();
+    for payload in [malformed, newer_version, unknown_command] {
         let (mut machine, receiver) = ReplicatedState::new();
         let batch = [committed(5, &payload), committed(6, &shop)];
         assert_eq!(machine.apply(&batch).unwrap_err().index, 5);
@@ -86,8 +74,10 @@ fn an_invalid_value_is_rejected_and_changes_nothing_but_the_index() {
     let (mut machine, receiver) = ReplicatedState::new();
     let before = machine.state.clone();
     let command = Command::SetDefaultEnvironment {
-        app: AppName::parse("shop").unwrap(),
-        environment: EnvironmentName::parse("prod").unwrap(),
+        environment: EnvironmentKey {
+            app: AppName::parse("shop").unwrap(),
+            name: EnvironmentName::parse("prod").unwrap(),
+        },
     };
     let mut payload = codec::encode_command(None, "ada", &command).to_vec();
     *payload.last_mut().unwrap() = b'!';

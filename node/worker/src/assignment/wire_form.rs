@@ -38,7 +38,7 @@ impl From<&Assignment> for wire::Assignment {
             init_image: assignment.init_image.as_deref().map(Into::into),
             directory: assignment.directory.clone(),
             init: assignment.init,
-            security: Some(fleet_blobs::image::security_to_wire(&assignment.security)),
+            security: Some(fleet_wire::Wire::encode(&assignment.security).into()),
             manifest_port: assignment.manifest_port.map_or(0, u32::from),
             variables: assignment.variables.clone(),
             wants_port: assignment.wants_port,

@@ -8,6 +8,7 @@ use std::{
 use fleet_builder::{Dockerfile, Registry, Source};
 use fleet_model::{ids::BuildId, image::source_path, manifest::interpolated};
 use fleet_proto::internal as wire;
+use fleet_wire::Wire as _;
 
 use crate::{
     assignment::{Artefact, Command, Unusable, check_variables},
@@ -92,6 +93,8 @@ fn image(app: &str, wire: wire::ImageOrder) -> Result<ImageOrder, Unbuildable> {
     let source = match wire.source.ok_or(Unusable::Missing("image source"))? {
         wire::image_order::Source::Reference(reference) => Source::Registry { reference },
         wire::image_order::Source::Dockerfile(dockerfile) => {
+            let dockerfile = fleet_model::image::Dockerfile::decode(&dockerfile)
+                .map_err(|_| Unusable::Missing("Dockerfile"))?;
             check_variables(&dockerfile.args)?;
             Source::Dockerfile(Dockerfile {
                 context: inside(&dockerfile.context, &services)?,

@@ -7,11 +7,12 @@ use std::{
 };
 
 use fleet_proto::internal::{self as wire, build_ended::End, worker_report::Report as Saying};
+use fleet_wire::Wire as _;
 use tokio::{sync::mpsc, time::timeout};
 
 use super::{Builds, Ended, Made, Packed, Stage, log};
 use crate::{machine::chain, runtime::workshop::BuildKey};
-use fleet_blobs::{image, send};
+use fleet_blobs::send;
 use fleet_local::trust::Trust;
 
 /// How often a log that may grow is looked at.
@@ -171,7 +172,11 @@ impl Teller<'_> {
         };
         Ok(wire::BuildEnded {
             end: Some(end),
-            images: made.images.iter().map(image::to_wire).collect(),
+            images: made
+                .images
+                .iter()
+                .map(|image| image.encode().into())
+                .collect(),
             layers,
             ..wire::BuildEnded::default()
         })

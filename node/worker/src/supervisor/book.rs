@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use fleet_model::ids::{Digest, FrontendId};
-use fleet_proto::stored;
+use fleet_proto::internal as stored;
 use tokio::time::Instant;
 
 use super::exit::Exit;

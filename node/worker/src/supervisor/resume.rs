@@ -2,7 +2,7 @@
 //! away. Nothing is started or stopped here: a frontend that runs is taken as it is, one that ended with
 //! the whole node is marked to be started again.
 
-use fleet_proto::{internal as wire, stored};
+use fleet_proto::{internal as stored, internal as wire};
 
 use super::exit::Exit;
 use super::frontend::Frontend;

@@ -80,10 +80,7 @@ fn app_command() -> impl Strategy<Value = Command> {
     prop_oneof![
         text().prop_map(|name| Command::CreateApp { name }),
         app_name().prop_map(|app| Command::DeleteApp { app }),
-        key().prop_map(|key| Command::SetDefaultEnvironment {
-            app: key.app,
-            environment: key.name
-        }),
+        key().prop_map(|environment| Command::SetDefaultEnvironment { environment }),
         (
             app_name(),
             reference(),

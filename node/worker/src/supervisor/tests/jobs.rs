@@ -1,7 +1,7 @@
 //! A job starts at most once.
 
 use fleet_model::ids::FrontendId;
-use fleet_proto::stored;
+use fleet_proto::internal as stored;
 
 use super::fake::{Place, full, reach, run};
 use crate::assignment::{Assignment, Job};

@@ -2,7 +2,7 @@
 
 use fleet_model::ids::FrontendId;
 use fleet_model::time::Millis;
-use fleet_proto::{internal as wire, stored};
+use fleet_proto::{internal as stored, internal as wire};
 
 use super::fake::{Place, exit, full, reach, run, vanish};
 use crate::assignment::{Assignment, Command, Desired};

@@ -36,8 +36,8 @@ pub(super) fn command() -> BoxedStrategy<Command> {
     let changes = vec![
         GitChange::Track(key.name.clone(), branch(), Action::Load),
         GitChange::Untrack(key.name.clone()),
-        GitChange::SetRemote(Some(remote(""))),
-        GitChange::SetRemote(None),
+        GitChange::SetRemote(remote("")),
+        GitChange::UnsetRemote,
         GitChange::PinHostKey(remote("ssh-ed25519 AAAA")),
         GitChange::RotateKey,
         GitChange::RotateSecret,

@@ -1,0 +1,45 @@
+//! Checks the field numbers against bytes that version 0.2.0 wrote with prost.
+//!
+//! The files contain generated values of every command and result, and several states. They never
+//! change. If a test fails, a field was renumbered or removed, or its type was changed.
+
+use super::*;
+
+/// Returns the messages of a file that is compressed with zstd.
+fn messages(file: &[u8]) -> Vec<Vec<u8>> {
+    let bytes = zstd::decode_all(file).unwrap();
+    let mut input = bytes.as_slice();
+    let messages: Vec<_> = std::iter::from_fn(|| read_delimited(&mut input).unwrap()).collect();
+    assert!(!messages.is_empty());
+    messages
+}
+
+#[test]
+fn stored_commands_keep_their_bytes() {
+    for bytes in messages(include_bytes!("fixtures/commands.zst")) {
+        let (entry, fingerprint) = decode_command(&bytes, 1, 1).unwrap();
+        let encoded = encode_request(
+            entry.request.as_ref(),
+            fingerprint,
+            &entry.actor,
+            &entry.command,
+        );
+        assert_eq!(encoded, bytes, "{:?}", entry.command);
+    }
+}
+
+#[test]
+fn stored_results_keep_their_bytes() {
+    for bytes in messages(include_bytes!("fixtures/results.zst")) {
+        let result = decode_answer(&bytes).unwrap();
+        assert_eq!(encode_answer(&result), bytes, "{result:?}");
+    }
+}
+
+#[test]
+fn stored_states_keep_their_bytes() {
+    for bytes in messages(include_bytes!("fixtures/states.zst")) {
+        let state = read_state(&mut bytes.as_slice()).unwrap();
+        assert!(encode_state(&state) == bytes);
+    }
+}

@@ -6,7 +6,7 @@ use std::{
     time::{SystemTime, UNIX_EPOCH},
 };
 
-use fleet_local::trust::{AUTHORITY_KEY, FilesError, read_cluster_key};
+use fleet_local::trust::{AUTHORITY_KEY, FilesError};
 use fleet_model::{State, Time, command::NewAuthority, ids::Digest, node::Role};
 use fleet_proto::internal::NodeCertificate;
 use fleet_trust::{
@@ -44,7 +44,7 @@ pub(super) fn sign(
     now: SystemTime,
 ) -> Result<NodeCertificate, SignError> {
     let (_, authority) = state.trust.signing().ok_or(SignError::None)?;
-    let seal = read_cluster_key(&context.node.paths())?;
+    let seal = context.cluster_key()?;
     let pkcs8 = seal.open(AUTHORITY_KEY, &authority.sealed_key)?;
     let certificate = CertificateDer::from(authority.certificate.to_vec());
     let authority = Authority::restore(&state.cluster.id, certificate, &pkcs8)?;
@@ -62,7 +62,7 @@ pub(super) fn generate(
     context: &Context,
     state: &State,
 ) -> Result<(NewAuthority, Fingerprint), SignError> {
-    let seal = read_cluster_key(&context.node.paths())?;
+    let seal = context.cluster_key()?;
     let authority = Authority::found(&state.cluster.id, SystemTime::now())?;
     let new = NewAuthority {
         certificate: authority.certificate().as_ref().into(),

@@ -5,7 +5,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use fleet_local::trust::{FilesError, TICKET_KEY, WEB_KEY, read_cluster_key};
+use fleet_local::trust::{FilesError, TICKET_KEY, WEB_KEY};
 use fleet_model::{
     Command, State, Time,
     acme::{Answer, Method},
@@ -54,7 +54,7 @@ pub(super) struct KeyDecryptor(Option<Seal>);
 impl KeyDecryptor {
     /// Without the cluster key nothing can be decrypted, but ingresses still serve plain HTTP.
     pub(super) fn new(context: &Context) -> Self {
-        let seal = read_cluster_key(&context.node.paths());
+        let seal = context.cluster_key();
         let seal = seal.inspect_err(
             |error| tracing::error!(%error, "cannot read the cluster key; TLS is unavailable"),
         );
@@ -195,7 +195,7 @@ fn due_change(
     state: &State,
     now: Time,
 ) -> Result<Option<CertificateChange>, GenerateError> {
-    let seal = read_cluster_key(&context.node.paths())?;
+    let seal = context.cluster_key()?;
     let date = date(now);
     if state.own_certificate_due(date) {
         let domain = state.cluster.domain.clone();

@@ -6,7 +6,11 @@ use std::{
     time::Duration,
 };
 
-use fleet_local::{clock, config, status::Alarms};
+use fleet_local::{
+    clock, config,
+    status::Alarms,
+    trust::{FilesError, read_cluster_key},
+};
 use fleet_model::{
     Command, Detail, Outcome, State,
     ids::{NodeId, RequestId},
@@ -14,6 +18,7 @@ use fleet_model::{
 };
 use fleet_proto::internal::Fence;
 use fleet_raft::ProposeError;
+use fleet_trust::Seal;
 use tokio::sync::{Mutex, watch};
 
 use crate::{
@@ -104,6 +109,11 @@ impl Context {
         state.cluster.id == identity.cluster_id
             && state.cluster.generation == identity.generation
             && state.trust.operator.is_some()
+    }
+
+    /// Reads the key that all control nodes share. It encrypts the secrets in the state.
+    pub(crate) fn cluster_key(&self) -> Result<Seal, FilesError> {
+        read_cluster_key(&self.node.paths())
     }
 
     pub(crate) fn is_leader(&self) -> bool {

@@ -2,7 +2,6 @@
 
 use std::{error::Error as _, sync::Arc, time::Duration};
 
-use fleet_local::trust::read_cluster_key;
 use fleet_model::{State, environment::Environment, logs::Collector};
 use fleet_proto::internal::{
     LogEnvironment, LogForwarder, LogForwarders, LogRetention,
@@ -132,7 +131,7 @@ pub(super) fn encrypt_headers(context: &Context, headers: &[String]) -> anyhow::
     if headers.is_empty() {
         return Ok(Arc::default());
     }
-    let key = read_cluster_key(&context.node.paths())?;
+    let key = context.cluster_key()?;
     Ok(key.seal(PURPOSE, headers.join("\n").as_bytes()).into())
 }
 
@@ -144,7 +143,7 @@ pub(super) fn decrypt_headers(
     if collector.sealed_headers.is_empty() {
         return Ok(Vec::new());
     }
-    let key = read_cluster_key(&context.node.paths())?;
+    let key = context.cluster_key()?;
     let text = String::from_utf8(key.open(PURPOSE, &collector.sealed_headers)?)?;
     Ok(text.lines().map(str::to_owned).collect())
 }

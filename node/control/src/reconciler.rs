@@ -34,7 +34,7 @@ pub(super) async fn run(context: Arc<Context>, mut stopped: watch::Receiver<bool
             },
             () = cluster_time::follow(&context) => return,
         };
-        tracing::info!(term, "this node leads");
+        tracing::info!(term, "this node is the leader");
         // From here on, a step of the wall clock takes effect only through `adjust`.
         context.clock.set(context.now());
         context.observations.reset(context.now());
@@ -47,7 +47,7 @@ pub(super) async fn run(context: Arc<Context>, mut stopped: watch::Receiver<bool
             () = cluster_time::enable_steps(&context) => {}
         }
         context.waiting.send_replace(Arc::default());
-        tracing::info!(term, "this node no longer leads");
+        tracing::info!(term, "this node is no longer the leader");
     }
 }
 

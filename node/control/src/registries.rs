@@ -1,7 +1,6 @@
 //! Registry passwords: encrypted in the state, and decrypted for the worker that builds or pulls an
 //! image.
 
-use fleet_local::trust::read_cluster_key;
 use fleet_model::{
     State,
     registry::{Login, Registry},
@@ -17,7 +16,7 @@ pub(super) fn encrypt(
     username: String,
     password: &str,
 ) -> anyhow::Result<Login> {
-    let key = read_cluster_key(&context.node.paths())?;
+    let key = context.cluster_key()?;
     Ok(Login {
         username,
         sealed_password: key.seal(PURPOSE, password.as_bytes()).into(),
@@ -46,7 +45,7 @@ pub(super) fn access(context: &Context, state: &State) -> Vec<RegistryAccess> {
 }
 
 fn decrypt(context: &Context, login: &Login) -> anyhow::Result<(String, String)> {
-    let key = read_cluster_key(&context.node.paths())?;
+    let key = context.cluster_key()?;
     let password = key.open(PURPOSE, &login.sealed_password)?;
     Ok((login.username.clone(), String::from_utf8(password)?))
 }

@@ -5,7 +5,7 @@ mod session;
 
 use std::{net::IpAddr, sync::Arc};
 
-use fleet_local::{ssh, trust::read_cluster_key};
+use fleet_local::ssh;
 use fleet_proto::internal::{
     SshBytes,
     ssh_relay_server::{SshRelay, SshRelayServer},
@@ -19,7 +19,8 @@ use crate::context::Context;
 
 /// Derived from the cluster key, which all control nodes share and a CA rotation keeps.
 pub(super) fn host_key(context: &Context) -> Result<KeyPair, Status> {
-    let key = read_cluster_key(&context.node.paths())
+    let key = context
+        .cluster_key()
         .map_err(|error| Status::internal(format!("cannot derive the SSH host key: {error}")))?;
     Ok(KeyPair::from_seed(&key.derive("fleet ssh host key")))
 }

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-use fleet_local::trust::{ACCOUNT_KEY, read_cluster_key};
+use fleet_local::trust::ACCOUNT_KEY;
 use fleet_model::{
     acme::{Account as Record, Managed, PATIENCE},
     command::AcmeChange,
@@ -42,7 +42,7 @@ impl AcmeClient {
         &self,
         managed: &Managed,
     ) -> Result<AccountClient, AcmeError> {
-        let seal = read_cluster_key(&self.context.node.paths());
+        let seal = self.context.cluster_key();
         let seal = seal.map_err(|error| AcmeError::Local(error.to_string()))?;
         let _lock = self.accounts.lock().await;
         let record = self.record(managed)?;

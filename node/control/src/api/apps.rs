@@ -6,7 +6,9 @@ use fleet_model::{
 use fleet_proto::v1::{self, AppStatus, WaitGoal, apps_server::Apps};
 use tonic::Request;
 
-use super::{Api, Reply, instant, message, or_empty, page, receipt, reply, request_id, resolve};
+use super::{
+    Api, Reply, instant, message, or_empty, page, receipt, reply, request_id, resolve, strings,
+};
 
 #[tonic::async_trait]
 impl Apps for Api {
@@ -46,8 +48,8 @@ impl Apps for Api {
         let request = message(call);
         let state = self.0.read(request.stale).await?;
         let name = resolve::app(&state, &request.app)?;
-        let record = state.apps.get(&name).map(|record| app(&state, record));
-        reply(v1::GetAppResponse { app: record })
+        let app = state.apps.get(&name).map(|record| app(&state, record));
+        reply(v1::GetAppResponse { app })
     }
 
     async fn delete(&self, call: Request<v1::DeleteAppRequest>) -> Reply<v1::DeleteAppResponse> {
@@ -112,23 +114,14 @@ fn app(state: &State, app: &App) -> v1::App {
     let default = environments
         .iter()
         .find(|environment| environment.key.name == app.default_environment);
-    let updated = environments
-        .iter()
-        .map(|environment| environment.updated)
-        .max();
+    let updated = environments.iter().map(|e| e.updated).max();
     let active = default.and_then(|environment| environment.active.as_ref());
     v1::App {
         name: app.name.to_string(),
         status: status(state, app).into(),
         release_id: or_empty(active),
-        release: active
-            .and_then(|id| state.release_name(id))
-            .unwrap_or_default()
-            .to_owned(),
-        environments: environments
-            .iter()
-            .map(|e| e.key.name.to_string())
-            .collect(),
+        release: or_empty(active.and_then(|id| state.release_name(id))),
+        environments: strings(environments.iter().map(|e| &e.key.name)),
         created: Some(instant(app.created)),
         updated: Some(instant(updated.unwrap_or(app.created))),
         locked: app.locked,

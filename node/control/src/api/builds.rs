@@ -42,7 +42,7 @@ impl Builds for Api {
             environment_name.unwrap_or_default(),
         )?;
         let environment = environment_name.map(|_| key.clone());
-        let size = self.obtain(&state, &digest).await?;
+        let size = self.fetch_blob(&state, &digest).await?;
         let source = self.inspect(&digest, &request.manifest_path).await?;
         let options = images::options(request.options)?;
         let selection = images::accept(
@@ -56,7 +56,7 @@ impl Builds for Api {
         )?;
         let mut layers = Vec::new();
         for layer in images::new_layers(&self.0, &state, &options) {
-            layers.push((layer.clone(), self.obtain(&state, layer).await?));
+            layers.push((layer.clone(), self.fetch_blob(&state, layer).await?));
         }
         let command = Command::CreateBuild(NewBuild {
             app: app.clone(),
@@ -174,7 +174,7 @@ impl Builds for Api {
 impl Api {
     /// Returns the size of an uploaded object. It is fetched first if the upload went to another
     /// control node.
-    async fn obtain(&self, state: &State, digest: &Digest) -> Result<u64, Status> {
+    async fn fetch_blob(&self, state: &State, digest: &Digest) -> Result<u64, Status> {
         // Restarts the grace period: the blob must still exist when the command is committed.
         let (store, request) = (self.0.blobs.clone(), digest.clone());
         let present = fleet_blobs::receive::blocking(move || store.confirm(&request)).await;

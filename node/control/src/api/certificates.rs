@@ -3,7 +3,6 @@
 
 mod acme;
 
-use fleet_local::trust::read_cluster_key;
 use fleet_model::{
     Command, Rejection, State,
     certificate::Certificate,
@@ -13,7 +12,9 @@ use fleet_proto::v1::{self, certificates_server::Certificates};
 use fleet_trust::{Blocks, CertificateDer, Faulty, WebCertificate, certificates_to_pem, issuer_of};
 use tonic::{Request, Status};
 
-use super::{Api, Reply, environments::uncovered, instant, message, receipt, reply, request_id};
+use super::{
+    Api, Reply, environments::uncovered, instant, message, receipt, reply, request_id, strings,
+};
 use crate::{
     certificates::encrypt_key,
     errors::{rejected, with_reason},
@@ -99,7 +100,7 @@ impl Api {
             key: request.private_key.to_vec(),
         };
         let parsed = WebCertificate::read(&blocks).map_err(|error| bad_certificate(&error))?;
-        let seal = read_cluster_key(&self.0.node.paths()).map_err(|error| {
+        let seal = self.0.cluster_key().map_err(|error| {
             tracing::error!(%error, "cannot read the cluster key");
             Status::internal("this node cannot encrypt keys; see its log")
         })?;
@@ -137,10 +138,7 @@ fn bad_certificate(error: &Faulty) -> Status {
 }
 
 fn to_api(state: &State, certificate: &Certificate) -> v1::Certificate {
-    let users = state.served_by(&certificate.name);
-    let environments = users
-        .map(|environment| environment.key.to_string())
-        .collect();
+    let environments = strings(state.served_by(&certificate.name).map(|e| &e.key));
     let acme = acme::to_api(state, certificate);
     let Some(issued) = certificate.issued.as_deref() else {
         return v1::Certificate {

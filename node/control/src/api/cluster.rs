@@ -6,7 +6,9 @@ use fleet_model::{Command, State, format::FormatLevel, node::Role};
 use fleet_proto::v1::{self, cluster_server::Cluster};
 use tonic::{Code, Request, Status};
 
-use super::{Api, Reply, message, problems, receipt, reply, request_id, resolve};
+use super::{
+    Api, Reply, message, or_empty, problems, receipt, reply, request_id, resolve, strings,
+};
 use crate::{
     authority::fingerprints, backup::hex, codec, errors::with_reason, format, membership,
     user::actor,
@@ -95,16 +97,10 @@ impl Cluster for Api {
             problem_details: problems,
             version: fleet_local::version::get().to_owned(),
             supported_format_level: FormatLevel::LATEST.0,
-            authorities: fingerprints(&state)
-                .map(|(_, fingerprint)| fingerprint.to_string())
-                .collect(),
+            authorities: strings(fingerprints(&state).map(|(_, fingerprint)| fingerprint)),
             rotation: rotation(&state),
             generation: state.cluster.generation,
-            restored_from: state
-                .cluster
-                .origin
-                .map(|origin| origin.cluster)
-                .unwrap_or_default(),
+            restored_from: or_empty(state.cluster.origin.map(|origin| origin.cluster)),
         })
     }
 
@@ -153,12 +149,9 @@ fn rotation(state: &State) -> String {
 
 fn config(state: &State, app: &str) -> Result<v1::ClusterConfig, Status> {
     let app = resolve::app(state, app)?;
-    let default = state
-        .apps
-        .get(&app)
-        .map(|app| app.default_environment.to_string());
+    let default = state.apps.get(&app).map(|app| &app.default_environment);
     Ok(v1::ClusterConfig {
-        default_environment: default.unwrap_or_default(),
+        default_environment: or_empty(default),
         domain: state.cluster.domain.clone(),
     })
 }

@@ -217,12 +217,7 @@ fn endpoints(state: &State, environment: &Environment, ssh_port: Option<u16>) ->
 }
 
 fn rollout(state: &State, rollout: &Rollout) -> v1::Rollout {
-    let name = |release: &Option<ReleaseId>| {
-        release
-            .as_ref()
-            .map(|id| name_of(state, id))
-            .unwrap_or_default()
-    };
+    let name = |id: &Option<ReleaseId>| or_empty(id.as_ref().map(|id| name_of(state, id)));
     let id = |release: &Option<ReleaseId>| release.iter().map(ReleaseId::as_str).collect();
     let phase = match rollout.phase {
         Phase::Warming => RolloutPhase::Warming,
@@ -280,9 +275,7 @@ pub(super) async fn waiting_of(
             };
             let response = client.describe(request).await.ok();
             let description = response.and_then(|response| response.into_inner().description);
-            description
-                .map(|description| description.waiting)
-                .unwrap_or_default()
+            description.unwrap_or_default().waiting
         }
         Ok(Some(_)) | Err(_) => Vec::new(),
     }

@@ -11,7 +11,11 @@ use fleet_model::{
     reference,
     time::Millis,
 };
-use fleet_proto::v1::{self, WaitGoal, environments_server::Environments};
+use fleet_proto::v1::{
+    self,
+    WaitGoal::{Active, CountReached, Inactive, Loaded, RolloutOver, Routed, Unloaded},
+    environments_server::Environments,
+};
 use tonic::Request;
 
 use self::change::{EnvironmentReply, Wait, impl_environment_request, respond};
@@ -73,11 +77,16 @@ impl Environments for Api {
         let request = message(call);
         let state = self.0.read(request.stale).await?;
         let key = resolve::environment(&state, &request.app, &request.environment)?;
-        let found = reference::environment(&state, &key).map_err(rejected)?;
+        let environment = reference::environment(&state, &key).map_err(rejected)?;
         let waiting = describe::waiting_of(&self.0, &key, request.stale).await;
         let ssh_port = self.0.ssh_port.get().copied();
         reply(v1::DescribeEnvironmentResponse {
-            description: Some(describe::description(&state, found, waiting, ssh_port)),
+            description: Some(describe::description(
+                &state,
+                environment,
+                waiting,
+                ssh_port,
+            )),
             log_index: state.index,
         })
     }
@@ -85,9 +94,7 @@ impl Environments for Api {
     async fn destroy(&self, call: Request<v1::EnvironmentRequest>) -> EnvironmentReply {
         let (_, environment, change) = self.begin(call).await?;
         let command = Command::DestroyEnvironment { environment };
-        change
-            .commit(command, Wait::Environment(WaitGoal::EnvironmentGone))
-            .await
+        change.commit(command, Wait::REMOVAL).await
     }
 
     async fn load(&self, call: Request<v1::LoadRequest>) -> EnvironmentReply {
@@ -96,9 +103,7 @@ impl Environments for Api {
             environment,
             reference: request.release,
         };
-        change
-            .commit(command, Wait::Release(WaitGoal::Loaded))
-            .await
+        change.commit(command, Wait::Release(Loaded)).await
     }
 
     async fn activate(&self, call: Request<v1::ActivateRequest>) -> EnvironmentReply {
@@ -110,9 +115,9 @@ impl Environments for Api {
         };
         let outcome = change.submit(command).await?;
         let goal = match outcome.detail {
-            Detail::Rollout { .. } => WaitGoal::Active,
+            Detail::Rollout { .. } => Active,
             // The release is already active; the command only stopped the activation of another one.
-            _ => WaitGoal::Routed,
+            _ => Routed,
         };
         respond(change.receipt(&outcome, Wait::Release(goal)))
     }
@@ -120,9 +125,7 @@ impl Environments for Api {
     async fn deactivate(&self, call: Request<v1::EnvironmentRequest>) -> EnvironmentReply {
         let (_, environment, change) = self.begin(call).await?;
         let command = Command::Deactivate { environment };
-        change
-            .commit(command, Wait::Release(WaitGoal::Inactive))
-            .await
+        change.commit(command, Wait::Release(Inactive)).await
     }
 
     async fn unload(&self, call: Request<v1::UnloadRequest>) -> EnvironmentReply {
@@ -138,7 +141,7 @@ impl Environments for Api {
             reference: request.release,
         };
         let outcome = change.submit(command).await?;
-        let mut receipt = change.receipt(&outcome, Wait::Release(WaitGoal::Unloaded));
+        let mut receipt = change.receipt(&outcome, Wait::Release(Unloaded));
         receipt::warn(&mut receipt, offline);
         respond(receipt)
     }
@@ -146,9 +149,7 @@ impl Environments for Api {
     async fn cancel(&self, call: Request<v1::EnvironmentRequest>) -> EnvironmentReply {
         let (_, environment, change) = self.begin(call).await?;
         let command = Command::CancelRollout { environment };
-        change
-            .commit(command, Wait::Release(WaitGoal::RolloutOver))
-            .await
+        change.commit(command, Wait::Release(RolloutOver)).await
     }
 
     async fn set_autoscaling_limits(
@@ -174,9 +175,7 @@ impl Environments for Api {
             reference: non_empty(request.release),
             count: request.count,
         };
-        change
-            .commit(command, Wait::Release(WaitGoal::CountReached))
-            .await
+        change.commit(command, Wait::Release(CountReached)).await
     }
 
     async fn set_autoscaling(&self, call: Request<v1::SetAutoscalingRequest>) -> EnvironmentReply {
@@ -216,9 +215,8 @@ impl Environments for Api {
             Command::Certificate(Box::new(CertificateChange::Choose { environment, name }));
         let mut receipt = change.receipt(&change.submit(command).await?, Wait::ROUTES);
         let state = self.0.read_after_commit().await;
-        receipt
-            .notices
-            .extend(uncovered(&state, &change.key, &request.certificate));
+        let notice = uncovered(&state, &change.key, &request.certificate);
+        receipt.notices.extend(notice);
         respond(receipt)
     }
 

@@ -1,13 +1,10 @@
 //! `fleet.v1.Events`.
 
-use std::pin::Pin;
-
 use fleet_model::{
     State,
     event::{Event, Kind},
 };
 use fleet_proto::v1::{self, events_server::Events};
-use futures::Stream;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Status};
@@ -26,10 +23,7 @@ impl Events for Api {
         let state = self.0.read(request.stale).await?;
         let filter = request.filter.unwrap_or_default();
         let before = page::number(&request.page_token)?.unwrap_or(u64::MAX);
-        let size = match request.page_size as usize {
-            0 => PAGE,
-            size => size.min(fleet_model::event::KEPT),
-        };
+        let size = page::size(request.page_size, PAGE, fleet_model::event::KEPT);
         let mut older = state
             .events
             .range(..before)
@@ -50,7 +44,7 @@ impl Events for Api {
         })
     }
 
-    type WatchStream = Pin<Box<dyn Stream<Item = Result<v1::Event, Status>> + Send>>;
+    type WatchStream = ReceiverStream<Result<v1::Event, Status>>;
 
     async fn watch(&self, call: Request<v1::WatchEventsRequest>) -> Reply<Self::WatchStream> {
         let request = message(call);
@@ -73,7 +67,7 @@ impl Events for Api {
                 }
             }
         });
-        reply(Box::pin(ReceiverStream::new(receiver)))
+        reply(ReceiverStream::new(receiver))
     }
 }
 
@@ -109,13 +103,7 @@ fn event(state: &State, event: &Event) -> v1::Event {
         .rev()
         .find(|(_, e)| e.index < event.index)
         .map(|(sequence, _)| *sequence);
-    let of_kind = |kind: Kind| {
-        if event.kind == kind {
-            event.subject.clone()
-        } else {
-            String::new()
-        }
-    };
+    let of_kind = |kind: Kind| or_empty((event.kind == kind).then_some(&event.subject));
     let node = state
         .nodes
         .values()
@@ -128,11 +116,7 @@ fn event(state: &State, event: &Event) -> v1::Event {
         actor: event.actor.to_string(),
         text: event.message.clone(),
         app: or_empty(event.app_name()),
-        environment: event
-            .environment
-            .as_ref()
-            .map(|k| k.name.to_string())
-            .unwrap_or_default(),
+        environment: or_empty(event.environment.as_ref().map(|key| &key.name)),
         release: of_kind(Kind::Release),
         node_id: node.map_or(0, |node| node.id.0),
         frontend: of_kind(Kind::Frontend),

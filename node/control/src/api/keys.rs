@@ -7,7 +7,7 @@ use fleet_proto::v1::{self, keys_server::Keys};
 use fleet_ssh::PublicKey;
 use tonic::Request;
 
-use super::{Api, Reply, instant, message, receipt, reply, request_id, resolve};
+use super::{Api, Reply, instant, message, receipt, reply, request_id, resolve, strings};
 use crate::{
     errors::{invalid_field, rejected},
     ssh,
@@ -88,12 +88,7 @@ fn to_api(key: &SshKey) -> v1::SshKey {
         shell: key.shell,
         push: key.push,
         all_environments: key.environments.is_none(),
-        environments: key
-            .environments
-            .iter()
-            .flatten()
-            .map(ToString::to_string)
-            .collect(),
+        environments: strings(key.environments.iter().flatten()),
         created: Some(instant(key.created)),
     }
 }

@@ -10,12 +10,12 @@ use std::{
 };
 
 use bytes::Bytes;
-use fleet_local::trust::{read_cluster_key, read_operator_token};
+use fleet_local::trust::read_operator_token;
 use fleet_model::{
     Command, Detail, State,
     command::{Presented, Registration, TrustChange},
     format::{self, FormatLevel},
-    ids::{Digest, NodeId, RequestId},
+    ids::{NodeId, RequestId},
     node::Role,
     plan::membership::address_change,
 };
@@ -51,15 +51,25 @@ impl Membership for Service {
         let request = message(call);
         let id = request_id(&request.request_id)?;
         let key = verified_key(&request.public_key, &request.proof, &request.request_id)?;
-        let (joining, actor) = joining(&request, &key)?;
-        self.check_token(&id, &joining.token).await?;
-        let control = joining.registration.roles.contains(&Role::Control);
+        let registration = registration(&request)?;
+        let token = Presented {
+            id: request.token_id.as_str().into(),
+            digest: digest(&request.token_secret),
+        };
+        self.check_token(&id, &token).await?;
+        let control = registration.roles.contains(&Role::Control);
         let check_level = |state: &State| match control {
             true => format::check_join(state, FormatLevel::reported(request.format_level)),
             false => Ok(()),
         };
         check_level(&self.context.snapshot()).map_err(rejected)?;
-        let command = Command::Trust(Box::new(joining.into()));
+        let command = Command::Trust(Box::new(TrustChange::Join {
+            registration,
+            token,
+            key: key_digest(&key),
+            expires: instant(SystemTime::now() + LIFETIME),
+        }));
+        let actor = format!("node {}", request.name);
         let context = &self.context;
         let outcome = context.submit(&id, &actor, &command).await?;
         let Detail::Node(node) = outcome.detail else {
@@ -147,55 +157,20 @@ impl Membership for Service {
     }
 }
 
-/// A validated request to join.
-struct Joining {
-    registration: Registration,
-    token: Presented,
-    key: Digest,
-}
-
-impl From<Joining> for TrustChange {
-    fn from(joining: Joining) -> Self {
-        let Joining {
-            registration,
-            token,
-            key,
-        } = joining;
-        Self::Join {
-            registration,
-            token,
-            key,
-            expires: instant(SystemTime::now() + LIFETIME),
-        }
-    }
-}
-
-fn joining(request: &RegisterRequest, key: &PublicKey) -> Result<(Joining, String), Status> {
+fn registration(request: &RegisterRequest) -> Result<Registration, Status> {
     let roles: BTreeSet<Role> = request.roles().filter_map(role).collect();
     if roles.is_empty() {
-        return Err(invalid(
-            "a node needs a role",
-            "control, worker, ingress: all three by default",
-        ));
+        let hint = "control, worker, ingress: all three by default";
+        return Err(invalid("a node needs a role", hint));
     }
-    let registration = Registration {
+    Ok(Registration {
         name: request.name.clone(),
         address: request.advertise.clone(),
         roles,
         labels: request.labels.clone(),
         architecture: request.architecture.clone(),
         id: None,
-    };
-    let token = Presented {
-        id: request.token_id.as_str().into(),
-        digest: digest(&request.token_secret),
-    };
-    let joining = Joining {
-        registration,
-        token,
-        key: key_digest(key),
-    };
-    Ok((joining, format!("node {}", request.name)))
+    })
 }
 
 /// Returns the public key of a request if the proof shows that the caller has the private key.
@@ -296,12 +271,9 @@ impl Service {
 /// Returns the secrets of control nodes: the cluster key, which decrypts the CA key, and the
 /// operator token.
 fn secrets(context: &Context) -> Result<(String, String), Status> {
-    let paths = context.node.paths();
-    let seal = read_cluster_key(&paths).map_err(SignError::from)?;
-    Ok((
-        seal.reveal(),
-        read_operator_token(&paths).unwrap_or_default(),
-    ))
+    let key = context.cluster_key().map_err(SignError::from)?;
+    let token = read_operator_token(&context.node.paths());
+    Ok((key.reveal(), token.unwrap_or_default()))
 }
 
 fn role(role: NodeRole) -> Option<Role> {

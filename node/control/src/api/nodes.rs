@@ -1,6 +1,6 @@
 //! `fleet.v1.Nodes`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use fleet_model::{
     Command, State,
@@ -171,11 +171,7 @@ impl Api {
             id: node.id.0,
             name: node.name.clone(),
             address: node.address.clone(),
-            roles: node
-                .roles
-                .iter()
-                .map(|role| role_of(*role).into())
-                .collect(),
+            roles: roles_to_api(&node.roles),
             state: state_of(node, lease, degraded).into(),
             raft_role: membership::raft_role(&self.0, node.id).into(),
             last_seen: self.0.observations.worker_last_seen(node.id).map(instant),
@@ -275,4 +271,8 @@ fn capability(capability: &fleet_model::node::Capability) -> v1::Capability {
         level: level.into(),
         text: capability.detail.clone(),
     }
+}
+
+pub(super) fn roles_to_api(roles: &BTreeSet<Role>) -> Vec<i32> {
+    roles.iter().map(|role| role_of(*role).into()).collect()
 }

@@ -16,11 +16,11 @@ use fleet_model::{
 use fleet_proto::v1::{self, overview_client::OverviewClient, overview_server::Overview};
 use tonic::{Request, Status, transport::Channel};
 
-use super::{Api, Reply, describe, instant, message, or_empty, problems, reply, resolve};
+use super::{Api, Reply, describe, instant, message, or_empty, page, problems, reply, resolve};
 use crate::{errors::rejected, forward, limits::MAX_MESSAGE_BYTES, monitor};
 
-const DEFAULT_LIMIT: u32 = 20;
-const MAX_LIMIT: u32 = 1000;
+const DEFAULT_LIMIT: usize = 20;
+const MAX_LIMIT: usize = 1000;
 
 /// The time limit for the call to the leader, and again for the quorum read. The sum is below the
 /// client's timeout.
@@ -65,15 +65,12 @@ impl Overview for Api {
         let (state, stale) = self.read_or_stale(request.stale).await;
         let selected = filter(&state, &request.app, &request.environment)?;
         let subject = Subject::find(&state, &request.subject).map_err(rejected)?;
-        let limit = match request.limit {
-            0 => DEFAULT_LIMIT,
-            limit => limit.min(MAX_LIMIT),
-        };
+        let limit = page::size(request.limit, DEFAULT_LIMIT, MAX_LIMIT);
         let (waiting, problems) = (self.0.waiting.borrow().clone(), monitor::problems(&self.0));
         let current = subject.current(&state, &waiting, &problems, self.0.now());
         let explanations = (current.into_iter().chain(subject.past(&state)))
             .filter(|item| selected(item.environment.as_ref()))
-            .take(limit as usize)
+            .take(limit)
             .map(explanation)
             .collect();
         reply(v1::ExplainResponse {

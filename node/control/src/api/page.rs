@@ -18,10 +18,7 @@ pub(super) fn cut<T>(
     size: u32,
     token: &str,
 ) -> (Vec<T>, String) {
-    let size = match size as usize {
-        0 => DEFAULT_SIZE,
-        size => size.min(MAX_SIZE),
-    };
+    let size = self::size(size, DEFAULT_SIZE, MAX_SIZE);
     let mut rows = rows.filter(|(key, _)| token.is_empty() || key.as_str() > token);
     let (mut page, mut last) = (Vec::new(), String::new());
     for (key, row) in rows.by_ref().take(size) {
@@ -30,6 +27,14 @@ pub(super) fn cut<T>(
     }
     let more = rows.next().is_some();
     (page, if more { last } else { String::new() })
+}
+
+/// Returns the page size for a request, in which 0 selects the default.
+pub(super) fn size(requested: u32, default: usize, max: usize) -> usize {
+    match requested as usize {
+        0 => default,
+        size => size.min(max),
+    }
 }
 
 pub(super) fn sorted<T>(

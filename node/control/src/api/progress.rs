@@ -119,7 +119,7 @@ async fn send_progress(
             _ = reports.changed() => {}
             _ = output_changes.changed(), if log.is_some() => {}
             () = lines.closed() => return,
-            () = deposed(&mut leadership) => {
+            () = lost_leadership(&mut leadership) => {
                 let _ = lines.send(Err(leader_changed())).await;
                 return;
             }
@@ -152,7 +152,7 @@ async fn send_build_output(
     }
 }
 
-pub(super) async fn deposed(leadership: &mut watch::Receiver<Leadership>) {
+pub(super) async fn lost_leadership(leadership: &mut watch::Receiver<Leadership>) {
     // `is_ok` drops the watch guard, which must not be held across an await of the caller.
     let _ = leadership
         .wait_for(|leadership| !leadership.is_self)

@@ -242,10 +242,7 @@ fn release(state: &State, environment: &Environment, release: &Release) -> v1::R
         activated: release.activated.map(instant),
         deactivated: release.deactivated.map(instant),
         rollback_of: release.rollback_of.iter().map(ReleaseId::as_str).collect(),
-        name: state
-            .release_name(&release.id)
-            .unwrap_or_default()
-            .to_owned(),
+        name: or_empty(state.release_name(&release.id)),
         ..v1::Release::default()
     }
 }

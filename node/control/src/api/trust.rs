@@ -13,7 +13,11 @@ use fleet_proto::v1::{self, NodeRole, trust_server::Trust};
 use fleet_trust::{CertificateDer, Fingerprint, JoinToken, certificates_to_pem};
 use tonic::Request;
 
-use super::{Api, Reply, instant, message, nodes::role_of, receipt, reply, request_id};
+use super::{
+    Api, Reply, instant, message,
+    nodes::{role_of, roles_to_api},
+    receipt, reply, request_id,
+};
 use crate::{
     authority::{digest, fingerprints, generate},
     errors::unavailable,
@@ -127,11 +131,7 @@ impl Trust for Api {
 fn to_api(id: &str, token: &Token) -> v1::JoinToken {
     v1::JoinToken {
         id: id.to_owned(),
-        roles: token
-            .roles
-            .iter()
-            .map(|role| role_of(*role).into())
-            .collect(),
+        roles: roles_to_api(&token.roles),
         uses: token.uses,
         expires: Some(instant(token.expires)),
         made: Some(instant(token.made)),

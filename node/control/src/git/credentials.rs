@@ -1,7 +1,6 @@
 //! The deploy key and the webhook secret of an app. They are derived from the cluster key, so they
 //! are equal on all control nodes, and no log entry or backup contains them.
 
-use fleet_local::trust::read_cluster_key;
 use fleet_model::{State, ids::AppName, reference::unknown_app};
 use fleet_ssh::KeyPair;
 use tonic::Status;
@@ -18,7 +17,8 @@ impl Credentials {
         let unknown = || rejected(unknown_app(state, app.as_str()));
         // An app that is created again under an old name does not inherit them.
         let created = state.apps.get(app).ok_or_else(unknown)?.created.0;
-        let key = read_cluster_key(&context.node.paths())
+        let key = context
+            .cluster_key()
             .map_err(|error| Status::internal(format!("cannot read the cluster key: {error}")))?;
         let derive =
             |what, version| key.derive(&format!("fleet git {what} {app} {created} {version}"));

@@ -33,11 +33,11 @@ pub(super) async fn record(
     node: NodeId,
     mut observations: mpsc::UnboundedReceiver<Vec<FrontendObserved>>,
 ) {
-    while let Some(mut seen) = observations.recv().await {
+    while let Some(mut observed) = observations.recv().await {
         while let Ok(more) = observations.try_recv() {
-            seen.extend(more);
+            observed.extend(more);
         }
-        let mut pending = seen.into_iter().filter_map(report).collect();
+        let mut pending = observed.into_iter().filter_map(report).collect();
         while let Some(reports) = next_batch(&context.snapshot(), node, &mut pending) {
             commit(context, node, reports).await;
         }
@@ -84,8 +84,8 @@ fn next_batch(state: &State, node: NodeId, pending: &mut VecDeque<Report>) -> Op
     (!batch.is_empty()).then_some(batch)
 }
 
-fn report(seen: FrontendObserved) -> Option<Report> {
-    let phase = match seen.phase() {
+fn report(observed: FrontendObserved) -> Option<Report> {
+    let phase = match observed.phase() {
         frontend_observed::Phase::Unspecified => return None,
         frontend_observed::Phase::Assigned => Phase::Assigned,
         frontend_observed::Phase::Fetching => Phase::Fetching,
@@ -97,12 +97,12 @@ fn report(seen: FrontendObserved) -> Option<Report> {
         frontend_observed::Phase::Failed => Phase::Failed,
     };
     Some(Report {
-        frontend: FrontendId(seen.frontend_id),
+        frontend: FrontendId(observed.frontend_id),
         phase,
-        address: Some(seen.address).filter(|address| !address.is_empty()),
-        pid: Some(seen.pid).filter(|pid| *pid != 0),
-        reason: truncated(seen.reason),
-        exit: seen.exit.map(|exit| Exit {
+        address: Some(observed.address).filter(|address| !address.is_empty()),
+        pid: Some(observed.pid).filter(|pid| *pid != 0),
+        reason: truncated(observed.reason),
+        exit: observed.exit.map(|exit| Exit {
             code: exit.code,
             signal: exit.signal,
             out_of_memory: exit.out_of_memory,
@@ -130,7 +130,7 @@ mod tests {
 
     const NODE: NodeId = NodeId(1);
 
-    fn seen(phase: frontend_observed::Phase) -> FrontendObserved {
+    fn observed(phase: frontend_observed::Phase) -> FrontendObserved {
         FrontendObserved {
             frontend_id: 1,
             phase: phase.into(),
@@ -150,7 +150,7 @@ mod tests {
                     last_lines: vec![text.clone(); lines],
                     ..FrontendExit::default()
                 }),
-                ..seen(frontend_observed::Phase::Failed)
+                ..observed(frontend_observed::Phase::Failed)
             };
             let mut pending = (1..=count).map(failed).filter_map(report).collect();
             let mut pids = Vec::new();
@@ -175,7 +175,7 @@ mod tests {
         frontend.observed.phase = Phase::Healthy;
         frontend.observed.served = true;
         state.put_frontend(frontend);
-        let reports = [Healthy, Unhealthy, Healthy].map(|phase| report(seen(phase)).unwrap());
+        let reports = [Healthy, Unhealthy, Healthy].map(|phase| report(observed(phase)).unwrap());
         let batch = next_batch(&state, NODE, &mut reports.clone().into());
         assert_eq!(batch.unwrap(), reports[1..]);
     }

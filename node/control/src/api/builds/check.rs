@@ -127,10 +127,10 @@ fn has_variable_paths(service: &Service) -> bool {
     names.next().is_some()
 }
 
-fn to_api(problem: Rejection, refusal: &str) -> v1::BuildProblem {
+fn to_api(problem: Rejection, code: &str) -> v1::BuildProblem {
     v1::BuildProblem {
         message: problem.message,
         hint: problem.hint.unwrap_or_default(),
-        refusal: refusal.to_owned(),
+        refusal: code.to_owned(),
     }
 }

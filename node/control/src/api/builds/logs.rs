@@ -9,7 +9,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
-use super::super::progress::deposed;
+use super::super::progress::lost_leadership;
 use crate::{
     api::{instant, resolve},
     builds::log::{Line, Reader, is_logged},
@@ -100,7 +100,7 @@ async fn read(
             changed = states.changed() => if changed.is_err() { return },
             _ = output_changes.changed() => {}
             () = sender.closed() => return,
-            () = deposed(&mut leadership) => {
+            () = lost_leadership(&mut leadership) => {
                 let _ = sender.send(Err(leader_changed())).await;
                 return;
             }

@@ -20,7 +20,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
 use crate::{
-    api::{instant, non_empty, resolve},
+    api::{instant, non_empty, or_empty, resolve},
     backup::{Subject, hex},
     context::Context,
     copies,
@@ -194,9 +194,7 @@ pub(super) fn list(state: &State) -> v1::ListBackupsResponse {
                 directory: schedule.directory.clone().unwrap_or_default(),
             }),
         next: backups.due().map(|at| instant(at.max(state.now))),
-        failure: last
-            .and_then(|last| last.failure.clone())
-            .unwrap_or_default(),
+        failure: or_empty(last.and_then(|last| last.failure.as_ref())),
         backups: backups.taken.iter().map(taken).collect(),
     }
 }

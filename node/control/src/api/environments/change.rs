@@ -39,6 +39,8 @@ pub(super) enum Wait {
 impl Wait {
     /// Every ingress has applied the change.
     pub(super) const ROUTES: Self = Self::Environment(WaitGoal::Routed);
+    /// The environment no longer exists.
+    pub(super) const REMOVAL: Self = Self::Environment(WaitGoal::EnvironmentGone);
 }
 
 /// A mutation whose environment has been resolved.

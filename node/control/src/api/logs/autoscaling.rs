@@ -50,10 +50,7 @@ fn page_of(
         let at = event.at.0;
         start.is_none_or(|start| at >= start.unix_ms) && end.is_none_or(|end| at < end.unix_ms)
     };
-    let size = match request.page_size as usize {
-        0 => PAGE,
-        size => size.min(fleet_model::event::KEPT),
-    };
+    let size = page::size(request.page_size, PAGE, fleet_model::event::KEPT);
     let events = state.events.range(from..).map(|(_, event)| event);
     let lines = events.filter(|event| belongs(event, key, release));
     let page: Vec<&Event> = lines.filter(within).take(size).collect();

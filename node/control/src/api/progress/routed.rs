@@ -28,7 +28,7 @@ pub(super) async fn send_progress(
         tokio::select! {
             _ = poll.tick() => {}
             () = lines.closed() => return,
-            () = super::deposed(&mut leadership) => {
+            () = super::lost_leadership(&mut leadership) => {
                 let _ = lines.send(Err(leader_changed())).await;
                 return;
             }

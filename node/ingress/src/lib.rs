@@ -1,109 +1,70 @@
-//! The HTTP entry of a node: `fleetd ingress`.
+//! The reverse proxy of a node: `fleetd ingress`.
 //!
-//! Host -> environment -> release and service -> frontend, by a table that control derives from
-//! the replicated state and that this process swaps under running requests without touching them.
+//! A request is routed from its host to an environment, a release and service, and finally an
+//! upstream. An upstream is what the rest of fleet calls a frontend: one running instance of a
+//! service. The control plane derives the route table from the replicated state, and the ingress
+//! swaps it in without affecting requests in flight.
 //!
 //! Invariants:
-//! - A request is routed by one table, the newest that this process has, and once a generation is
-//!   acknowledged no request is routed by an older one (`routes` has the argument).
-//! - A frontend that a report does not call busy, and that the acknowledged table does not name,
-//!   gets nothing from here any more.
-//! - Without control the last table goes on serving, also after a restart (`durable`).
-//! - A request is sent twice only if the first time left no trace, or twice is as good as once
-//!   (`retry`).
-//! - Where a request ends is never a matter of opinion (`strict`).
-//! - Who asks is whom the connection, and proxies that the operator trusts, say it is (`trusted`); who is
-//!   not admitted by the table in use reaches no frontend (`admission`).
+//! - Each request is routed by a single table. After a route version is acknowledged, no new
+//!   request is routed by an older one (see `route::router`).
+//! - An upstream that is neither in the acknowledged table nor reported as busy receives no more
+//!   traffic from this process.
+//! - Without the control plane, the last table stays in use, also after a restart
+//!   (`control::table_store`).
+//! - A request is sent twice only if no upstream processed it, or if it is idempotent
+//!   (`proxy::retry`).
+//! - Requests with ambiguous framing are rejected (`protocol::http1::request_framing`).
+//! - The client address comes only from the connection and from trusted proxies
+//!   (`protocol::x_forwarded_for`). A client outside the allowlist reaches no upstream
+//!   (`limit::allowlist`).
 //!
-//! The code that decides (`table`, `routes`, `pin`, `slot`, `balancer`, `ejection`, `retry`,
-//! `headers`, `target`, `strict`, `websocket`, `pages`, `observe`, `admission`, `trusted`, `pace`, `counted`,
-//! `gate`) does not know who moves the bytes: `http1`, which is ours, h2 behind `http2`, or hyper behind
-//! `engine` and `multiplexed`. What both end up in is `caller`, `proxy`, `attempts`, `body` and `upstream`.
+//! Each module depends only on those below it:
 //!
-//! Absent on purpose: any opinion of its own on which release is active or which frontends exist,
-//! and configuration text of any kind.
+//! | Module | Responsibility |
+//! |---|---|
+//! | `process` | startup, signals, draining |
+//! | `control` | the session with the control plane, the stored table |
+//! | `server` | client connections: listeners, TLS, HTTP/1.1, HTTP/2 |
+//! | `proxy` | forwarding, retries, upstream connections, tunnels |
+//! | `route` | the route table, load balancing, ejection, affinity |
+//! | `body` | request bodies and their buffering |
+//! | `observe` | metrics and the access log |
+//! | `net` | sockets and timers |
+//! | `protocol` | parsing and writing of messages |
+//! | `limit` | timeouts, size limits, rate limits, allowlists |
+//!
+//! The ingress has no configuration file, and never decides which release is active or which
+//! upstreams exist.
 
 use fleet_local::{config, descriptors, trust};
 
-/// Of the whole process, whichever of a node's it is. A connection takes and gives back some ten kilobytes, in
-/// pieces that are larger than glibc keeps at hand: that was a seventh of its instructions. It stands here
-/// because this crate is compiled with optimisation. RocksDB stays with glibc.
+/// The allocator of every `fleetd` process. A connection allocates tens of kilobytes in blocks that
+/// exceed glibc's thread cache, which cost a seventh of its instructions. It is declared here
+/// because this crate is always compiled with optimisation. RocksDB still uses glibc.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-mod address;
-mod admission;
-mod alarm;
-mod arrivals;
-mod attempts;
-mod balancer;
 mod body;
-mod buffering;
-mod caller;
 mod clock;
-mod contact;
-mod convert;
-mod counted;
-mod driven;
-mod durable;
-mod ejection;
-mod engine;
-mod forwarded;
-mod frames;
-mod gate;
-mod gathered;
-mod guarded;
-mod handoff;
-mod headers;
-mod health;
-mod host;
-mod http1;
-mod http2;
-mod inherited;
-mod interim;
+mod control;
 mod lifecycle;
-mod limits;
-mod listener;
-mod load;
-mod multiplexed;
+mod limit;
+mod net;
 mod observe;
-mod orders;
-mod outgoing;
-mod pace;
-mod pages;
-mod patient;
-mod pin;
 mod process;
-mod proxied;
+mod protocol;
 mod proxy;
-mod quota;
-mod retry;
-mod routes;
-mod session;
+mod route;
+mod server;
 mod shards;
-mod slot;
-mod spec;
-mod sticky;
-mod stream;
-mod strict;
-mod table;
-mod target;
-mod term;
-mod tls;
-mod trusted;
-mod tunnel;
-mod uploads;
-mod upstream;
-mod webhook;
-mod websocket;
-mod wire;
 
-pub use arrivals::PerAddress;
-pub use handoff::Handoff;
-pub use inherited::Listeners;
-pub use limits::{BufferLimits, Times};
-pub use orders::Order;
-pub use process::{Options, Outcome, run, serve};
+pub use limit::connection_limits::PerIpLimits;
+pub use limit::{BufferLimits, Timeouts};
+pub use process::inherited::Listeners;
+pub use process::signals::Command;
+pub use process::{DrainOutcome, Options, run, serve};
+pub use proxy::upstream::handoff::Handoff;
 
 #[cfg(test)]
 mod tests;

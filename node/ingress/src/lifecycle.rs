@@ -11,23 +11,23 @@ use tokio::sync::watch;
 
 /// Where the process stands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Phase {
+pub(crate) enum Phase {
     Serving,
     /// No new connections. HTTP/1.1 answers say `connection: close`, HTTP/2 gets GOAWAY.
-    Closing,
+    Draining,
     /// Whoever still says nothing is closed.
-    Leaving,
+    ClosingIdle,
     /// Upgraded connections are ended. Requests under way have longer.
-    Ending,
+    ClosingTunnels,
     /// Those too have had their time.
-    Cutting,
+    Aborting,
     /// Nothing is left but to say goodbye to control.
-    Gone,
+    Stopped,
 }
 
 /// Shared by everything that has to know.
 #[derive(Debug)]
-pub(super) struct Lifecycle {
+pub(crate) struct Lifecycle {
     phase: watch::Sender<Phase>,
     /// The same for every request, without a lock that all processors share.
     closing: AtomicBool,
@@ -36,10 +36,10 @@ pub(super) struct Lifecycle {
 }
 
 /// The longest that silent connections are waited for.
-const SILENT: Duration = Duration::from_secs(5);
+const MAX_IDLE_GRACE: Duration = Duration::from_secs(5);
 
 impl Lifecycle {
-    pub(super) fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self {
             phase: watch::Sender::new(Phase::Serving),
             closing: AtomicBool::new(false),
@@ -47,41 +47,41 @@ impl Lifecycle {
         }
     }
 
-    pub(super) fn is_replaced(&self) -> bool {
+    pub(crate) fn is_replaced(&self) -> bool {
         self.replaced.load(Ordering::Relaxed)
     }
 
-    pub(super) fn set_replaced(&self) {
+    pub(crate) fn set_replaced(&self) {
         self.replaced.store(true, Ordering::Relaxed);
     }
 
-    pub(super) fn is_closing(&self) -> bool {
+    pub(crate) fn is_closing(&self) -> bool {
         self.closing.load(Ordering::Relaxed)
     }
 
-    pub(super) fn enter(&self, phase: Phase) {
+    pub(crate) fn enter(&self, phase: Phase) {
         self.closing
             .store(phase > Phase::Serving, Ordering::Relaxed);
         self.phase.send_replace(phase);
     }
 
-    pub(super) fn watch(&self) -> watch::Receiver<Phase> {
+    pub(crate) fn watch(&self) -> watch::Receiver<Phase> {
         self.phase.subscribe()
     }
 }
 
 /// Returns when the process is in `phase` or beyond.
-pub(super) async fn reached(watched: &mut watch::Receiver<Phase>, phase: Phase) {
+pub(crate) async fn reached(receiver: &mut watch::Receiver<Phase>, phase: Phase) {
     // The sender lives as long as the process; without it there is nothing to wait for.
-    let _ = watched.wait_for(|now| *now >= phase).await;
+    let _ = receiver.wait_for(|now| *now >= phase).await;
 }
 
 /// The same for who cannot keep what is watched.
-pub(super) async fn entered(mut watched: watch::Receiver<Phase>, phase: Phase) {
-    reached(&mut watched, phase).await;
+pub(crate) async fn reached_owned(mut receiver: watch::Receiver<Phase>, phase: Phase) {
+    reached(&mut receiver, phase).await;
 }
 
 /// How long a drain of this length waits for silent clients before it closes them.
-pub(super) fn silent_time(drain: Duration) -> Duration {
-    (drain / 2).min(SILENT)
+pub(crate) fn idle_grace_period(drain: Duration) -> Duration {
+    (drain / 2).min(MAX_IDLE_GRACE)
 }

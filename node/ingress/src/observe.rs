@@ -12,76 +12,74 @@
 //! requests of this process are kept apart, for they may never shrink (`ledger`).
 
 mod access_log;
-mod account;
-mod figures;
-mod ledger;
-mod line;
+mod connection_stats;
+mod log_entry;
 mod log_file;
-mod page;
-mod tally;
-
-pub(super) use access_log::AccessLog;
-pub(super) use account::{Account, Meter};
-pub(super) use figures::{Figures, Handshake};
-pub(super) use ledger::Ledger;
-pub(super) use page::page;
-pub(super) use tally::{Names, Sum, Tally};
+mod metrics;
+mod registry;
+mod request_record;
+mod request_stats;
 
 use std::sync::Arc;
 
 use http::{Request, Response};
 
-use super::forwarded::Client;
-use super::pages::Told;
-use super::slot::Connections;
-use super::table::Table;
+use self::log_entry::LogEntry;
+use crate::protocol::error_page::PageInfo;
+use crate::protocol::forwarded_headers::Client;
 
+pub(crate) use self::access_log::AccessLog;
+pub(crate) use self::connection_stats::{ConnectionStats, HandshakeResult};
+pub(crate) use self::metrics::{ReleaseMetrics, RouteMetrics, render};
+pub(crate) use self::registry::StatsRegistry;
+pub(crate) use self::request_record::{ByteCounter, RequestRecord};
+pub(crate) use self::request_stats::{ReleaseLabels, RequestStats};
 /// Who keeps the accounts of one ingress.
 #[derive(Debug)]
-pub(super) struct Observer {
-    pub(super) figures: Figures,
+pub(crate) struct Observer {
+    pub(crate) counters: ConnectionStats,
     /// Of requests that led to no environment.
-    unrouted: Tally,
+    unrouted: RequestStats,
     log: Option<AccessLog>,
 }
 
 impl Observer {
-    pub(super) fn new(log: Option<AccessLog>) -> Arc<Self> {
+    pub(crate) fn new(log: Option<AccessLog>) -> Arc<Self> {
         Arc::new(Self {
-            figures: Figures::default(),
-            unrouted: Tally::unrouted(),
+            counters: ConnectionStats::default(),
+            unrouted: RequestStats::unrouted(),
             log,
         })
     }
 
     /// Opens the account of a request; `tls` is the version it came by.
-    pub(super) fn open<B>(
+    pub(crate) fn start_request<B>(
         &self,
         client: &Client,
         tls: Option<&'static str>,
         request: &Request<B>,
-    ) -> Account {
-        let line = self.log.as_ref();
-        let line = line.map(|log| Box::new(line::Line::begin(log, client, tls, request)));
-        Account::open(self.unrouted.cell(), line)
+    ) -> RequestRecord {
+        let entry = self.log.as_ref();
+        let entry = entry.map(|log| Box::new(LogEntry::new(log, client, tls, request)));
+        RequestRecord::start(self.unrouted.shard(), entry)
     }
 
     /// Notes the head of the response. A page of ours is counted where its host leads.
-    pub(super) fn answered<C: Connections, B>(
+    pub(crate) fn record_response<B>(
         &self,
-        account: &mut Account,
+        record: &mut RequestRecord,
         response: &Response<B>,
-        table: impl FnOnce() -> Arc<Table<C>>,
+        stats_for_host: impl FnOnce(&str) -> Option<Arc<RequestStats>>,
     ) {
         let status = response.status().as_u16();
-        let Some(told) = response.extensions().get::<Told>() else {
-            return account.answered(status);
+        let Some(info) = response.extensions().get::<PageInfo>() else {
+            return record.responded(status);
         };
-        if let Some(host) = &told.host
-            && let Some(target) = table().lookup(host)
+        if let Some(host) = &info.host
+            && let Some(stats) = stats_for_host(host)
         {
-            account.belongs(target.tally());
+            record.attribute_to(&stats);
         }
-        account.told(status, told.reason);
+        record.responded_with_page(status, info.reason);
     }
 }

@@ -1,5 +1,8 @@
 //! The process: its start by the last table, its service, its end.
 
+pub(crate) mod inherited;
+pub(crate) mod signals;
+
 use std::io;
 use std::net::{SocketAddr, TcpListener};
 use std::num::NonZeroU16;
@@ -8,53 +11,53 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
-use fleet_proto::internal::{DurableTable, Fence};
+use fleet_proto::internal::DurableTable;
 use fleet_trust::WebAcceptor;
 use rustix::net::sockopt;
 use tokio::sync::watch;
 use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 
-use super::arrivals::PerAddress;
-use super::buffering::Buffers;
-use super::contact::Contacts;
-use super::convert;
-use super::durable::{self, Store};
-use super::handoff::Handoff;
-use super::health::Health;
-use super::inherited::{Inherited, Listeners};
-use super::lifecycle::{Lifecycle, Phase, reached, silent_time};
-use super::limits::{self, BufferLimits, Times};
-use super::listener::{Entry, Server};
-use super::observe::{self, AccessLog, Observer};
-use super::orders::{self, Order, ordered};
-use super::proxy::{Proxy, now_ms};
-use super::quota::Quota;
-use super::routes::Routes;
-use super::session::{Contact, Memory, Session};
-use super::slot::Connections as _;
-use super::tls::Showing;
-use super::tls::handshakes::Handshakes;
-use super::trusted::Trusted;
-use super::upstream::Pool;
-use super::webhook::Relay;
+use self::inherited::{Inherited, Listeners};
+use self::signals::{Command, commanded};
+use crate::body::buffering::Buffers;
+use crate::clock::now_ms;
 use crate::config::{AccessLines, Network, Node};
+use crate::control::addresses::ControlAddresses;
+use crate::control::error_chain;
+use crate::control::session::{ControlStatus, ReportState, Session};
+use crate::control::table_store::TableStore;
 use crate::descriptors;
+use crate::lifecycle::{Lifecycle, Phase, idle_grace_period, reached};
+use crate::limit::connection_limits::PerIpLimits;
+use crate::limit::quota::Quota;
+use crate::limit::{self, BufferLimits, Timeouts};
+use crate::observe::{self, AccessLog, Observer};
+use crate::proxy::Proxy;
+use crate::proxy::health::Health;
+use crate::proxy::upstream::ConnectionPool;
+use crate::proxy::upstream::handoff::Handoff;
+use crate::proxy::webhook::WebhookRelay;
+use crate::route::router::Router;
+use crate::route::upstream::Connections as _;
+use crate::server::listen::{ListenerKind, Server};
+use crate::server::tls::cert_resolver::CertResolver;
+use crate::server::tls::handshake::Handshaker;
 use crate::trust::Trust;
 
 /// How long a start waits for control to say whether the table on disk is still right. The
 /// sockets' backlog keeps clients meanwhile.
-const FRESHER: Duration = Duration::from_secs(3);
+const TABLE_REFRESH_TIMEOUT: Duration = Duration::from_secs(3);
 /// The same when there is no table at all, and nothing could be answered but 503.
-const FIRST_TABLE: Duration = Duration::from_secs(10);
+const FIRST_TABLE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long what is cut may take to let go of its frontends: moments.
-const CUT: Duration = Duration::from_millis(500);
+const ABORT_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// How long the last report may take on its way.
-const GOODBYE: Duration = Duration::from_secs(1);
+const FINAL_REPORT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How long lines of the access log may take on theirs.
-const LAST_LINES: Duration = Duration::from_secs(1);
+const LOG_FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// What an ingress has to know.
 #[derive(Clone, Debug)]
@@ -73,30 +76,30 @@ pub struct Options {
     pub balancers: Vec<Network>,
     /// Proxies whose `X-Forwarded-*` is believed.
     pub trusted: Vec<Network>,
-    pub per_address: PerAddress,
+    pub per_ip: PerIpLimits,
     /// Where clients find HTTPS, if not where this process serves it.
     pub https_port: Option<NonZeroU16>,
     /// How long clients are waited for that owe something.
-    pub times: Times,
+    pub timeouts: Timeouts,
     /// Request bodies are buffered in the directory of `table`.
     pub buffers: BufferLimits,
     /// From the order to stop until WebSockets are ended.
     pub drain: Duration,
     /// And from then until requests are cut, if another process serves.
-    pub longest_end: Duration,
+    pub retire_timeout: Duration,
     /// Where metrics are shown, if at all.
     pub metrics: Option<SocketAddr>,
     pub access_log: AccessLines,
     pub access_log_file: PathBuf,
     /// How long to wait for the first table of all before answering 503 to everybody.
-    pub first_table: Duration,
+    pub first_table_timeout: Duration,
 }
 
 /// How a drain ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Outcome {
+pub struct DrainOutcome {
     /// Connections (upgraded ones included) that had to be cut.
-    pub cut: usize,
+    pub aborted: usize,
 }
 
 /// Runs the ingress of a node until a signal ends it (see [`Order`]), then drains.
@@ -128,31 +131,32 @@ pub async fn run(node: &Node) -> anyhow::Result<()> {
         handoff: Handoff::new(node.settings.advertise.host(), paths.run().join("ports")),
         balancers: node.settings.proxy_protocol_from.clone(),
         trusted: node.settings.trusted_proxies.clone(),
-        per_address: PerAddress {
+        per_ip: PerIpLimits {
             connections: node.settings.connections_per_address,
             handshakes: node.settings.handshakes_per_address,
         },
         https_port: node.settings.https_port,
-        times: node.settings.ingress_timeouts.into(),
+        timeouts: node.settings.ingress_timeouts.into(),
         buffers: BufferLimits::default(),
-        drain: limits::DRAIN,
-        longest_end: limits::LONGEST_END,
+        drain: limit::DRAIN_TIMEOUT,
+        retire_timeout: limit::RETIRE_TIMEOUT,
         metrics: node.settings.metrics_listen,
         access_log: node.settings.access_log,
         access_log_file: node.settings.access_log_file.clone(),
-        first_table: FIRST_TABLE,
+        first_table_timeout: FIRST_TABLE_TIMEOUT,
     };
-    let (orders, _hearing) = orders::signals().context("failed watching for signals")?;
+    let (commands, _signal_task) =
+        signals::watch_signals().context("failed watching for signals")?;
     let ready = move || {
         if let Err(error) = inherited.ready() {
             tracing::warn!(%error, "could not tell the holder that this process is ready");
         }
     };
     let renewed = tokio::spawn(node.trust.clone().watch(paths));
-    let outcome = serve(options, listeners, ready, orders).await;
+    let outcome = serve(options, listeners, ready, commands).await;
     renewed.abort();
     let outcome = outcome?;
-    tracing::info!(cut = outcome.cut, "ingress stops");
+    tracing::info!(aborted = outcome.aborted, "ingress stops");
     Ok(())
 }
 
@@ -165,49 +169,54 @@ pub async fn serve(
     options: Options,
     listeners: impl Into<Listeners>,
     ready: impl FnOnce(),
-    mut orders: watch::Receiver<Order>,
-) -> io::Result<Outcome> {
-    let (mut drain, longest_end) = (options.drain, options.longest_end);
-    let (first_table, https_port) = (options.first_table, options.https_port);
+    mut commands: watch::Receiver<Command>,
+) -> io::Result<DrainOutcome> {
+    let (mut drain, retire_timeout) = (options.drain, options.retire_timeout);
+    let (first_table_timeout, https_port) = (options.first_table_timeout, options.https_port);
     let log = AccessLog::start(options.access_log, options.access_log_file.clone());
     let ingress = Ingress::new(&options, log.clone());
-    let shown = options.metrics.map(|address| ingress.show(address));
-    let (session, mut contact) = ingress.session(options);
-    let had_table = ingress.proxy.routes.known();
+    let metrics_task = options
+        .metrics
+        .map(|address| ingress.serve_metrics(address));
+    let (session, mut control_status) = ingress.session(options);
+    let had_table = ingress.proxy.router.has_table();
     let session = tokio::spawn(session.run());
-    let sweeper = tokio::spawn(sweep(Arc::clone(&ingress.proxy.routes)));
+    let sweeper = tokio::spawn(sweep(Arc::clone(&ingress.proxy.router)));
 
     let stopped_early = tokio::select! {
-        () = settled(&mut contact, had_table, first_table) => false,
-        () = ordered(&mut orders, Order::Retire) => true,
+        () = wait_for_table(&mut control_status, had_table, first_table_timeout) => false,
+        () = commanded(&mut commands, Command::Retire) => true,
     };
     if !stopped_early {
         ingress.accept(listeners.into(), https_port)?;
-        tracing::info!(had_table, contact = ?*contact.borrow(), "ingress accepts connections");
+        tracing::info!(had_table, control_status = ?*control_status.borrow(), "ingress accepts connections");
         ready();
-        ordered(&mut orders, Order::Retire).await;
+        commanded(&mut commands, Command::Retire).await;
     }
-    if *orders.borrow() == Order::Retire {
+    if *commands.borrow() == Command::Retire {
         ingress.proxy.lifecycle.set_replaced();
     } else if ingress.proxy.health.stop(now_ms(ingress.proxy.started)) {
         // The load balancer sends new connections until enough of its checks have failed.
-        let delay = ingress.proxy.times.stop_delay.min(drain);
+        let delay = ingress.proxy.timeouts.stop_delay.min(drain);
         tracing::info!(?delay, "failing health checks before the listeners close");
         tokio::time::sleep(delay).await;
         drain -= delay;
     }
-    let outcome = ingress.drain(drain, longest_end, orders).await;
-    ingress.proxy.lifecycle.enter(Phase::Gone);
+    let outcome = ingress.drain(drain, retire_timeout, commands).await;
+    ingress.proxy.lifecycle.enter(Phase::Stopped);
     // Without a goodbye control would have to wait for the lease of this process to run out.
     let ended = session.abort_handle();
-    if tokio::time::timeout(GOODBYE, session).await.is_err() {
+    if tokio::time::timeout(FINAL_REPORT_TIMEOUT, session)
+        .await
+        .is_err()
+    {
         ended.abort();
     }
     sweeper.abort();
     if let Some(log) = log {
-        let _ = tokio::task::spawn_blocking(move || log.flush(LAST_LINES)).await;
+        let _ = tokio::task::spawn_blocking(move || log.flush(LOG_FLUSH_TIMEOUT)).await;
     }
-    drop(shown);
+    drop(metrics_task);
     Ok(outcome)
 }
 
@@ -219,24 +228,24 @@ struct Ingress {
 impl Ingress {
     fn new(options: &Options, log: Option<AccessLog>) -> Self {
         let proxy = Arc::new(Proxy {
-            routes: Arc::new(Routes::new()),
+            router: Arc::new(Router::new()),
             lifecycle: Arc::new(Lifecycle::new()),
             health: Health::default(),
             observer: Observer::new(log),
             tasks: TaskTracker::new(),
-            times: options.times,
-            windows: Quota::new(limits::WINDOW_GROWTH),
+            timeouts: options.timeouts,
+            windows: Quota::new(limit::MAX_WINDOW_GROWTH),
             buffers: Buffers::new(options.table.with_file_name(""), options.buffers),
             handoff: options.handoff.clone(),
-            webhooks: Relay::new(options.node.clone()),
-            addresses: Arc::default(),
+            webhooks: WebhookRelay::new(options.node.clone()),
+            per_ip: Arc::default(),
             started: Instant::now(),
         });
         let server = Server::new(
             Arc::clone(&proxy),
             options.balancers.clone(),
-            Trusted::new(options.trusted.clone()),
-            options.per_address,
+            options.trusted.clone(),
+            options.per_ip,
         );
         let server = Arc::new(server);
         Self { proxy, server }
@@ -244,60 +253,66 @@ impl Ingress {
 
     /// Shows metrics until the process begins to close: then the address belongs to the one that takes
     /// its place.
-    fn show(&self, address: SocketAddr) -> AbortOnDropHandle<()> {
+    fn serve_metrics(&self, address: SocketAddr) -> AbortOnDropHandle<()> {
         let (process, server) = (fleet_metrics::Process::begins(), Arc::clone(&self.server));
         let proxy = Arc::clone(&self.proxy);
         let mut phase = self.proxy.lifecycle.watch();
         let page = move || {
-            let seen = proxy.routes.observed(now_ms(proxy.started));
-            observe::page(&proxy.observer, &process, &seen, server.connections.len())
+            let route_metrics = proxy.router.metrics(now_ms(proxy.started));
+            observe::render(
+                &proxy.observer,
+                &process,
+                &route_metrics,
+                server.connections.len(),
+            )
         };
-        let routes = Arc::clone(&self.proxy.routes);
+        let router = Arc::clone(&self.proxy.router);
         // An ingress serves its last table without the control plane, so that is no condition.
-        let unready = move || match routes.known() {
+        let unready = move || match router.has_table() {
             true => Vec::new(),
             false => vec!["no route table yet".to_owned()],
         };
         AbortOnDropHandle::new(tokio::spawn(async move {
             tokio::select! {
                 () = fleet_metrics::serve(address, page, unready) => {}
-                () = reached(&mut phase, Phase::Closing) => {}
+                () = reached(&mut phase, Phase::Draining) => {}
             }
         }))
     }
 
     /// Loads the last table, and prepares the session that will bring newer ones.
-    fn session(&self, options: Options) -> (Session, watch::Receiver<Contact>) {
-        let last = load(&options, &self.proxy.routes);
+    fn session(&self, options: Options) -> (Session, watch::Receiver<ControlStatus>) {
+        let last = load_table(&options, &self.proxy.router);
         let mut control = options.control;
         for address in last.control_addresses {
             if !control.contains(&address) {
                 control.push(address);
             }
         }
-        let (contact, watched) = watch::channel(Contact::Unknown);
+        let (control_status, status_receiver) = watch::channel(ControlStatus::Unknown);
         let session = Session {
             cluster_id: options.cluster_id,
             node_id: options.node_id,
             trust: options.trust,
-            contacts: Contacts::new(control),
+            addresses: ControlAddresses::new(control),
             node: options.node,
-            routes: Arc::clone(&self.proxy.routes),
-            store: Store::at(options.table),
+            router: Arc::clone(&self.proxy.router),
+            store: TableStore::new(options.table),
             lifecycle: Arc::clone(&self.proxy.lifecycle),
             connections: self.server.connections.clone(),
-            contact,
+            control_status,
             started: self.proxy.started,
-            obeyed: last.obeyed.unwrap_or_default(),
-            memory: Memory::default(),
+            fence: last.obeyed.unwrap_or_default(),
+            report_state: ReportState::default(),
         };
-        (session, watched)
+        (session, status_receiver)
     }
 
     /// Every listener is accepted from until the process closes. Clients find HTTPS at `https_port`, if that is
     /// another than the listener's.
     fn accept(&self, listeners: Listeners, https_port: Option<NonZeroU16>) -> io::Result<()> {
-        let port = |listener: &TcpListener| listener.local_addr().map_or(0, |own| own.port());
+        let port =
+            |listener: &TcpListener| listener.local_addr().map_or(0, |address| address.port());
         let secure_port = |listener: &TcpListener| match https_port {
             Some(port) => port.get(),
             None => port(listener),
@@ -305,18 +320,22 @@ impl Ingress {
         let https = listeners.https.first().map(secure_port);
         for listener in listeners.http {
             let (port, listener) = (port(&listener), nonblocking(listener)?);
-            tokio::spawn(Arc::clone(&self.server).accept(listener, port, Entry::Plain { https }));
+            tokio::spawn(Arc::clone(&self.server).accept(
+                listener,
+                port,
+                ListenerKind::Plain { https },
+            ));
         }
         if listeners.https.is_empty() {
             return Ok(());
         }
-        let showing = Arc::new(Showing(Arc::clone(&self.proxy.routes)));
-        let acceptor = WebAcceptor::new(showing).map_err(io::Error::other)?;
-        let handshakes = Arc::new(Handshakes::new(acceptor));
+        let resolver = Arc::new(CertResolver(Arc::clone(&self.proxy.router)));
+        let acceptor = WebAcceptor::new(resolver).map_err(io::Error::other)?;
+        let handshakes = Arc::new(Handshaker::new(acceptor));
         for listener in listeners.https {
             let (port, listener) = (secure_port(&listener), nonblocking(listener)?);
-            let entry = Entry::Tls(Arc::clone(&handshakes));
-            tokio::spawn(Arc::clone(&self.server).accept(listener, port, entry));
+            let kind = ListenerKind::Tls(Arc::clone(&handshakes));
+            tokio::spawn(Arc::clone(&self.server).accept(listener, port, kind));
         }
         Ok(())
     }
@@ -325,13 +344,13 @@ impl Ingress {
     async fn drain(
         &self,
         drain: Duration,
-        longest_end: Duration,
-        mut orders: watch::Receiver<Order>,
-    ) -> Outcome {
+        retire_timeout: Duration,
+        mut commands: watch::Receiver<Command>,
+    ) -> DrainOutcome {
         let (connections, tunnels) = (&self.server.connections, &self.proxy.tasks);
         tracing::info!(connections = connections.len(), "draining");
         let until = tokio::time::Instant::now() + drain;
-        self.proxy.lifecycle.enter(Phase::Closing);
+        self.proxy.lifecycle.enter(Phase::Draining);
         connections.close();
         tunnels.close();
         let all = async {
@@ -339,44 +358,44 @@ impl Ingress {
             tunnels.wait().await;
         };
         let mut all = std::pin::pin!(all);
-        if tokio::time::timeout(silent_time(drain), all.as_mut())
+        if tokio::time::timeout(idle_grace_period(drain), all.as_mut())
             .await
             .is_err()
         {
-            self.proxy.lifecycle.enter(Phase::Leaving);
+            self.proxy.lifecycle.enter(Phase::ClosingIdle);
             if tokio::time::timeout_at(until, all.as_mut()).await.is_err() {
-                self.proxy.lifecycle.enter(Phase::Ending);
-                let over = async {
-                    let hurried = ordered(&mut orders, Order::Stop);
-                    let _ = tokio::time::timeout(longest_end, hurried).await;
+                self.proxy.lifecycle.enter(Phase::ClosingTunnels);
+                let deadline = async {
+                    let stop = commanded(&mut commands, Command::Stop);
+                    let _ = tokio::time::timeout(retire_timeout, stop).await;
                     // WebSockets have as long for their last words.
-                    tokio::time::sleep(limits::FAREWELL * 5 / 4).await;
+                    tokio::time::sleep(limit::LINGER_TIMEOUT * 5 / 4).await;
                 };
                 tokio::select! {
                     () = all.as_mut() => {}
-                    () = over => {}
+                    () = deadline => {}
                 }
             }
         }
-        let cut = connections.len() + tunnels.len();
-        if cut > 0 {
-            self.proxy.lifecycle.enter(Phase::Cutting);
-            let let_go = async {
+        let aborted = connections.len() + tunnels.len();
+        if aborted > 0 {
+            self.proxy.lifecycle.enter(Phase::Aborting);
+            let released = async {
                 // Anew: somebody may have been accepted when the first wait was over.
                 connections.wait().await;
                 tunnels.wait().await;
-                idle(&self.proxy.routes).await;
+                wait_until_idle(&self.proxy.router).await;
             };
-            let _ = tokio::time::timeout(CUT, let_go).await;
+            let _ = tokio::time::timeout(ABORT_TIMEOUT, released).await;
         }
-        Outcome { cut }
+        DrainOutcome { aborted }
     }
 }
 
 /// Returns when no frontend is asked for anything. Streams of HTTP/2 end a moment after their connection.
-async fn idle(routes: &Routes<Pool>) {
+async fn wait_until_idle(router: &Router<ConnectionPool>) {
     let mut every = tokio::time::interval(Duration::from_millis(10));
-    while !routes.peek().busy.is_empty() {
+    while !router.in_flight().busy.is_empty() {
         every.tick().await;
     }
 }
@@ -388,68 +407,66 @@ fn nonblocking(listener: TcpListener) -> io::Result<tokio::net::TcpListener> {
     // Connections inherit these.
     sockopt::set_tcp_nodelay(&listener, true)?;
     sockopt::set_socket_keepalive(&listener, true)?;
-    sockopt::set_tcp_keepidle(&listener, limits::CLIENT_PROBED_AFTER)?;
-    sockopt::set_tcp_keepintvl(&listener, limits::CLIENT_PROBED_EVERY)?;
-    sockopt::set_tcp_keepcnt(&listener, limits::CLIENT_PROBES)?;
+    sockopt::set_tcp_keepidle(&listener, limit::CLIENT_KEEPALIVE_IDLE)?;
+    sockopt::set_tcp_keepintvl(&listener, limit::CLIENT_KEEPALIVE_INTERVAL)?;
+    sockopt::set_tcp_keepcnt(&listener, limit::CLIENT_KEEPALIVE_PROBES)?;
     tokio::net::TcpListener::from_std(listener)
 }
 
 /// Puts the table on disk to use, if there is one of this node.
-fn load(options: &Options, routes: &Routes<Pool>) -> DurableTable {
-    let stored = match Store::at(options.table.clone()).load() {
+fn load_table(options: &Options, router: &Router<ConnectionPool>) -> DurableTable {
+    let mut stored = match TableStore::new(options.table.clone()).load() {
         Ok(stored) => stored.unwrap_or_default(),
         Err(error) => {
-            tracing::error!(error = %describe(&error), "starting without the last route table");
+            tracing::error!(error = %error_chain(&error), "starting without the last route table");
             return DurableTable::default();
         }
     };
     if stored.cluster_id != options.cluster_id || stored.node_id != options.node_id {
         return DurableTable::default();
     }
-    match stored.table.clone().map(convert::spec_from_wire) {
-        None => {}
-        Some(Ok(spec)) => routes.apply(Arc::new(spec)),
-        Some(Err(error)) => {
-            tracing::error!(%error, "starting without the last route table");
-            let obeyed: Option<Fence> = stored.obeyed;
-            return DurableTable {
-                obeyed,
-                ..DurableTable::default()
-            };
-        }
+    if let Some(table) = stored.table.take()
+        && let Err(error) = router.apply(table)
+    {
+        tracing::error!(%error, "starting without the last route table");
+        return DurableTable {
+            obeyed: stored.obeyed,
+            ..DurableTable::default()
+        };
     }
     stored
 }
 
 /// Returns when it is as clear as it will be which table is right.
-async fn settled(contact: &mut watch::Receiver<Contact>, had_table: bool, first_table: Duration) {
-    let enough = |contact: &Contact| match contact {
-        Contact::Unknown => false,
-        Contact::Nobody => had_table,
-        Contact::Held => true,
+async fn wait_for_table(
+    control_status: &mut watch::Receiver<ControlStatus>,
+    had_table: bool,
+    first_table_timeout: Duration,
+) {
+    let decided = |control_status: &ControlStatus| match control_status {
+        ControlStatus::Unknown => false,
+        ControlStatus::Unreachable => had_table,
+        ControlStatus::Connected => true,
     };
-    let limit = if had_table { FRESHER } else { first_table };
-    let _ = tokio::time::timeout(limit, contact.wait_for(enough)).await;
+    let limit = if had_table {
+        TABLE_REFRESH_TIMEOUT
+    } else {
+        first_table_timeout
+    };
+    let _ = tokio::time::timeout(limit, control_status.wait_for(decided)).await;
 }
 
 /// Closes connections to frontends that nobody has used for a while.
-async fn sweep(routes: Arc<Routes<Pool>>) {
+async fn sweep(router: Arc<Router<ConnectionPool>>) {
     let mut every = tokio::time::interval(Duration::from_secs(1));
     loop {
         every.tick().await;
         let now = Instant::now();
-        for slot in routes.slots() {
-            slot.connections.close_unused(now);
-            if slot.is_withdrawn() {
-                slot.connections.close_idle();
+        for upstream in router.upstreams() {
+            upstream.connections.close_unused(now);
+            if upstream.is_withdrawn() {
+                upstream.connections.close_idle();
             }
         }
-    }
-}
-
-fn describe(error: &durable::Error) -> String {
-    match std::error::Error::source(error) {
-        Some(source) => format!("{error}: {source}"),
-        None => error.to_string(),
     }
 }

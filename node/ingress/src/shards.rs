@@ -10,31 +10,31 @@ const MAX_SHARDS: usize = 8;
 /// A value alone on its cache lines. 128 and not 64: x86 prefetches lines in pairs.
 #[derive(Debug, Default)]
 #[repr(align(128))]
-pub(super) struct Padded<T>(pub(super) T);
+pub(crate) struct Padded<T>(pub(crate) T);
 
 /// A value per shard.
 #[derive(Debug)]
-pub(super) struct Sharded<T>(Box<[Padded<T>]>);
+pub(crate) struct Sharded<T>(Box<[Padded<T>]>);
 
 impl<T: Default> Sharded<T> {
-    pub(super) fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self((0..count()).map(|_| Padded(T::default())).collect())
     }
 
     /// The cell of the calling thread.
-    pub(super) fn mine(&self) -> &T {
-        &self.0[mine()].0
+    pub(crate) fn local(&self) -> &T {
+        &self.0[current_shard()].0
     }
 
-    pub(super) fn at(&self, shard: usize) -> &T {
+    pub(crate) fn at(&self, shard: usize) -> &T {
         &self.0[shard].0
     }
 
-    pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = &mut T> {
+    pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = &mut T> {
         self.0.iter_mut().map(|cell| &mut cell.0)
     }
 
-    pub(super) fn iter(&self) -> impl Iterator<Item = &T> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &T> {
         self.0.iter().map(|cell| &cell.0)
     }
 }
@@ -49,15 +49,15 @@ fn count() -> usize {
 }
 
 /// The shard of the calling thread, given out in turn.
-pub(super) fn mine() -> usize {
+pub(crate) fn current_shard() -> usize {
     static NEXT: AtomicUsize = AtomicUsize::new(0);
     thread_local! {
-        static MINE: Cell<usize> = const { Cell::new(usize::MAX) };
+        static SHARD: Cell<usize> = const { Cell::new(usize::MAX) };
     }
-    MINE.with(|mine| {
-        if mine.get() == usize::MAX {
-            mine.set(NEXT.fetch_add(1, Ordering::Relaxed) % count());
+    SHARD.with(|shard| {
+        if shard.get() == usize::MAX {
+            shard.set(NEXT.fetch_add(1, Ordering::Relaxed) % count());
         }
-        mine.get()
+        shard.get()
     })
 }

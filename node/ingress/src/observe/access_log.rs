@@ -13,9 +13,9 @@ use super::log_file::LogFile;
 use crate::config::AccessLines;
 
 /// Lines that wait to be written: some megabytes, and half a second of a very busy machine.
-const QUEUE: usize = 8_192;
+const QUEUE_LINES: usize = 8_192;
 /// Written at once, so that a system call is shared by what came meanwhile.
-const BATCH: usize = 64 << 10;
+const BATCH_BYTES: usize = 64 << 10;
 
 /// A way to the access log; cheap to copy.
 #[derive(Clone, Debug)]
@@ -56,7 +56,7 @@ impl AccessLog {
         }
         let (log, queue) = Self::queue(lines);
         let writer = std::thread::Builder::new().name("access-log".to_owned());
-        match writer.spawn(move || queue.write_to(LogFile::at(file))) {
+        match writer.spawn(move || queue.write_to(LogFile::new(file))) {
             Ok(_) => Some(log),
             Err(error) => {
                 tracing::error!(%error, "no thread for the access log: there is none");
@@ -66,7 +66,7 @@ impl AccessLog {
     }
 
     pub(super) fn queue(lines: AccessLines) -> (Self, Queue) {
-        let (queue, messages) = sync_channel(QUEUE);
+        let (queue, messages) = sync_channel(QUEUE_LINES);
         let counts = Arc::<Counts>::default();
         let shared = Shared {
             queue,
@@ -77,11 +77,11 @@ impl AccessLog {
     }
 
     /// Whether the line of a request is to be written though nothing goes wrong.
-    pub(super) fn samples(&self) -> bool {
+    pub(super) fn sample(&self) -> bool {
         match self.0.lines {
             AccessLines::Off => false,
             AccessLines::All => true,
-            AccessLines::OneIn(many) => rand::random_range(0..many.get()) == 0,
+            AccessLines::OneIn(interval) => rand::random_range(0..interval.get()) == 0,
         }
     }
 
@@ -119,21 +119,21 @@ impl Queue {
                 match next {
                     Ok(Message::Line(line)) => batch.add(&line),
                     Ok(Message::Flush(done)) => {
-                        self.finish(&mut batch, &mut file);
+                        self.write_batch(&mut batch, &mut file);
                         let _ = done.try_send(());
                     }
                     Err(TryRecvError::Empty | TryRecvError::Disconnected) => break,
                 }
-                if batch.text.len() >= BATCH {
-                    self.finish(&mut batch, &mut file);
+                if batch.text.len() >= BATCH_BYTES {
+                    self.write_batch(&mut batch, &mut file);
                 }
                 next = self.messages.try_recv();
             }
-            self.finish(&mut batch, &mut file);
+            self.write_batch(&mut batch, &mut file);
         }
     }
 
-    fn finish(&self, batch: &mut Batch, file: &mut LogFile) {
+    fn write_batch(&self, batch: &mut Batch, file: &mut LogFile) {
         if batch.lines == 0 {
             return;
         }
@@ -167,7 +167,7 @@ mod tests {
     #[test]
     fn a_queue_that_nobody_empties_loses_lines_and_delays_nobody() {
         let (log, queue) = AccessLog::queue(AccessLines::All);
-        for line in 0..QUEUE + 10 {
+        for line in 0..QUEUE_LINES + 10 {
             log.write(format!("{line}\n"));
         }
         assert_eq!((log.lost(), log.written()), (10, 0));
@@ -176,17 +176,17 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("access.log");
         let writer = std::thread::spawn({
-            let file = LogFile::at(path.clone());
+            let file = LogFile::new(path.clone());
             move || queue.write_to(file)
         });
         // The queue is being emptied, so sooner or later there is room for the question.
-        while log.written() < QUEUE as u64 {
+        while log.written() < QUEUE_LINES as u64 {
             log.flush(Duration::from_secs(20));
         }
         drop(log);
         writer.join().unwrap();
         let text = std::fs::read_to_string(path).unwrap();
-        assert_eq!(text.lines().count(), QUEUE);
+        assert_eq!(text.lines().count(), QUEUE_LINES);
         assert!(text.starts_with("0\n1\n2\n"));
     }
 
@@ -202,9 +202,9 @@ mod tests {
 
     #[test]
     fn a_sample_is_about_what_was_asked_for() {
-        let many = std::num::NonZeroU32::new(10).unwrap();
-        let (log, _queue) = AccessLog::queue(AccessLines::OneIn(many));
-        let sampled = (0..10_000).filter(|_| log.samples()).count();
+        let interval = std::num::NonZeroU32::new(10).unwrap();
+        let (log, _queue) = AccessLog::queue(AccessLines::OneIn(interval));
+        let sampled = (0..10_000).filter(|_| log.sample()).count();
         // Ten standard deviations.
         assert!((700..1_300).contains(&sampled), "{sampled}");
     }

@@ -9,9 +9,9 @@ use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as 
 use std::path::{Path, PathBuf};
 
 /// Where a file ends and the next begins.
-const LIMIT: u64 = 64 << 20;
+const MAX_FILE_BYTES: u64 = 64 << 20;
 /// Files kept beside the present one: `.1` is the youngest.
-const KEPT: u32 = 4;
+const ROTATED_FILES: u32 = 4;
 
 #[derive(Debug)]
 pub(super) struct LogFile {
@@ -19,7 +19,7 @@ pub(super) struct LogFile {
     limit: u64,
     open: Option<Open>,
     /// The last write stopped in the middle of a line.
-    torn: bool,
+    partial_line: bool,
     failing: bool,
 }
 
@@ -31,12 +31,12 @@ struct Open {
 }
 
 impl LogFile {
-    pub(super) fn at(path: PathBuf) -> Self {
+    pub(super) fn new(path: PathBuf) -> Self {
         Self {
             path,
-            limit: LIMIT,
+            limit: MAX_FILE_BYTES,
             open: None,
-            torn: false,
+            partial_line: false,
             failing: false,
         }
     }
@@ -67,17 +67,18 @@ impl LogFile {
         if let Some(open) = &self.open
             && open.regular
         {
-            let own = open.file.metadata()?;
-            let is_ours = || fs::metadata(&self.path).is_ok_and(|named| named.ino() == own.ino());
-            let ours = is_ours();
-            if ours && own.len() >= self.limit {
+            let metadata = open.file.metadata()?;
+            let is_current =
+                || fs::metadata(&self.path).is_ok_and(|named| named.ino() == metadata.ino());
+            let current = is_current();
+            if current && metadata.len() >= self.limit {
                 // The process that this one replaces may do the same just now. Closing the file unlocks it.
                 open.file.lock()?;
-                if is_ours() {
+                if is_current() {
                     rotate(&self.path)?;
                 }
             }
-            if !ours || own.len() >= self.limit {
+            if !current || metadata.len() >= self.limit {
                 self.open = None;
             }
         }
@@ -87,16 +88,16 @@ impl LogFile {
         let Some(open) = &mut self.open else {
             return Ok(());
         };
-        if self.torn {
+        if self.partial_line {
             open.file.write_all(b"\n")?;
-            self.torn = false;
+            self.partial_line = false;
         }
         let mut rest = lines.as_bytes();
         while !rest.is_empty() {
             match open.file.write(rest) {
                 Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
                 Ok(written) => {
-                    self.torn = written < rest.len();
+                    self.partial_line = written < rest.len();
                     rest = &rest[written..];
                 }
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
@@ -124,7 +125,7 @@ fn open(path: &Path) -> io::Result<Open> {
 
 /// Each file takes the name of the next older one; the oldest is gone.
 fn rotate(path: &Path) -> io::Result<()> {
-    for number in (1..KEPT).rev() {
+    for number in (1..ROTATED_FILES).rev() {
         match fs::rename(numbered(path, number), numbered(path, number + 1)) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
             _ => {}
@@ -151,7 +152,7 @@ mod tests {
         let path = dir.path().join("logs/access.log");
         let limited = || LogFile {
             limit: 10,
-            ..LogFile::at(path.clone())
+            ..LogFile::new(path.clone())
         };
         let (mut log, mut other) = (limited(), limited());
         let read = |path: &Path| fs::read_to_string(path).unwrap_or_default();
@@ -162,8 +163,8 @@ mod tests {
         }
         assert_eq!(read(&path), "11 one\n11 two\n");
         assert_eq!(read(&numbered(&path, 1)), "10 one\n10 two\n");
-        assert_eq!(read(&numbered(&path, KEPT)), "7 one\n7 two\n");
-        assert!(!numbered(&path, KEPT + 1).exists());
+        assert_eq!(read(&numbered(&path, ROTATED_FILES)), "7 one\n7 two\n");
+        assert!(!numbered(&path, ROTATED_FILES + 1).exists());
         let mode = fs::metadata(&path).unwrap().permissions().mode();
         assert_eq!(mode & 0o777, 0o600);
     }
@@ -172,7 +173,7 @@ mod tests {
     fn what_was_taken_away_is_made_again() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("access.log");
-        let mut log = LogFile::at(path.clone());
+        let mut log = LogFile::new(path.clone());
         assert!(log.write("one\n"));
         fs::rename(&path, dir.path().join("elsewhere")).unwrap();
         assert!(log.write("two\n"));

@@ -6,9 +6,9 @@ use http_body_util::{BodyExt as _, Full};
 use hyper_util::rt::TokioIo;
 use tokio::net::TcpStream;
 
-use super::control::Control;
-use super::frontend::Frontend;
-use super::world::{HOST, Ingress, PATIENCE, Setup, table, unbuffered, world};
+use super::control::MockControl;
+use super::harness::{HOST, Ingress, Setup, TIMEOUT, start_ingress, table, unbuffered};
+use super::mock_upstream::MockUpstream;
 use crate::BufferLimits;
 use crate::config::has_room;
 
@@ -17,22 +17,22 @@ fn head(path: &str, length: usize, more: &str) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_frontend_is_chosen_when_the_body_is_complete() {
+async fn the_upstream_is_chosen_when_the_body_is_complete() {
     for length in [2, 1 << 20] {
-        let (old, new) = (Frontend::start(1).await, Frontend::start(2).await);
-        let (control, ingress) = world(table(1, &[&old])).await;
+        let (old, new) = (MockUpstream::start(1).await, MockUpstream::start(2).await);
+        let (control, ingress) = start_ingress(table(1, &[&old])).await;
         let mut client = ingress.connect().await;
         client
             .send(head("/count", length, "Expect: 100-continue\r\n"))
             .await;
         assert_eq!(client.response().await.status, 100);
         client.send(vec![b'x'; length - 1]).await;
-        control.order_full(table(2, &[&new]));
+        control.send_table(table(2, &[&new]));
         assert_eq!(control.applied(2).await.busy, [0; 0]);
         client.send("x").await;
         assert_eq!(client.response().await.text(), format!("{length} 0"));
-        assert_eq!(old.seen().len(), 0);
-        assert!(!new.seen()[0].headers.contains_key("expect"));
+        assert_eq!(old.requests().len(), 0);
+        assert!(!new.requests()[0].headers.contains_key("expect"));
     }
 }
 
@@ -52,23 +52,23 @@ async fn echo(ingress: &Ingress, length: usize) {
         let second = http2.send_request(request()).await.unwrap().collect().await;
         [first, second].map(|echoed| echoed.unwrap().to_bytes())
     };
-    let both = tokio::time::timeout(PATIENCE, both).await.unwrap();
+    let both = tokio::time::timeout(TIMEOUT, both).await.unwrap();
     assert!(both == [body.clone(), body], "{length} bytes");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn bodies_arrive_unchanged_however_little_space_there_is() {
-    let frontend = Frontend::start(1).await;
+    let upstream = MockUpstream::start(1).await;
     for (memory, disk) in [
         (64 << 20, 1 << 30),
         (0, 1 << 30),
         (64 << 20, 200_000),
         (0, 0),
     ] {
-        let control = Control::start().await;
+        let control = MockControl::start().await;
         let mut setup = Setup::with(&[&control]);
         setup.buffers = BufferLimits { memory, disk };
-        let ingress = setup.serve(&control, table(1, &[&frontend])).await;
+        let ingress = setup.serve(&control, table(1, &[&upstream])).await;
         for length in [1, 100_000, 1_000_003] {
             echo(&ingress, length).await;
         }
@@ -78,42 +78,42 @@ async fn bodies_arrive_unchanged_however_little_space_there_is() {
 #[tokio::test(flavor = "multi_thread")]
 async fn without_space_or_after_a_write_error_the_rest_is_streamed() {
     for (disk, writable) in [(100_000, true), (1 << 30, false)] {
-        let (control, frontend) = (Control::start().await, Frontend::start(1).await);
+        let (control, upstream) = (MockControl::start().await, MockUpstream::start(1).await);
         let mut setup = Setup::with(&[&control]);
         setup.buffers.disk = disk;
-        let ingress = setup.serve(&control, table(1, &[&frontend])).await;
+        let ingress = setup.serve(&control, table(1, &[&upstream])).await;
         if !writable {
             std::fs::remove_dir_all(ingress.table.parent().unwrap()).unwrap();
         }
         let mut client = ingress.connect().await;
         client.send(head("/count", 500_001, "")).await;
         client.send(vec![b'x'; 500_000]).await;
-        frontend.asked(1).await;
+        upstream.wait_for_requests(1).await;
         client.send("x").await;
         assert_eq!(client.response().await.text(), "500001 0");
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn streaming_requests_reach_the_frontend_at_once() {
-    let frontend = Frontend::start(1).await;
+async fn streaming_requests_reach_the_upstream_at_once() {
+    let upstream = MockUpstream::start(1).await;
     let chunked =
         format!("POST /echo HTTP/1.1\r\nHost: {HOST}\r\nTransfer-Encoding: chunked\r\n\r\n");
     let grpc = head("/echo", 9, "Content-Type: application/grpc-web\r\n");
     for (routes, request) in [
-        (unbuffered(1, &[&frontend]), head("/echo", 9, "") + "x"),
-        (table(1, &[&frontend]), chunked + "1\r\nx\r\n"),
-        (table(1, &[&frontend]), grpc + "x"),
+        (unbuffered(1, &[&upstream]), head("/echo", 9, "") + "x"),
+        (table(1, &[&upstream]), chunked + "1\r\nx\r\n"),
+        (table(1, &[&upstream]), grpc + "x"),
         (
-            table(1, &[&frontend]),
+            table(1, &[&upstream]),
             head("/echo", (1 << 30) + 1, "") + "x",
         ),
     ] {
-        let (_control, ingress) = world(routes).await;
+        let (_control, ingress) = start_ingress(routes).await;
         let mut client = ingress.connect().await;
         client.send(&request).await;
-        let reply = client.final_response(true).await.unwrap();
-        assert_eq!(reply.status, 200, "{request}");
+        let response = client.final_response(true).await.unwrap();
+        assert_eq!(response.status, 200, "{request}");
     }
 }
 
@@ -121,7 +121,7 @@ async fn streaming_requests_reach_the_frontend_at_once() {
 async fn a_request_that_will_be_refused_is_not_buffered() {
     let mut closed = table(1, &[]);
     closed.environments[0].maintenance = true;
-    let (_control, ingress) = world(closed).await;
+    let (_control, ingress) = start_ingress(closed).await;
     for (host, status) in [(HOST, 503), ("other.test", 404)] {
         let mut client = ingress.connect().await;
         client.send(head("/", 9, "").replace(HOST, host)).await;

@@ -12,13 +12,13 @@ use tokio_stream::StreamExt as _;
 use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::frontend::Frontend;
-use super::world::{PATIENCE, Setup, table};
+use super::harness::{Setup, TIMEOUT, table};
+use super::mock_upstream::MockUpstream;
 use crate::trust::testing::TestAuthority;
 
-type Down = mpsc::UnboundedSender<Result<wire::IngressOrder, Status>>;
+type OrderSender = mpsc::UnboundedSender<Result<wire::IngressOrder, Status>>;
 
-pub(super) struct Control {
+pub(super) struct MockControl {
     pub(super) address: SocketAddr,
     pub(super) authority: TestAuthority,
     inner: Arc<Inner>,
@@ -32,17 +32,17 @@ struct State {
     term: u64,
     table: Option<wire::RouteTable>,
     addresses: Vec<String>,
-    sessions: Vec<Down>,
+    sessions: Vec<OrderSender>,
     hellos: Vec<wire::IngressHello>,
     statuses: Vec<wire::IngressStatus>,
 }
 
 struct Inner {
     state: Mutex<State>,
-    news: watch::Sender<u64>,
+    changes: watch::Sender<u64>,
 }
 
-impl Control {
+impl MockControl {
     pub(super) async fn start() -> Self {
         Self::start_with(TestAuthority::new("c1")).await
     }
@@ -56,7 +56,7 @@ impl Control {
         };
         let inner = Arc::new(Inner {
             state: Mutex::new(state),
-            news: watch::Sender::new(0),
+            changes: watch::Sender::new(0),
         });
         let service = IngressSessionsServer::new(Service(Arc::clone(&inner)));
         let incoming = authority.node(9, &["control"]).incoming(listener);
@@ -92,21 +92,21 @@ impl Control {
         (state.refusal, state.term) = (None, term);
     }
 
-    pub(super) fn order_full(&self, table: wire::RouteTable) {
+    pub(super) fn send_table(&self, table: wire::RouteTable) {
         self.inner.state.lock().unwrap().table = Some(table.clone());
         self.send(Some(Routes::Full(table)));
     }
 
     /// Has a table for whoever opens a session from now on.
-    pub(super) fn hold(&self, table: wire::RouteTable) {
+    pub(super) fn set_table(&self, table: wire::RouteTable) {
         self.inner.state.lock().unwrap().table = Some(table);
     }
 
-    pub(super) fn order_delta(&self, delta: wire::RouteDelta) {
+    pub(super) fn send_delta(&self, delta: wire::RouteDelta) {
         self.send(Some(Routes::Delta(delta)));
     }
 
-    pub(super) fn order_addresses(&self, addresses: &[String]) {
+    pub(super) fn send_addresses(&self, addresses: &[String]) {
         self.inner.state.lock().unwrap().addresses = addresses.to_vec();
         self.send(None);
     }
@@ -152,13 +152,13 @@ impl Control {
         .await
     }
 
-    pub(super) async fn applied(&self, generation: u64) -> wire::IngressStatus {
-        self.status(|status| status.applied_generation >= generation)
+    pub(super) async fn applied(&self, version: u64) -> wire::IngressStatus {
+        self.status(|status| status.applied_generation >= version)
             .await
     }
 
     /// Every status since one, in the order of their coming.
-    pub(super) fn since(&self, sequence: u64) -> Vec<wire::IngressStatus> {
+    pub(super) fn statuses_since(&self, sequence: u64) -> Vec<wire::IngressStatus> {
         let state = self.inner.state.lock().unwrap();
         let later = state.statuses.iter();
         let later = later.filter(|status| status.sequence > sequence);
@@ -171,21 +171,21 @@ impl Control {
             .await
     }
 
-    async fn wait<T>(&self, what: &str, mut look: impl FnMut(&State) -> Option<T>) -> T {
-        let mut news = self.inner.news.subscribe();
-        let found = tokio::time::timeout(PATIENCE, async {
+    async fn wait<T>(&self, what: &str, mut find: impl FnMut(&State) -> Option<T>) -> T {
+        let mut changes = self.inner.changes.subscribe();
+        let found = tokio::time::timeout(TIMEOUT, async {
             loop {
-                if let Some(found) = look(&self.inner.state.lock().unwrap()) {
+                if let Some(found) = find(&self.inner.state.lock().unwrap()) {
                     return found;
                 }
-                news.changed().await.unwrap();
+                changes.changed().await.unwrap();
             }
         });
         found.await.unwrap_or_else(|_| panic!("waiting for {what}"))
     }
 }
 
-impl Drop for Control {
+impl Drop for MockControl {
     fn drop(&mut self) {
         self.server.abort();
     }
@@ -215,16 +215,16 @@ impl IngressSessions for Service {
         &self,
         request: Request<Streaming<wire::IngressReport>>,
     ) -> Result<Response<Self::SessionStream>, Status> {
-        let (down, orders) = mpsc::unbounded_channel();
+        let (sender, orders) = mpsc::unbounded_channel();
         {
             let mut state = self.0.state.lock().unwrap();
             if let Some(refusal) = &state.refusal {
                 return Err(refusal.clone());
             }
             if let Some(table) = &state.table {
-                let _ = down.send(Ok(state.order(Some(Routes::Full(table.clone())))));
+                let _ = sender.send(Ok(state.order(Some(Routes::Full(table.clone())))));
             }
-            state.sessions.push(down.clone());
+            state.sessions.push(sender.clone());
         }
         let (inner, mut reports) = (Arc::clone(&self.0), request.into_inner());
         tokio::spawn(async move {
@@ -235,12 +235,12 @@ impl IngressSessions for Service {
                     Report::Status(status) => state.statuses.push(status),
                 }
                 drop(state);
-                inner.news.send_modify(|news| *news += 1);
+                inner.changes.send_modify(|changes| *changes += 1);
             }
             let mut state = inner.state.lock().unwrap();
             state
                 .sessions
-                .retain(|session| !session.same_channel(&down));
+                .retain(|session| !session.same_channel(&sender));
         });
         Ok(Response::new(UnboundedReceiverStream::new(orders)))
     }
@@ -248,22 +248,22 @@ impl IngressSessions for Service {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_redirect_leads_to_the_leader_and_a_failover_to_the_next() {
-    let frontend = Frontend::start(1).await;
-    let first = Control::start().await;
-    let second = Control::start_with(first.authority.clone()).await;
+    let upstream = MockUpstream::start(1).await;
+    let first = MockControl::start().await;
+    let second = MockControl::start_with(first.authority.clone()).await;
     first.follow(Some(second.address));
-    second.order_full(table(3, &[&frontend]));
+    second.send_table(table(3, &[&upstream]));
     // The ingress knows only the follower, and hears of the other by its hint.
     let ingress = Setup::with(&[&first]).start();
     second.applied(3).await;
     assert_eq!(
-        ingress.get(super::world::HOST, "/").await,
+        ingress.get(super::harness::HOST, "/").await,
         (200, "1".to_owned())
     );
 
     let both = [first.address.to_string(), second.address.to_string()];
-    second.order_addresses(&both);
-    first.order_full(table(4, &[&frontend]));
+    second.send_addresses(&both);
+    first.send_table(table(4, &[&upstream]));
     first.lead(2);
     second.follow(None);
     first.applied(4).await;
@@ -276,56 +276,56 @@ async fn a_redirect_leads_to_the_leader_and_a_failover_to_the_next() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_order_of_a_replaced_leader_is_refused() {
-    let (old, new) = (Frontend::start(1).await, Frontend::start(2).await);
-    let control = Control::start().await;
+    let (old, new) = (MockUpstream::start(1).await, MockUpstream::start(2).await);
+    let control = MockControl::start().await;
     control.lead(7);
-    control.order_full(table(5, &[&new]));
+    control.send_table(table(5, &[&new]));
     let ingress = Setup::with(&[&control]).start();
     control.applied(5).await;
 
     control.lead(6);
-    control.order_full(table(9, &[&old]));
+    control.send_table(table(9, &[&old]));
     // The ingress ends the session over it and comes back unchanged.
     let hello = control.hello(1).await;
     assert_eq!(
         (hello.applied_generation, hello.obeyed.unwrap().term),
         (5, 7)
     );
-    assert_eq!(ingress.get(super::world::HOST, "/").await.1, "2");
+    assert_eq!(ingress.get(super::harness::HOST, "/").await.1, "2");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn deltas_change_one_environment_and_a_wrong_base_asks_for_everything() {
-    let (a, b) = (Frontend::start(1).await, Frontend::start(2).await);
-    let (control, ingress) = super::world::world(table(3, &[&a])).await;
-    let stage = super::world::environment(
+    let (a, b) = (MockUpstream::start(1).await, MockUpstream::start(2).await);
+    let (control, ingress) = super::harness::start_ingress(table(3, &[&a])).await;
+    let stage = super::harness::environment(
         "stage",
         &[("www.stage.shop.test", "R2")],
-        vec![super::world::pool("R2", &[&b])],
+        vec![super::harness::pool("R2", &[&b])],
     );
-    let delta = |base_generation, generation| wire::RouteDelta {
+    let delta = |base_generation, version| wire::RouteDelta {
         base_generation,
-        generation,
+        generation: version,
         upsert: vec![stage.clone()],
         remove: Vec::new(),
         tls: None,
     };
-    control.order_delta(delta(2, 4));
+    control.send_delta(delta(2, 4));
     let status = control.next_status(|status| status.wants_full).await;
     assert_eq!(status.applied_generation, 3);
     assert_eq!(
         status.reason,
-        "the change is one of generation 2, and generation 3 is applied"
+        "the delta is based on route version 2, but version 3 is applied"
     );
 
-    control.order_delta(delta(3, 4));
+    control.send_delta(delta(3, 4));
     assert!(!control.applied(4).await.wants_full);
     assert_eq!(
         ingress.get("www.stage.shop.test", "/").await,
         (200, "2".to_owned())
     );
     assert_eq!(
-        ingress.get(super::world::HOST, "/").await,
+        ingress.get(super::harness::HOST, "/").await,
         (200, "1".to_owned())
     );
 
@@ -333,7 +333,7 @@ async fn deltas_change_one_environment_and_a_wrong_base_asks_for_everything() {
         app: "shop".to_owned(),
         environment: "stage".to_owned(),
     };
-    control.order_delta(wire::RouteDelta {
+    control.send_delta(wire::RouteDelta {
         base_generation: 4,
         generation: 5,
         upsert: Vec::new(),
@@ -346,11 +346,11 @@ async fn deltas_change_one_environment_and_a_wrong_base_asks_for_everything() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn nonsense_is_said_and_changes_nothing() {
-    let a = Frontend::start(1).await;
-    let (control, ingress) = super::world::world(table(3, &[&a])).await;
+    let a = MockUpstream::start(1).await;
+    let (control, ingress) = super::harness::start_ingress(table(3, &[&a])).await;
     let mut broken = table(4, &[&a]);
     broken.environments[0].pools[0].backends[0].address = "nowhere".to_owned();
-    control.order_full(broken);
+    control.send_table(broken);
     let status = control.next_status(|status| status.wants_full).await;
     assert_eq!(status.applied_generation, 3);
     assert!(
@@ -358,5 +358,5 @@ async fn nonsense_is_said_and_changes_nothing() {
         "{}",
         status.reason
     );
-    assert_eq!(ingress.get(super::world::HOST, "/").await.0, 200);
+    assert_eq!(ingress.get(super::harness::HOST, "/").await.0, 200);
 }

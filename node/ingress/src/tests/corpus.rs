@@ -6,120 +6,123 @@
 //! never sees a byte it could take for a request nobody sent.
 
 mod case;
-mod ledger;
 pub(super) mod nginx;
+mod recorder;
 
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use fleet_proto::internal as wire;
 use tokio::io::AsyncWriteExt as _;
 use tokio::time::timeout;
 
-use self::case::{Afterwards, Answer, Case};
-use self::ledger::{Book, Ledger};
+use self::case::{Case, ConnectionState, Outcome};
 use self::nginx::Nginx;
-use super::raw::Raw;
-use super::world::{HOST, PATIENCE, environment, world};
-use fleet_proto::internal as wire;
+use self::recorder::{Recorder, Recording};
+use super::harness::{HOST, TIMEOUT, environment, start_ingress};
+use super::raw_connection::RawConnection;
 
 /// What another proxy may take before it is called silent.
-const OTHERS_PATIENCE: Duration = Duration::from_secs(3);
+const NGINX_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// What came of one case.
-struct Result {
-    answer: Answer,
-    book: Book,
+struct CaseResult {
+    outcome: Outcome,
+    recording: Recording,
 }
 
-impl Result {
+impl CaseResult {
     /// Why this is not right; None when it is.
-    fn fault(&self, case: &Case) -> Option<String> {
+    fn failure(&self, case: &Case) -> Option<String> {
         let hidden = |line: &&String| line.contains("/hidden");
-        if let Some(line) = self.book.requests.iter().find(hidden) {
+        if let Some(line) = self.recording.requests.iter().find(hidden) {
             return Some(format!("{line} was smuggled"));
         }
-        if let Some(stray) = self.book.strays.first() {
+        if let Some(stray) = self.recording.stray_bytes.first() {
             return Some(format!("the back end got {stray:?}"));
         }
         // The case's own and the innocent one after it.
-        if self.book.requests.len() > 2 {
-            return Some(format!("the back end saw {:?}", self.book.requests));
+        if self.recording.requests.len() > 2 {
+            return Some(format!("the back end saw {:?}", self.recording.requests));
         }
-        let right = case.is_right(self.answer);
-        (!right).then(|| format!("answered {}, right is {:?}", self.answer, case.right))
+        let accepted = case.accepts(self.outcome);
+        (!accepted).then(|| format!("answered {}, right is {:?}", self.outcome, case.expected))
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_case_of_the_corpus_is_read_in_one_way_only() {
-    let ledger = Ledger::start().await;
-    let (_control, ingress) = world(table(ledger.address)).await;
-    let behind_nginx = Ledger::start().await;
-    let nginx = Nginx::before(behind_nginx.address);
+    let recorder = Recorder::start().await;
+    let (_control, ingress) = start_ingress(table(recorder.address)).await;
+    let behind_nginx = Recorder::start().await;
+    let nginx = Nginx::in_front_of(behind_nginx.address);
     let cases = Case::all(HOST);
-    let (mut faults, mut others) = (Vec::new(), 0);
+    let (mut failures, mut nginx_failures) = (Vec::new(), 0);
     println!("{:<40} {:<7} {:<12} nginx", "case", "level", "fleet");
     for case in &cases {
-        let ours = try_out(case, ingress.address, PATIENCE, &ledger).await;
-        let fault = ours.fault(case);
-        let beside = match &nginx {
+        let result = run_case(case, ingress.address, TIMEOUT, &recorder).await;
+        let failure = result.failure(case);
+        let nginx_column = match &nginx {
             None => "-".to_owned(),
             Some(nginx) => {
-                let theirs = try_out(case, nginx.address, OTHERS_PATIENCE, &behind_nginx).await;
-                let fault = theirs.fault(case);
-                others += usize::from(fault.is_some() && case.level == "must");
-                format!("{:<12}{}", theirs.answer, marked(&fault))
+                let nginx_result =
+                    run_case(case, nginx.address, NGINX_TIMEOUT, &behind_nginx).await;
+                let failure = nginx_result.failure(case);
+                nginx_failures += usize::from(failure.is_some() && case.level == "must");
+                format!("{:<12}{}", nginx_result.outcome, marked(&failure))
             }
         };
-        let line = format!("{:<12}{}", ours.answer, marked(&fault));
-        println!("{:<40} {:<7} {line} {beside}", case.name, case.level);
-        faults.extend(fault.map(|fault| format!("{}: {fault}", case.name)));
+        let line = format!("{:<12}{}", result.outcome, marked(&failure));
+        println!("{:<40} {:<7} {line} {nginx_column}", case.name, case.level);
+        failures.extend(failure.map(|failure| format!("{}: {failure}", case.name)));
     }
     let must = cases.iter().filter(|case| case.level == "must").count();
     println!(
         "{} cases, {must} of them must; ours wrong: {}",
         cases.len(),
-        faults.len()
+        failures.len()
     );
     match nginx {
-        Some(_) => println!("nginx: {others} of the must wrong"),
+        Some(_) => println!("nginx: {nginx_failures} of the must wrong"),
         None => println!("nginx is not installed: nothing beside ours"),
     }
     assert!(cases.len() > 180 && must >= 100, "cases are missing");
-    assert!(faults.is_empty(), "{}", faults.join("\n"));
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
 }
 
-fn marked(fault: &Option<String>) -> &'static str {
-    if fault.is_some() { " !" } else { "  " }
+fn marked(failure: &Option<String>) -> &'static str {
+    if failure.is_some() { " !" } else { "  " }
 }
 
-async fn try_out(case: &Case, to: SocketAddr, patience: Duration, ledger: &Ledger) -> Result {
-    let mut client = Raw::connect(to).await;
+async fn run_case(case: &Case, to: SocketAddr, limit: Duration, recorder: &Recorder) -> CaseResult {
+    let mut client = RawConnection::connect(to).await;
     // The other side may have answered and closed before it has read everything.
     let _ = client.stream.write_all(&case.bytes).await;
-    if case.ends {
+    if case.half_close {
         let _ = client.stream.shutdown().await;
     }
-    let head = case.asks_for_head();
-    let answer = match timeout(patience, client.final_response(head)).await {
-        Err(_) => Answer::Silence,
-        Ok(None) => Answer::None,
-        Ok(Some(reply)) => Answer::Status(reply.status, afterwards(&mut client, patience).await),
+    let head = case.is_head_request();
+    let outcome = match timeout(limit, client.final_response(head)).await {
+        Err(_) => Outcome::Timeout,
+        Ok(None) => Outcome::None,
+        Ok(Some(response)) => {
+            Outcome::Status(response.status, connection_state(&mut client, limit).await)
+        }
     };
     // What comes later than this is held against the next case: nothing may come.
-    Result {
-        answer,
-        book: ledger.take(),
+    CaseResult {
+        outcome,
+        recording: recorder.take(),
     }
 }
 
 /// Whether an innocent request on the same connection is answered, and by its own answer.
-async fn afterwards(client: &mut Raw, patience: Duration) -> Afterwards {
-    let innocent = format!("GET /innocent HTTP/1.1\r\nHost: {HOST}\r\n\r\n");
-    let _ = client.stream.write_all(innocent.as_bytes()).await;
-    match timeout(patience, client.final_response(false)).await {
-        Ok(Some(_)) => Afterwards::Open,
-        Ok(None) | Err(_) => Afterwards::Ended,
+async fn connection_state(client: &mut RawConnection, limit: Duration) -> ConnectionState {
+    let follow_up = format!("GET /innocent HTTP/1.1\r\nHost: {HOST}\r\n\r\n");
+    let _ = client.stream.write_all(follow_up.as_bytes()).await;
+    match timeout(limit, client.final_response(false)).await {
+        Ok(Some(_)) => ConnectionState::Open,
+        Ok(None) | Err(_) => ConnectionState::Closed,
     }
 }
 

@@ -11,9 +11,9 @@ use rustix::net::{SendAncillaryBuffer, SendAncillaryMessage, SendFlags, sendmsg}
 use tokio::net::{TcpStream, UnixListener};
 use tokio_util::task::AbortOnDropHandle;
 
-use super::control::Control;
-use super::frontend::Frontend;
-use super::world::{HOST, Setup, table};
+use super::control::MockControl;
+use super::harness::{HOST, Setup, table};
+use super::mock_upstream::MockUpstream;
 
 const OVER_TCP: u64 = 1;
 const DIRECT: u64 = 2;
@@ -41,13 +41,13 @@ async fn containers_of_this_node_are_reached_directly_and_all_others_over_tcp() 
         (local, local, Http1, Killed, OVER_TCP),
     ];
     for case @ (node_host, upstream_host, protocol, proxy, expected) in cases {
-        let outside = Frontend::speaking(OVER_TCP, protocol).await;
-        let inside = Frontend::speaking(DIRECT, protocol).await;
+        let outside = MockUpstream::with_protocol(OVER_TCP, protocol).await;
+        let inside = MockUpstream::with_protocol(DIRECT, protocol).await;
         let port = outside.address.port();
         let mut routes = table(1, &[&outside]);
         routes.environments[0].pools[0].backends[0].address = format!("{upstream_host}:{port}");
-        let control = Control::start().await;
-        control.order_full(routes);
+        let control = MockControl::start().await;
+        control.send_table(routes);
         let mut setup = Setup::with(&[&control]);
         setup.node_host = node_host;
 

@@ -15,10 +15,11 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
-use super::abuse::{DATA, END_HEADERS, HEADERS, RST_STREAM, SETTINGS, frame, head};
-use super::frontend::Frontend;
-use super::owing::next;
-use super::world::{HOST, Ingress, PATIENCE, table, world};
+use super::frames::{
+    DATA, END_HEADERS, HEADERS, RST_STREAM, SETTINGS, frame, header_block, read_frame,
+};
+use super::harness::{HOST, Ingress, TIMEOUT, start_ingress, table};
+use super::mock_upstream::MockUpstream;
 
 type Piece = Result<Frame<Bytes>, std::io::Error>;
 type Streamed = StreamBody<ReceiverStream<Piece>>;
@@ -58,7 +59,7 @@ fn data(text: &'static str) -> Piece {
 }
 
 async fn next_data(response: &mut Response<Incoming>) -> Bytes {
-    let frame = tokio::time::timeout(PATIENCE, response.body_mut().frame()).await;
+    let frame = tokio::time::timeout(TIMEOUT, response.body_mut().frame()).await;
     let frame = frame
         .expect("a frame in time")
         .expect("not the end")
@@ -68,13 +69,13 @@ async fn next_data(response: &mut Response<Incoming>) -> Bytes {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn both_sides_of_a_call_stream_at_once_and_trailers_pass_both_ways() {
-    let frontend = Frontend::speaking(1, Protocol::Http2).await;
-    let (_control, ingress) = world(table(1, &[&frontend])).await;
+    let upstream = MockUpstream::with_protocol(1, Protocol::Http2).await;
+    let (_control, ingress) = start_ingress(table(1, &[&upstream])).await;
     let mut client = client(&ingress).await;
     let (sender, request) = streamed("/echo");
-    let asked = tokio::spawn(client.send_request(request));
+    let pending = tokio::spawn(client.send_request(request));
     sender.send(data("one")).await.unwrap();
-    let mut response = asked.await.unwrap().unwrap();
+    let mut response = pending.await.unwrap().unwrap();
     assert_eq!(next_data(&mut response).await, "one");
     // The answer has begun, and the question goes on.
     sender.send(data("two")).await.unwrap();
@@ -89,7 +90,7 @@ async fn both_sides_of_a_call_stream_at_once_and_trailers_pass_both_ways() {
     let rest = response.into_body().collect().await.unwrap();
     assert_eq!(rest.trailers(), Some(&trailers));
 
-    let seen = &frontend.seen()[0];
+    let seen = &upstream.requests()[0];
     assert_eq!(seen.line, "POST /echo");
     assert_eq!(seen.headers["te"], "trailers");
     assert_eq!(seen.headers["x-forwarded-host"], HOST);
@@ -100,8 +101,8 @@ async fn both_sides_of_a_call_stream_at_once_and_trailers_pass_both_ways() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_client_of_http_1_reaches_them_too() {
-    let frontend = Frontend::speaking(1, Protocol::Http2).await;
-    let (_control, ingress) = world(table(1, &[&frontend])).await;
+    let upstream = MockUpstream::with_protocol(1, Protocol::Http2).await;
+    let (_control, ingress) = start_ingress(table(1, &[&upstream])).await;
     let mut client = ingress.connect().await;
     for _ in 0..3 {
         client.get(HOST, "/").await;
@@ -119,18 +120,18 @@ async fn a_client_of_http_1_reaches_them_too() {
         ))
         .await;
     assert_eq!(client.response().await.status, 200);
-    client.ends().await;
-    assert_eq!(frontend.connections(), 1);
+    client.wait_for_close().await;
+    assert_eq!(upstream.connections(), 1);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn many_requests_share_few_connections_and_are_all_counted() {
     const CALLS: usize = 150;
-    let (frontend, next) = (
-        Frontend::speaking(1, Protocol::Http2).await,
-        Frontend::speaking(2, Protocol::Http2).await,
+    let (upstream, next) = (
+        MockUpstream::with_protocol(1, Protocol::Http2).await,
+        MockUpstream::with_protocol(2, Protocol::Http2).await,
     );
-    let (control, ingress) = world(table(1, &[&frontend])).await;
+    let (control, ingress) = start_ingress(table(1, &[&upstream])).await;
     // Two clients, since each may have a hundred streams.
     let mut clients = [client(&ingress).await, client(&ingress).await];
     let mut calls = Vec::new();
@@ -141,52 +142,55 @@ async fn many_requests_share_few_connections_and_are_all_counted() {
             client.send_request(request("/held", Empty::new())),
         ));
     }
-    frontend.asked(CALLS).await;
-    let connections = frontend.connections();
+    upstream.wait_for_requests(CALLS).await;
+    let connections = upstream.connections();
     assert!((2..=4).contains(&connections), "{connections} connections");
 
     // The switch touches none of them, and the frontend is busy until the last has ended.
-    control.order_full(table(2, &[&next]));
+    control.send_table(table(2, &[&next]));
     assert_eq!(control.applied(2).await.busy, [1]);
     // One is given up by its client; the others on its connection do not notice.
     calls.pop().expect("calls").abort();
-    frontend.release();
+    upstream.release();
     for call in calls {
         assert_eq!(call.await.unwrap().unwrap().status(), 200);
     }
     control.next_status(|status| status.busy.is_empty()).await;
     let mut client = client(&ingress).await;
-    let answer = client
+    let response = client
         .send_request(request("/", Empty::new()))
         .await
         .unwrap();
-    assert_eq!(answer.into_body().collect().await.unwrap().to_bytes(), "2");
+    assert_eq!(
+        response.into_body().collect().await.unwrap().to_bytes(),
+        "2"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn who_speaks_grpc_is_told_in_grpc_that_nobody_is_there() {
-    let mut frontend = Frontend::speaking(1, Protocol::Http2).await;
-    let (_control, ingress) = world(table(1, &[&frontend])).await;
-    frontend.kill().await;
+    let mut upstream = MockUpstream::with_protocol(1, Protocol::Http2).await;
+    let (_control, ingress) = start_ingress(table(1, &[&upstream])).await;
+    upstream.kill().await;
     let mut client = client(&ingress).await;
-    let answer = client.send_request(request("/call", Empty::<Bytes>::new()));
-    let answer = tokio::time::timeout(PATIENCE, answer)
+    let response = client.send_request(request("/call", Empty::<Bytes>::new()));
+    let response = tokio::time::timeout(TIMEOUT, response)
         .await
         .unwrap()
         .unwrap();
-    assert_eq!(answer.status(), 200);
-    assert_eq!(answer.headers()["grpc-status"], "14");
-    assert_eq!(answer.headers()["content-type"], "application/grpc");
-    assert!(answer.body().is_end_stream());
+    assert_eq!(response.status(), 200);
+    assert_eq!(response.headers()["grpc-status"], "14");
+    assert_eq!(response.headers()["content-type"], "application/grpc");
+    assert!(response.body().is_end_stream());
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_pool_may_have_a_patience_of_its_own() {
     for protocol in [Protocol::Http1, Protocol::Http2] {
-        let frontend = Frontend::speaking(1, protocol).await;
-        let mut table = table(1, &[&frontend]);
+        let upstream = MockUpstream::with_protocol(1, protocol).await;
+        let mut table = table(1, &[&upstream]);
         table.environments[0].pools[0].response_timeout_ms = 5_000;
-        let (_control, ingress) = world(table).await;
+        let (_control, ingress) = start_ingress(table).await;
         let began = std::time::Instant::now();
         assert_eq!(ingress.get(HOST, "/held").await.0, 504, "{protocol:?}");
         assert!(began.elapsed() >= Duration::from_secs(5));
@@ -195,7 +199,7 @@ async fn a_pool_may_have_a_patience_of_its_own() {
 }
 
 /// A frontend that is played by the test, and routes that lead there.
-pub(super) async fn by_hand(protocol: Protocol) -> (TcpListener, wire::RouteTable) {
+pub(super) async fn manual_upstream(protocol: Protocol) -> (TcpListener, wire::RouteTable) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let mut routes = table(1, &[]);
     routes.environments[0].pools[0].backends = vec![wire::Backend {
@@ -207,53 +211,53 @@ pub(super) async fn by_hand(protocol: Protocol) -> (TcpListener, wire::RouteTabl
 }
 
 /// What HTTP/2 says instead of an end: a reset without an error.
-fn taken_back() -> Vec<u8> {
+fn reset_without_error() -> Vec<u8> {
     frame(RST_STREAM, 0, 1, &0u32.to_be_bytes())
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn half_a_response_is_not_passed_on_as_a_whole_one() {
-    let (listener, routes) = by_hand(Protocol::Http2).await;
-    let (_control, ingress) = world(routes).await;
+    let (listener, routes) = manual_upstream(Protocol::Http2).await;
+    let (_control, ingress) = start_ingress(routes).await;
     let mut client = ingress.connect().await;
     client.get(HOST, "/").await;
-    let (mut frontend, _) = listener.accept().await.unwrap();
+    let (mut upstream, _) = listener.accept().await.unwrap();
     let mut preface = [0; 24];
-    frontend.read_exact(&mut preface).await.unwrap();
-    frontend
+    upstream.read_exact(&mut preface).await.unwrap();
+    upstream
         .write_all(&frame(SETTINGS, 0, 0, &[]))
         .await
         .unwrap();
-    while next(&mut frontend).await.0 != HEADERS {}
+    while read_frame(&mut upstream).await.0 != HEADERS {}
     // 200, by its index in HPACK.
     let mut half = frame(HEADERS, END_HEADERS, 1, &[0x88]);
     half.extend(frame(DATA, 0, 1, b"half"));
-    half.extend(taken_back());
-    frontend.write_all(&half).await.unwrap();
-    let head = client.until(b"\r\n\r\n").await.unwrap();
+    half.extend(reset_without_error());
+    upstream.write_all(&half).await.unwrap();
+    let head = client.read_until(b"\r\n\r\n").await.unwrap();
     assert!(head.starts_with(b"HTTP/1.1 200"));
     assert_eq!(client.chunk().await.unwrap(), b"half");
-    assert_eq!(client.until(b"\r\n").await, None, "it was ended");
+    assert_eq!(client.read_until(b"\r\n").await, None, "it was ended");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn half_an_upload_is_not_passed_on_as_a_whole_one() {
-    let (listener, routes) = by_hand(Protocol::Http1).await;
-    let (_control, ingress) = world(routes).await;
+    let (listener, routes) = manual_upstream(Protocol::Http1).await;
+    let (_control, ingress) = start_ingress(routes).await;
     let mut client = TcpStream::connect(ingress.address).await.unwrap();
     let mut half = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec();
     half.extend(frame(SETTINGS, 0, 0, &[]));
-    half.extend(frame(HEADERS, END_HEADERS, 1, &head("/")));
+    half.extend(frame(HEADERS, END_HEADERS, 1, &header_block("/")));
     half.extend(frame(DATA, 0, 1, b"half"));
     client.write_all(&half).await.unwrap();
-    let (mut frontend, _) = listener.accept().await.unwrap();
-    let mut came = Vec::new();
-    while !came.ends_with(b"half\r\n") {
-        assert!(frontend.read_buf(&mut came).await.unwrap() > 0);
+    let (mut upstream, _) = listener.accept().await.unwrap();
+    let mut received = Vec::new();
+    while !received.ends_with(b"half\r\n") {
+        assert!(upstream.read_buf(&mut received).await.unwrap() > 0);
     }
-    client.write_all(&taken_back()).await.unwrap();
+    client.write_all(&reset_without_error()).await.unwrap();
     let mut rest = Vec::new();
-    let ended = tokio::time::timeout(PATIENCE, frontend.read_to_end(&mut rest)).await;
+    let ended = tokio::time::timeout(TIMEOUT, upstream.read_to_end(&mut rest)).await;
     // Cut, which may be a reset.
     drop(ended.expect("an end"));
     assert_eq!(rest, b"", "it was ended");

@@ -16,7 +16,7 @@ use fleet_proto::internal as wire;
 use fleet_proto::internal::backend::Protocol;
 use tokio::process::{Child, Command};
 
-use super::world::table;
+use super::harness::table;
 
 fn is_long() -> bool {
     std::env::var_os("FLEET_LONG").is_some()

@@ -2,17 +2,17 @@
 
 use fleet_proto::internal as wire;
 
-use super::frontend::Frontend;
-use super::world::{HOST, table, world};
+use super::harness::{HOST, start_ingress, table};
+use super::mock_upstream::MockUpstream;
 
 const POST: &str =
     "POST /count HTTP/1.1\r\nHost: www.prod.shop.test\r\nContent-Length: 5\r\n\r\nhello";
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_dead_frontend_costs_nothing_and_is_ejected() {
-    let (mut dead, alive) = (Frontend::start(1).await, Frontend::start(2).await);
+async fn a_dead_upstream_costs_nothing_and_is_ejected() {
+    let (mut dead, alive) = (MockUpstream::start(1).await, MockUpstream::start(2).await);
     dead.kill().await;
-    let (control, ingress) = world(table(1, &[&dead, &alive])).await;
+    let (control, ingress) = start_ingress(table(1, &[&dead, &alive])).await;
     let mut client = ingress.connect().await;
     for _ in 0..40 {
         client.get(HOST, "/").await;
@@ -21,7 +21,7 @@ async fn a_dead_frontend_costs_nothing_and_is_ejected() {
         client.send(POST).await;
         assert_eq!(client.response().await.text(), "5 0");
     }
-    assert_eq!(alive.seen().len(), 80);
+    assert_eq!(alive.requests().len(), 80);
     // Ejections are short and grow, so the report of one is sure to come only under load.
     let load = tokio::spawn(async move {
         loop {
@@ -38,46 +38,46 @@ async fn a_dead_frontend_costs_nothing_and_is_ejected() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_held_request_outlives_tables_that_still_list_the_dead() {
-    let (mut one, mut other) = (Frontend::start(1).await, Frontend::start(2).await);
+    let (mut one, mut other) = (MockUpstream::start(1).await, MockUpstream::start(2).await);
     one.kill().await;
     other.kill().await;
-    let alive = Frontend::start(3).await;
+    let alive = MockUpstream::start(3).await;
     // Held for longer than all of this takes on a busy machine.
-    let table = |generation, frontends: &[&Frontend]| {
-        let mut table = table(generation, frontends);
+    let table = |version, upstreams: &[&MockUpstream]| {
+        let mut table = table(version, upstreams);
         table.environments[0].settings = Some(wire::RouteSettings {
             // Another version each time: routes that stay equal wake nobody.
-            hold_ms: 20_000 + u32::try_from(generation).unwrap(),
+            hold_ms: 20_000 + u32::try_from(version).unwrap(),
             response_timeout_ms: 0,
         });
         table
     };
-    let (control, ingress) = world(table(1, &[&one, &other])).await;
+    let (control, ingress) = start_ingress(table(1, &[&one, &other])).await;
     let mut clients = Vec::new();
     for _ in 0..50 {
         let mut client = ingress.connect().await;
         client.get(HOST, "/").await;
         clients.push(client);
     }
-    for generation in 2..12 {
-        control.order_full(table(generation, &[&one, &other]));
-        control.applied(generation).await;
+    for version in 2..12 {
+        control.send_table(table(version, &[&one, &other]));
+        control.applied(version).await;
     }
-    control.order_full(table(12, &[&one, &other, &alive]));
+    control.send_table(table(12, &[&one, &other, &alive]));
     for mut client in clients {
         assert_eq!(client.response().await.text(), "3");
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_get_in_flight_survives_the_death_of_its_frontend() {
-    let (mut first, second) = (Frontend::start(1).await, Frontend::start(2).await);
-    let (control, ingress) = world(table(1, &[&first])).await;
+async fn a_get_in_flight_survives_the_death_of_its_upstream() {
+    let (mut first, second) = (MockUpstream::start(1).await, MockUpstream::start(2).await);
+    let (control, ingress) = start_ingress(table(1, &[&first])).await;
     let mut client = ingress.connect().await;
     client.get(HOST, "/held").await;
-    first.asked(1).await;
-    let third = Frontend::start(3).await;
-    control.order_full(table(2, &[&first, &second, &third]));
+    first.wait_for_requests(1).await;
+    let third = MockUpstream::start(3).await;
+    control.send_table(table(2, &[&first, &second, &third]));
     control.applied(2).await;
     second.release();
     third.release();
@@ -87,47 +87,54 @@ async fn a_get_in_flight_survives_the_death_of_its_frontend() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_post_that_was_sent_is_not_sent_again() {
-    let (mut first, second) = (Frontend::start(1).await, Frontend::start(2).await);
-    let (control, ingress) = world(table(1, &[&first])).await;
+    let (mut first, second) = (MockUpstream::start(1).await, MockUpstream::start(2).await);
+    let (control, ingress) = start_ingress(table(1, &[&first])).await;
     let mut client = ingress.connect().await;
     client.send(POST.replace("/count", "/held")).await;
-    first.asked(1).await;
-    control.order_full(table(2, &[&first, &second]));
+    first.wait_for_requests(1).await;
+    control.send_table(table(2, &[&first, &second]));
     control.applied(2).await;
     first.kill().await;
     assert_eq!(client.response().await.status, 502);
-    assert_eq!(second.seen().len(), 0);
+    assert_eq!(second.requests().len(), 0);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_request_that_breaks_everything_is_not_sent_round_for_ever() {
-    let frontends = futures::future::join_all((1..=5).map(Frontend::start)).await;
-    let all: Vec<&Frontend> = frontends.iter().collect();
-    let (_control, ingress) = world(table(1, &all)).await;
+    let upstreams = futures::future::join_all((1..=5).map(MockUpstream::start)).await;
+    let all: Vec<&MockUpstream> = upstreams.iter().collect();
+    let (_control, ingress) = start_ingress(table(1, &all)).await;
     assert_eq!(ingress.get(HOST, "/break").await.0, 502);
-    let attempts: usize = frontends.iter().map(|frontend| frontend.seen().len()).sum();
+    let attempts: usize = upstreams
+        .iter()
+        .map(|upstream| upstream.requests().len())
+        .sum();
     assert_eq!(attempts, 2);
-    assert!(frontends.iter().all(|frontend| frontend.seen().len() <= 1));
+    assert!(
+        upstreams
+            .iter()
+            .all(|upstream| upstream.requests().len() <= 1)
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_request_that_may_have_crashed_a_frontend_never_reaches_the_last_one() {
+async fn a_request_that_may_have_crashed_a_upstream_never_reaches_the_last_one() {
     for reused in [false, true] {
-        let (mut first, last) = (Frontend::start(1).await, Frontend::start(2).await);
-        let (control, ingress) = world(table(1, &[&first])).await;
+        let (mut first, last) = (MockUpstream::start(1).await, MockUpstream::start(2).await);
+        let (control, ingress) = start_ingress(table(1, &[&first])).await;
         let mut client = ingress.connect().await;
         if reused {
             client.get(HOST, "/").await;
             client.response().await;
         }
         client.get(HOST, "/held").await;
-        first.asked(1 + usize::from(reused)).await;
-        control.order_full(table(2, &[&first, &last]));
+        first.wait_for_requests(1 + usize::from(reused)).await;
+        control.send_table(table(2, &[&first, &last]));
         control.applied(2).await;
         last.release();
         first.kill().await;
         assert!([502, 503].contains(&client.response().await.status));
-        assert_eq!(last.seen().len(), 0, "reused: {reused}");
+        assert_eq!(last.requests().len(), 0, "reused: {reused}");
         // Requests that only fail to connect still go there.
         for _ in 0..10 {
             assert_eq!(ingress.get(HOST, "/").await, (200, "2".to_owned()));
@@ -136,9 +143,9 @@ async fn a_request_that_may_have_crashed_a_frontend_never_reaches_the_last_one()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_last_frontend_is_never_ejected() {
-    let only = Frontend::start(1).await;
-    let (_control, ingress) = world(table(1, &[&only])).await;
+async fn the_last_upstream_is_never_ejected() {
+    let only = MockUpstream::start(1).await;
+    let (_control, ingress) = start_ingress(table(1, &[&only])).await;
     for _ in 0..6 {
         assert_eq!(ingress.get(HOST, "/break").await.0, 502);
     }
@@ -146,14 +153,14 @@ async fn the_last_frontend_is_never_ejected() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_frontend_that_never_answers_is_given_up() {
-    let frontend = Frontend::start(1).await;
-    let mut hasty = table(1, &[&frontend]);
-    hasty.environments[0].settings = Some(wire::RouteSettings {
+async fn a_upstream_that_never_answers_is_given_up() {
+    let upstream = MockUpstream::start(1).await;
+    let mut routes = table(1, &[&upstream]);
+    routes.environments[0].settings = Some(wire::RouteSettings {
         hold_ms: 0,
         response_timeout_ms: 5_000,
     });
-    let (_control, ingress) = world(hasty).await;
+    let (_control, ingress) = start_ingress(routes).await;
     assert_eq!(ingress.get(HOST, "/held").await.0, 504);
-    assert_eq!(frontend.seen().len(), 1);
+    assert_eq!(upstream.requests().len(), 1);
 }

@@ -5,13 +5,13 @@ use http::{Request, Version};
 use http_body_util::{BodyExt as _, Empty};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 
-use super::control::Control;
-use super::frontend::{Frontend, Seen};
-use super::world::{HOST, Setup, environment, pool, table, world};
+use super::control::MockControl;
+use super::harness::{HOST, Setup, environment, pool, start_ingress, table};
+use super::mock_upstream::{MockUpstream, RecordedRequest};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn hosts_lead_to_their_release() {
-    let (active, idle) = (Frontend::start(1).await, Frontend::start(2).await);
+    let (active, idle) = (MockUpstream::start(1).await, MockUpstream::start(2).await);
     let mut closed = environment("shut", &[("www.shut.shop.test", "R1")], Vec::new());
     closed.pools.push(pool("R1", &[]));
     closed.maintenance = true;
@@ -22,7 +22,7 @@ async fn hosts_lead_to_their_release() {
     inactive.release = "R2".to_owned();
     table.environments[0].hosts.push(inactive);
     table.environments.push(closed);
-    let (_control, ingress) = world(table).await;
+    let (_control, ingress) = start_ingress(table).await;
 
     let cases = [
         (HOST, 200, "1"),
@@ -42,17 +42,17 @@ async fn hosts_lead_to_their_release() {
             "www.shut.shop.test is closed for maintenance.",
         ),
     ];
-    for (host, status, says) in cases {
+    for (host, status, expected) in cases {
         let (given, body) = ingress.get(host, "/").await;
         assert_eq!(given, status, "{host}: {body}");
-        assert!(body.contains(says), "{host}: {body}");
+        assert!(body.contains(expected), "{host}: {body}");
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn one_connection_each_way_carries_many_requests() {
-    let frontend = Frontend::start(1).await;
-    let (_control, ingress) = world(table(1, &[&frontend])).await;
+    let upstream = MockUpstream::start(1).await;
+    let (_control, ingress) = start_ingress(table(1, &[&upstream])).await;
     let mut client = ingress.connect().await;
     for _ in 0..50 {
         client.get(HOST, "/").await;
@@ -60,16 +60,16 @@ async fn one_connection_each_way_carries_many_requests() {
     }
     // A response can reach the client before the ingress's own task has put its connection back.
     assert!(
-        frontend.connections() <= 3,
+        upstream.connections() <= 3,
         "{} connections",
-        frontend.connections()
+        upstream.connections()
     );
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_frontend_is_told_who_asked_and_nothing_forged() {
-    let frontend = Frontend::start(1).await;
-    let (_control, ingress) = world(table(1, &[&frontend])).await;
+async fn a_upstream_is_told_who_asked_and_nothing_forged() {
+    let upstream = MockUpstream::start(1).await;
+    let (_control, ingress) = start_ingress(table(1, &[&upstream])).await;
     let mut client = ingress.connect().await;
     client
         .send(format!(
@@ -80,7 +80,7 @@ async fn a_frontend_is_told_who_asked_and_nothing_forged() {
         ))
         .await;
     assert_eq!(client.response().await.status, 200);
-    let seen = frontend.seen().remove(0);
+    let seen = upstream.requests().remove(0);
     assert_eq!(seen.line, "GET /a%20b?c");
     let header = |name: &str| {
         let values: Vec<_> = seen
@@ -108,13 +108,13 @@ async fn a_frontend_is_told_who_asked_and_nothing_forged() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn head_and_http_1_0_are_served() {
-    let frontend = Frontend::start(1).await;
-    let (_control, ingress) = world(table(1, &[&frontend])).await;
+    let upstream = MockUpstream::start(1).await;
+    let (_control, ingress) = start_ingress(table(1, &[&upstream])).await;
     let mut client = ingress.connect().await;
     client
         .send(format!("HEAD / HTTP/1.1\r\nHost: {HOST}\r\n\r\n"))
         .await;
-    let head = client.until(b"\r\n\r\n").await.unwrap();
+    let head = client.read_until(b"\r\n\r\n").await.unwrap();
     let head = String::from_utf8(head).unwrap().to_lowercase();
     assert!(
         head.starts_with("http/1.1 200") && head.contains("content-length: 1"),
@@ -128,18 +128,18 @@ async fn head_and_http_1_0_are_served() {
     client
         .send(format!("GET / HTTP/1.0\r\nHost: {HOST}\r\n\r\n"))
         .await;
-    let reply = client.response().await;
+    let response = client.response().await;
     assert_eq!(
-        (reply.status, reply.header("transfer-encoding")),
+        (response.status, response.header("transfer-encoding")),
         (200, None)
     );
-    client.ends().await;
+    client.wait_for_close().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn http_2_clients_share_a_connection() {
-    let frontend = Frontend::start(1).await;
-    let (_control, ingress) = world(table(1, &[&frontend])).await;
+    let upstream = MockUpstream::start(1).await;
+    let (_control, ingress) = start_ingress(table(1, &[&upstream])).await;
     let stream = ingress.connect().await.stream;
     let http2 = hyper::client::conn::http2::Builder::new(TokioExecutor::new());
     let (sender, connection) = http2
@@ -165,7 +165,7 @@ async fn http_2_clients_share_a_connection() {
         }
     });
     futures::future::join_all(requests).await;
-    let seen = frontend.seen();
+    let seen = upstream.requests();
     assert_eq!(seen.len(), 20);
     assert!(seen.iter().all(|seen| seen.headers["cookie"] == "a=1; b=2"));
     assert!(seen.iter().all(|seen| seen.headers["host"] == HOST));
@@ -182,9 +182,9 @@ async fn http_2_clients_share_a_connection() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_balancer_says_whose_connection_it_passes_on() {
-    let frontend = Frontend::start(1).await;
-    let control = Control::start().await;
-    control.order_full(table(1, &[&frontend]));
+    let upstream = MockUpstream::start(1).await;
+    let control = MockControl::start().await;
+    control.send_table(table(1, &[&upstream]));
     let ingress = Setup {
         balancers: vec!["127.0.0.1".parse().unwrap()],
         ..Setup::with(&[&control])
@@ -199,16 +199,21 @@ async fn a_balancer_says_whose_connection_it_passes_on() {
         client.get(HOST, "/").await;
         assert_eq!(client.response().await.text(), "1");
     }
-    let told = |seen: &Seen| {
+    let forwarded = |seen: &RecordedRequest| {
         let header = |name: &str| seen.headers[name].to_str().unwrap().to_owned();
         (header("x-forwarded-for"), header("x-forwarded-port"))
     };
     let expected = ("192.0.2.7".to_owned(), "443".to_owned());
-    assert!(frontend.seen().iter().all(|seen| told(seen) == expected));
+    assert!(
+        upstream
+            .requests()
+            .iter()
+            .all(|seen| forwarded(seen) == expected)
+    );
 
     // Without a header it is nobody's connection.
-    let mut nobody = ingress.connect().await;
-    nobody.get(HOST, "/").await;
-    assert!(nobody.response_or_end().await.is_none());
-    assert_eq!(frontend.seen().len(), 2);
+    let mut without_header = ingress.connect().await;
+    without_header.get(HOST, "/").await;
+    assert!(without_header.response_or_close().await.is_none());
+    assert_eq!(upstream.requests().len(), 2);
 }

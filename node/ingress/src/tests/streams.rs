@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
-use super::frontend::Frontend;
-use super::world::{HOST, table, unbuffered, world};
+use super::harness::{HOST, start_ingress, table, unbuffered};
+use super::mock_upstream::MockUpstream;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_websocket_is_a_tunnel_and_keeps_its_frontend_busy() {
-    let (frontend, next) = (Frontend::start(1).await, Frontend::start(2).await);
-    let (control, ingress) = world(table(1, &[&frontend])).await;
+async fn a_websocket_is_a_tunnel_and_keeps_its_upstream_busy() {
+    let (upstream, next) = (MockUpstream::start(1).await, MockUpstream::start(2).await);
+    let (control, ingress) = start_ingress(table(1, &[&upstream])).await;
     let mut client = ingress.connect().await;
     client
         .send(format!(
@@ -18,17 +18,17 @@ async fn a_websocket_is_a_tunnel_and_keeps_its_frontend_busy() {
              Upgrade: websocket\r\nSec-WebSocket-Key: abc\r\n\r\n"
         ))
         .await;
-    let reply = client.response().await;
+    let response = client.response().await;
     assert_eq!(
-        (reply.status, reply.header("upgrade")),
+        (response.status, response.header("upgrade")),
         (101, Some("websocket"))
     );
-    assert_eq!(reply.header("sec-websocket-accept"), Some("yes"));
-    control.order_full(table(2, &[&next]));
+    assert_eq!(response.header("sec-websocket-accept"), Some("yes"));
+    control.send_table(table(2, &[&next]));
     assert_eq!(control.applied(2).await.busy, [1]);
     for message in ["\0\n\nnot http", "GET / HTTP/1.1\r\n\r\n"] {
         client.send(message).await;
-        assert_eq!(client.exactly(message.len()).await, message.as_bytes());
+        assert_eq!(client.read_exact(message.len()).await, message.as_bytes());
     }
     drop(client);
     control.next_status(|status| status.busy.is_empty()).await;
@@ -36,8 +36,8 @@ async fn a_websocket_is_a_tunnel_and_keeps_its_frontend_busy() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_upgrade_that_is_not_granted_tunnels_nothing() {
-    let frontend = Frontend::start(1).await;
-    let (_control, ingress) = world(table(1, &[&frontend])).await;
+    let upstream = MockUpstream::start(1).await;
+    let (_control, ingress) = start_ingress(table(1, &[&upstream])).await;
     for protocol in ["websocket", "h2c"] {
         let mut client = ingress.connect().await;
         // The second request would be a smuggled one if anybody read it.
@@ -47,14 +47,14 @@ async fn an_upgrade_that_is_not_granted_tunnels_nothing() {
                  \r\nGET /smuggled HTTP/1.1\r\nHost: {HOST}\r\n\r\n"
             ))
             .await;
-        let reply = client.response().await;
+        let response = client.response().await;
         assert_eq!(
-            (reply.status, reply.header("connection")),
+            (response.status, response.header("connection")),
             (200, Some("close"))
         );
-        assert!(client.response_or_end().await.is_none());
+        assert!(client.response_or_close().await.is_none());
     }
-    let seen = frontend.seen();
+    let seen = upstream.requests();
     assert!(seen.iter().all(|seen| seen.line == "GET /"), "{seen:?}");
     assert_eq!(seen[0].headers["upgrade"], "websocket");
     assert!(
@@ -67,9 +67,9 @@ async fn an_upgrade_that_is_not_granted_tunnels_nothing() {
 async fn a_large_upload_streams_and_waits_for_whoever_is_slow() {
     const CHUNK: usize = 64 << 10;
     // Far more than the sockets on the way hold, whatever size this kernel lets them grow to.
-    const TOO_MUCH: usize = 1 << 30;
-    let frontend = Frontend::start(1).await;
-    let (_control, ingress) = world(table(1, &[&frontend])).await;
+    const UNBOUNDED: usize = 1 << 30;
+    let upstream = MockUpstream::start(1).await;
+    let (_control, ingress) = start_ingress(table(1, &[&upstream])).await;
     let mut client = ingress.connect().await;
     client
         .send(format!(
@@ -92,7 +92,7 @@ async fn a_large_upload_streams_and_waits_for_whoever_is_slow() {
             (chunks, at) = (chunks + 1, 0);
         }
         assert!(
-            chunks * CHUNK < TOO_MUCH,
+            chunks * CHUNK < UNBOUNDED,
             "a gibibyte was taken although nobody read any of it"
         );
     }
@@ -122,8 +122,8 @@ async fn a_large_upload_streams_and_waits_for_whoever_is_slow() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn chunks_and_trailers_pass() {
-    let frontend = Frontend::start(1).await;
-    let (_control, ingress) = world(table(1, &[&frontend])).await;
+    let upstream = MockUpstream::start(1).await;
+    let (_control, ingress) = start_ingress(table(1, &[&upstream])).await;
     let mut client = ingress.connect().await;
     for method in ["POST", "GET"] {
         client
@@ -138,8 +138,8 @@ async fn chunks_and_trailers_pass() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_early_answer_leaves_no_connection_that_is_used_again() {
-    let frontend = Frontend::start(1).await;
-    let (_control, ingress) = world(unbuffered(1, &[&frontend])).await;
+    let upstream = MockUpstream::start(1).await;
+    let (_control, ingress) = start_ingress(unbuffered(1, &[&upstream])).await;
     let mut client = ingress.connect().await;
     // The frontend answers at once; the body never comes whole.
     client
@@ -152,26 +152,30 @@ async fn an_early_answer_leaves_no_connection_that_is_used_again() {
     for _ in 0..10 {
         assert_eq!(ingress.get(HOST, "/").await, (200, "1".to_owned()));
     }
-    let lines: Vec<_> = frontend.seen().into_iter().map(|seen| seen.line).collect();
+    let lines: Vec<_> = upstream
+        .requests()
+        .into_iter()
+        .map(|seen| seen.line)
+        .collect();
     assert_eq!(lines[0], "POST /");
     assert!(lines[1..].iter().all(|line| line == "GET /"), "{lines:?}");
     assert!(
-        frontend.connections() >= 2,
+        upstream.connections() >= 2,
         "the connection of the early answer was used again"
     );
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn expect_100_continue_is_answered_before_the_body() {
-    let frontend = Frontend::start(1).await;
-    let (_control, ingress) = world(table(1, &[&frontend])).await;
+    let upstream = MockUpstream::start(1).await;
+    let (_control, ingress) = start_ingress(table(1, &[&upstream])).await;
     let mut client = ingress.connect().await;
     client
         .send(format!(
             "POST /count HTTP/1.1\r\nHost: {HOST}\r\nContent-Length: 5\r\nExpect: 100-continue\r\n\r\n"
         ))
         .await;
-    let interim = client.until(b"\r\n\r\n").await.unwrap();
+    let interim = client.read_until(b"\r\n\r\n").await.unwrap();
     assert!(
         interim.starts_with(b"HTTP/1.1 100"),
         "{}",
@@ -183,39 +187,42 @@ async fn expect_100_continue_is_answered_before_the_body() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn events_arrive_one_by_one() {
-    let frontend = Frontend::start(1).await;
-    let (_control, ingress) = world(table(1, &[&frontend])).await;
+    let upstream = MockUpstream::start(1).await;
+    let (_control, ingress) = start_ingress(table(1, &[&upstream])).await;
     let mut client = ingress.connect().await;
     client.get(HOST, "/events").await;
-    let head = client.until(b"\r\n\r\n").await.unwrap();
+    let head = client.read_until(b"\r\n\r\n").await.unwrap();
     let head = String::from_utf8(head).unwrap().to_lowercase();
     assert!(head.contains("content-type: text/event-stream"), "{head}");
     // The second event does not exist before the first has been seen.
     assert_eq!(client.chunk().await.unwrap(), b"data: one\n\n");
-    frontend.release();
+    upstream.release();
     assert_eq!(client.chunk().await.unwrap(), b"data: two\n\n");
     assert_eq!(client.chunk().await, None);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_body_that_nobody_wants_does_not_cost_the_connection_if_it_is_there() {
-    let frontend = Frontend::start(1).await;
-    let (_control, ingress) = world(table(1, &[&frontend])).await;
+    let upstream = MockUpstream::start(1).await;
+    let (_control, ingress) = start_ingress(table(1, &[&upstream])).await;
     let mut client = ingress.connect().await;
     let post = |length| {
         format!("POST / HTTP/1.1\r\nHost: nobody.test\r\nContent-Length: {length}\r\n\r\nhello")
     };
     client.send(post(5)).await;
-    let reply = client.response().await;
-    assert_eq!((reply.status, reply.header("connection")), (404, None));
+    let response = client.response().await;
+    assert_eq!(
+        (response.status, response.header("connection")),
+        (404, None)
+    );
     client.get(HOST, "/").await;
     assert_eq!(client.response().await.text(), "1");
     // Of this one some is missing, and what comes next could be that.
     client.send(post(6)).await;
-    let reply = client.response().await;
+    let response = client.response().await;
     assert_eq!(
-        (reply.status, reply.header("connection")),
+        (response.status, response.header("connection")),
         (404, Some("close"))
     );
-    client.ends().await;
+    client.wait_for_close().await;
 }

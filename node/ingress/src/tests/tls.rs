@@ -1,9 +1,9 @@
 //! TLS as clients see it.
 
-mod answers;
+mod acme;
+pub(crate) mod certificates;
 mod client;
-pub(crate) mod material;
-mod observed;
+mod metrics;
 
 use std::num::NonZeroU16;
 use std::sync::Arc;
@@ -14,33 +14,41 @@ use rustls::{HandshakeKind, version};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
+use self::certificates::{TestCertificate, cluster_ca, tickets, with_certificates};
 use self::client::{Client, get, get_h2};
-use self::material::{Given, own, secured, tickets};
-use super::control::Control;
-use super::frontend::Frontend;
-use super::world::{HOST, PATIENCE, Setup, environment, pool, table, world};
+use super::control::MockControl;
+use super::harness::{HOST, Setup, TIMEOUT, environment, pool, start_ingress, table};
+use super::mock_upstream::MockUpstream;
 
 const STAGE: &str = "www.stage.shop.test";
 
 /// prod shows the certificate `prod`, stage the certificate `stage`.
-fn two(generation: u64, frontends: &[&Frontend; 2], shown: [&Given; 2]) -> wire::RouteTable {
-    let mut both = table(generation, &frontends[..1]);
-    let pool = pool("R1", &frontends[1..]);
+fn two_environments(
+    version: u64,
+    upstreams: &[&MockUpstream; 2],
+    served: [&TestCertificate; 2],
+) -> wire::RouteTable {
+    let mut both = table(version, &upstreams[..1]);
+    let pool = pool("R1", &upstreams[1..]);
     let stage = environment("stage", &[(STAGE, "R1")], vec![pool]);
     both.environments.push(stage);
-    let [prod, stage] = shown;
-    let certificates = vec![own().wire, prod.wire("prod"), stage.wire("stage")];
-    secured(both, &["prod", "stage"], certificates)
+    let [prod, stage] = served;
+    let certificates = vec![
+        cluster_ca().message,
+        prod.to_message("prod"),
+        stage.to_message("stage"),
+    ];
+    with_certificates(both, &["prod", "stage"], certificates)
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn names_below_the_clusters_domain_are_under_nobodys_wildcard() {
-    let frontend = Frontend::start(1).await;
-    let wide = environment("wide", &[("*.test", "R1")], vec![pool("R1", &[&frontend])]);
+    let upstream = MockUpstream::start(1).await;
+    let wide = environment("wide", &[("*.test", "R1")], vec![pool("R1", &[&upstream])]);
     let mut table = table(1, &[]);
     table.environments = vec![wide];
-    let table = secured(table, &["self-signed"], vec![own().wire]);
-    let (_control, ingress) = world(table).await;
+    let table = with_certificates(table, &["self-signed"], vec![cluster_ca().message]);
+    let (_control, ingress) = start_ingress(table).await;
     for (host, expected) in [
         ("other.test", 200),
         ("shop.test", 200),
@@ -52,55 +60,63 @@ async fn names_below_the_clusters_domain_are_under_nobodys_wildcard() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_trusted_proxy_may_use_one_connection_for_any_host() {
-    let (a, b) = (Frontend::start(1).await, Frontend::start(2).await);
-    let (prod, stage) = (Given::new(&[HOST]), Given::new(&[STAGE]));
-    let control = Control::start().await;
+    let (a, b) = (MockUpstream::start(1).await, MockUpstream::start(2).await);
+    let (prod, stage) = (
+        TestCertificate::new(&[HOST]),
+        TestCertificate::new(&[STAGE]),
+    );
+    let control = MockControl::start().await;
     let mut setup = Setup::with(&[&control]);
     setup.trusted = vec!["127.0.0.1".parse().unwrap()];
-    let routes = two(1, &[&a, &b], [&prod, &stage]);
+    let routes = two_environments(1, &[&a, &b], [&prod, &stage]);
     let ingress = setup.serve(&control, routes).await;
     let client = Client::trusting(&[&prod.der], &[&version::TLS13]);
-    let stream = client.shake(ingress.https, HOST).await.unwrap();
+    let stream = client.handshake(ingress.https, HOST).await.unwrap();
     assert_eq!(get(stream, STAGE, "/").await, (200, "2".to_owned()));
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_host_decides_which_certificate_is_shown() {
-    let (a, b) = (Frontend::start(1).await, Frontend::start(2).await);
-    let (prod, stage) = (Given::new(&[HOST]), Given::new(&[STAGE]));
-    let (_control, ingress) = world(two(1, &[&a, &b], [&prod, &stage])).await;
-    for (host, given, other, body) in [(HOST, &prod, &stage, "1"), (STAGE, &stage, &prod, "2")] {
+    let (a, b) = (MockUpstream::start(1).await, MockUpstream::start(2).await);
+    let (prod, stage) = (
+        TestCertificate::new(&[HOST]),
+        TestCertificate::new(&[STAGE]),
+    );
+    let (_control, ingress) = start_ingress(two_environments(1, &[&a, &b], [&prod, &stage])).await;
+    for (host, certificate, other, body) in
+        [(HOST, &prod, &stage, "1"), (STAGE, &stage, &prod, "2")]
+    {
         for versions in [&[&version::TLS13][..], &[&version::TLS12]] {
-            let client = Client::trusting(&[&given.der], versions);
-            let stream = client.shake(ingress.https, host).await.unwrap();
+            let client = Client::trusting(&[&certificate.der], versions);
+            let stream = client.handshake(ingress.https, host).await.unwrap();
             assert_eq!(get(stream, host, "/").await, (200, body.to_owned()));
             let wrong = Client::trusting(&[&other.der], versions);
-            assert!(wrong.shake(ingress.https, host).await.is_err());
+            assert!(wrong.handshake(ingress.https, host).await.is_err());
         }
     }
     let client = Client::trusting(&[&prod.der], &[&version::TLS13]);
     let h2 = client
-        .speaking(&["h2", "http/1.1"])
-        .shake(ingress.https, HOST)
+        .with_alpn(&["h2", "http/1.1"])
+        .handshake(ingress.https, HOST)
         .await
         .unwrap();
     assert_eq!(h2.get_ref().1.alpn_protocol(), Some(&b"h2"[..]));
     assert_eq!(get_h2(h2, HOST, "/").await, (200, "1".to_owned()));
     let h1 = client
-        .speaking(&["http/1.1"])
-        .shake(ingress.https, HOST)
+        .with_alpn(&["http/1.1"])
+        .handshake(ingress.https, HOST)
         .await
         .unwrap();
     assert_eq!(h1.get_ref().1.alpn_protocol(), Some(&b"http/1.1"[..]));
     assert!(
         client
-            .speaking(&["smtp"])
-            .shake(ingress.https, HOST)
+            .with_alpn(&["smtp"])
+            .handshake(ingress.https, HOST)
             .await
             .is_err()
     );
 
-    for seen in a.seen().iter().chain(&b.seen()) {
+    for seen in a.requests().iter().chain(&b.requests()) {
         assert_eq!(seen.headers["x-forwarded-proto"], "https");
         let port = ingress.https.port().to_string();
         assert_eq!(seen.headers["x-forwarded-port"], *port);
@@ -109,13 +125,13 @@ async fn the_host_decides_which_certificate_is_shown() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_clusters_own_is_believed_for_every_host_of_its_domain() {
-    let frontend = Frontend::start(1).await;
-    let own = own();
-    let routes = secured(table(1, &[&frontend]), &["gone"], vec![own.wire.clone()]);
-    let (_control, ingress) = world(routes).await;
-    let client = Client::trusting(&[&own.der], &[&version::TLS13]);
+    let upstream = MockUpstream::start(1).await;
+    let ca = cluster_ca();
+    let routes = with_certificates(table(1, &[&upstream]), &["gone"], vec![ca.message.clone()]);
+    let (_control, ingress) = start_ingress(routes).await;
+    let client = Client::trusting(&[&ca.der], &[&version::TLS13]);
     for host in [HOST, "a.www.prod.shop.test", "b.c.www.prod.shop.test"] {
-        let stream = client.shake(ingress.https, host).await.unwrap();
+        let stream = client.handshake(ingress.https, host).await.unwrap();
         assert_eq!(
             get(stream, host, "/").await,
             (200, "1".to_owned()),
@@ -124,21 +140,21 @@ async fn the_clusters_own_is_believed_for_every_host_of_its_domain() {
     }
     // A host that nobody has: one certificate for all of them, and a page that says so.
     let stream = client
-        .shake(ingress.https, "nobody.shop.test")
+        .handshake(ingress.https, "nobody.shop.test")
         .await
         .unwrap();
     assert_eq!(get(stream, "nobody.shop.test", "/").await.0, 404);
     // By address no host is asked for; what is shown is good for the domain.
-    let nameless = client
-        .nameless()
-        .shake(ingress.https, "nobody.shop.test")
+    let without_sni = client
+        .without_sni()
+        .handshake(ingress.https, "nobody.shop.test")
         .await
         .unwrap();
-    assert_eq!(get(nameless, HOST, "/").await.0, 200);
+    assert_eq!(get(without_sni, HOST, "/").await.0, 200);
     // Names outside the domain are not for it to sign.
     assert!(
         client
-            .shake(ingress.https, "www.prod.other.test")
+            .handshake(ingress.https, "www.prod.other.test")
             .await
             .is_err()
     );
@@ -146,47 +162,56 @@ async fn the_clusters_own_is_believed_for_every_host_of_its_domain() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_connection_serves_the_environment_whose_certificate_it_was_shown() {
-    let (a, b) = (Frontend::start(1).await, Frontend::start(2).await);
-    let (prod, stage) = (Given::new(&[HOST]), Given::new(&[STAGE]));
-    let (_control, ingress) = world(two(1, &[&a, &b], [&prod, &stage])).await;
+    let (a, b) = (MockUpstream::start(1).await, MockUpstream::start(2).await);
+    let (prod, stage) = (
+        TestCertificate::new(&[HOST]),
+        TestCertificate::new(&[STAGE]),
+    );
+    let (_control, ingress) = start_ingress(two_environments(1, &[&a, &b], [&prod, &stage])).await;
     let client = Client::trusting(&[&prod.der], &[&version::TLS13]);
-    let shake = || client.shake(ingress.https, HOST);
-    let (status, page) = get(shake().await.unwrap(), STAGE, "/").await;
+    let handshake = || client.handshake(ingress.https, HOST);
+    let (status, page) = get(handshake().await.unwrap(), STAGE, "/").await;
     assert_eq!(
         (status, page.contains("was made for another host")),
         (421, true),
         "{page}"
     );
     let h2 = client
-        .speaking(&["h2"])
-        .shake(ingress.https, HOST)
+        .with_alpn(&["h2"])
+        .handshake(ingress.https, HOST)
         .await
         .unwrap();
     assert_eq!(get_h2(h2, STAGE, "/").await.0, 421);
     let same = "a.www.prod.shop.test";
     assert_eq!(
-        get(shake().await.unwrap(), same, "/").await.0,
+        get(handshake().await.unwrap(), same, "/").await.0,
         200,
         "of the same environment"
     );
-    assert_eq!(get(shake().await.unwrap(), "nobody.test", "/").await.0, 404);
-    assert!(b.seen().is_empty(), "the other environment was asked");
+    assert_eq!(
+        get(handshake().await.unwrap(), "nobody.test", "/").await.0,
+        404
+    );
+    assert!(b.requests().is_empty(), "the other environment was asked");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn plain_http_is_sent_to_https_where_that_is_wished() {
-    let (a, b) = (Frontend::start(1).await, Frontend::start(2).await);
-    let (prod, stage) = (Given::new(&[HOST]), Given::new(&[STAGE]));
-    let mut routes = two(1, &[&a, &b], [&prod, &stage]);
+    let (a, b) = (MockUpstream::start(1).await, MockUpstream::start(2).await);
+    let (prod, stage) = (
+        TestCertificate::new(&[HOST]),
+        TestCertificate::new(&[STAGE]),
+    );
+    let mut routes = two_environments(1, &[&a, &b], [&prod, &stage]);
     routes.environments[0].redirect = true;
-    let (_control, ingress) = world(routes).await;
+    let (_control, ingress) = start_ingress(routes).await;
     let mut client = ingress.connect().await;
     client.get(HOST, "/a?b=c").await;
-    let reply = client.response().await;
+    let response = client.response().await;
     let port = ingress.https.port();
     let location = format!("https://{HOST}:{port}/a?b=c");
     assert_eq!(
-        (reply.status, reply.header("location")),
+        (response.status, response.header("location")),
         (308, Some(&*location))
     );
     // The connection goes on, and the other environment is served on it as before.
@@ -194,18 +219,22 @@ async fn plain_http_is_sent_to_https_where_that_is_wished() {
     assert_eq!(client.response().await.text(), "2");
     // What arrived by HTTPS is where it should be.
     let client = Client::trusting(&[&prod.der], &[&version::TLS13]);
-    let stream = client.shake(ingress.https, HOST).await.unwrap();
+    let stream = client.handshake(ingress.https, HOST).await.unwrap();
     assert_eq!(get(stream, HOST, "/").await, (200, "1".to_owned()));
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn https_may_be_found_at_another_port_than_it_is_served_at() {
-    let (a, b) = (Frontend::start(1).await, Frontend::start(2).await);
-    let given = Given::new(&[HOST]);
-    let mut routes = two(1, &[&a, &b], [&given, &Given::new(&[STAGE])]);
+    let (a, b) = (MockUpstream::start(1).await, MockUpstream::start(2).await);
+    let certificate = TestCertificate::new(&[HOST]);
+    let mut routes = two_environments(
+        1,
+        &[&a, &b],
+        [&certificate, &TestCertificate::new(&[STAGE])],
+    );
     routes.environments[0].redirect = true;
-    let control = Control::start().await;
-    control.order_full(routes);
+    let control = MockControl::start().await;
+    control.send_table(routes);
     let mut setup = Setup::with(&[&control]);
     setup.https_port = NonZeroU16::new(443);
     let ingress = setup.start();
@@ -215,83 +244,88 @@ async fn https_may_be_found_at_another_port_than_it_is_served_at() {
     let location = format!("https://{HOST}/");
     assert_eq!(client.response().await.header("location"), Some(&*location));
     // Apps write the same into their links.
-    let client = Client::trusting(&[&given.der], &[&version::TLS13]);
-    let stream = client.shake(ingress.https, HOST).await.unwrap();
+    let client = Client::trusting(&[&certificate.der], &[&version::TLS13]);
+    let stream = client.handshake(ingress.https, HOST).await.unwrap();
     assert_eq!(get(stream, HOST, "/").await.0, 200);
-    assert_eq!(a.seen()[0].headers["x-forwarded-port"], "443");
+    assert_eq!(a.requests()[0].headers["x-forwarded-port"], "443");
 }
 
 /// Show 6, first half.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_certificate_is_replaced_a_hundred_times_under_load() {
     const TIMES: usize = 100;
-    let frontend = Frontend::start(1).await;
-    let all: Arc<Vec<Given>> = Arc::new((0..=TIMES).map(|_| Given::new(&[HOST])).collect());
-    let first = vec![own().wire, all[0].wire("prod")];
-    let (control, ingress) = world(secured(table(1, &[&frontend]), &["prod"], first)).await;
-    let ders: Vec<&[u8]> = all.iter().map(|given| &*given.der).collect();
+    let upstream = MockUpstream::start(1).await;
+    let all: Arc<Vec<TestCertificate>> =
+        Arc::new((0..=TIMES).map(|_| TestCertificate::new(&[HOST])).collect());
+    let first = vec![cluster_ca().message, all[0].to_message("prod")];
+    let (control, ingress) =
+        start_ingress(with_certificates(table(1, &[&upstream]), &["prod"], first)).await;
+    let ders: Vec<&[u8]> = all.iter().map(|certificate| &*certificate.der).collect();
     let client = Client::trusting(&ders, &[&version::TLS13, &version::TLS12]);
     // Open before the first and used after the last: it has seen what it has seen.
-    let before = client.shake(ingress.https, HOST).await.unwrap();
+    let before = client.handshake(ingress.https, HOST).await.unwrap();
     let (mut kept, driving) = client::open(before).await;
 
-    let (ordered, applied) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicUsize::new(0)));
+    let (sent, applied) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicUsize::new(0)));
     let load = (0..4).map(|_| {
         let (client, all) = (client.clone(), Arc::clone(&all));
-        let (ordered, applied) = (Arc::clone(&ordered), Arc::clone(&applied));
+        let (sent, applied) = (Arc::clone(&sent), Arc::clone(&applied));
         let address = ingress.https;
         tokio::spawn(async move {
             let (mut handshakes, mut different) = (0_u32, std::collections::BTreeSet::new());
             while applied.load(Ordering::SeqCst) < TIMES {
                 let since = applied.load(Ordering::SeqCst);
                 let stream = client
-                    .shake(address, HOST)
+                    .handshake(address, HOST)
                     .await
                     .expect("a handshake failed");
-                let until = ordered.load(Ordering::SeqCst);
-                let shown = stream.get_ref().1.peer_certificates().unwrap()[0].to_vec();
-                let shown = all.iter().position(|given| given.der == shown).unwrap();
+                let until = sent.load(Ordering::SeqCst);
+                let served = stream.get_ref().1.peer_certificates().unwrap()[0].to_vec();
+                let served = all
+                    .iter()
+                    .position(|certificate| certificate.der == served)
+                    .unwrap();
                 // Never one that was replaced before the handshake began.
                 assert!(
-                    (since..=until).contains(&shown),
-                    "{shown} is not in {since}..={until}"
+                    (since..=until).contains(&served),
+                    "{served} is not in {since}..={until}"
                 );
                 assert_eq!(get(stream, HOST, "/").await.0, 200);
                 handshakes += 1;
-                different.insert(shown);
+                different.insert(served);
             }
             (handshakes, different.len())
         })
     });
     let load: Vec<_> = load.collect();
-    for (n, given) in all.iter().enumerate().skip(1) {
-        ordered.store(n, Ordering::SeqCst);
-        let generation = n as u64 + 1;
-        control.order_delta(wire::RouteDelta {
-            base_generation: generation - 1,
-            generation,
+    for (n, certificate) in all.iter().enumerate().skip(1) {
+        sent.store(n, Ordering::SeqCst);
+        let version = n as u64 + 1;
+        control.send_delta(wire::RouteDelta {
+            base_generation: version - 1,
+            generation: version,
             tls: Some(wire::TlsChange {
-                upsert: vec![given.wire("prod")],
+                upsert: vec![certificate.to_message("prod")],
                 names: vec!["prod".to_owned(), "self-signed".to_owned()],
                 tickets: Some(tickets(&[1, 2], 1)),
                 answers: Vec::new(),
             }),
             ..wire::RouteDelta::default()
         });
-        control.applied(generation).await;
+        control.applied(version).await;
         applied.store(n, Ordering::SeqCst);
     }
-    let (mut handshakes, mut most) = (0, 0);
+    let (mut handshakes, mut max) = (0, 0);
     for task in load {
         let (made, different) = task.await.expect("a client failed");
-        (handshakes, most) = (handshakes + made, most.max(different));
+        (handshakes, max) = (handshakes + made, max.max(different));
     }
     assert!(
-        handshakes > 20 && most > 5,
-        "{handshakes} handshakes saw {most} certificates"
+        handshakes > 20 && max > 5,
+        "{handshakes} handshakes saw {max} certificates"
     );
     assert_eq!(
-        client::ask(&mut kept, HOST, "/").await,
+        client::request(&mut kept, HOST, "/").await,
         (200, "1".to_owned())
     );
     driving.abort();
@@ -299,11 +333,12 @@ async fn a_certificate_is_replaced_a_hundred_times_under_load() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_certificate_that_is_gone_gives_way_to_the_clusters_own() {
-    let frontend = Frontend::start(1).await;
-    let (own, given) = (own(), Given::new(&[HOST]));
-    let all = vec![own.wire.clone(), given.wire("prod")];
-    let (control, ingress) = world(secured(table(1, &[&frontend]), &["prod"], all)).await;
-    control.order_delta(wire::RouteDelta {
+    let upstream = MockUpstream::start(1).await;
+    let (ca, certificate) = (cluster_ca(), TestCertificate::new(&[HOST]));
+    let all = vec![ca.message.clone(), certificate.to_message("prod")];
+    let (control, ingress) =
+        start_ingress(with_certificates(table(1, &[&upstream]), &["prod"], all)).await;
+    control.send_delta(wire::RouteDelta {
         base_generation: 1,
         generation: 2,
         tls: Some(wire::TlsChange {
@@ -315,41 +350,41 @@ async fn a_certificate_that_is_gone_gives_way_to_the_clusters_own() {
         ..wire::RouteDelta::default()
     });
     control.applied(2).await;
-    let client = Client::trusting(&[&own.der], &[&version::TLS13]);
-    client.shake(ingress.https, HOST).await.unwrap();
+    let client = Client::trusting(&[&ca.der], &[&version::TLS13]);
+    client.handshake(ingress.https, HOST).await.unwrap();
     // One that cannot be used breaks nothing else either.
     let broken = wire::ServedCertificate {
         name: "prod".to_owned(),
         key: b"no key"[..].into(),
-        ..given.wire("prod")
+        ..certificate.to_message("prod")
     };
-    control.order_full(secured(
-        table(3, &[&frontend]),
+    control.send_table(with_certificates(
+        table(3, &[&upstream]),
         &["prod"],
-        vec![own.wire.clone(), broken],
+        vec![ca.message.clone(), broken],
     ));
     control.applied(3).await;
-    let stream = client.shake(ingress.https, HOST).await.unwrap();
+    let stream = client.handshake(ingress.https, HOST).await.unwrap();
     assert_eq!(get(stream, HOST, "/").await.0, 200);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_session_is_resumed_at_another_ingress_over_a_rotation() {
-    let frontend = Frontend::start(1).await;
-    let given = Given::new(&[HOST]);
-    let all = || vec![own().wire, given.wire("prod")];
-    let with = |generation, ids: &[u64], present| {
-        let mut routes = secured(table(generation, &[&frontend]), &["prod"], all());
+    let upstream = MockUpstream::start(1).await;
+    let certificate = TestCertificate::new(&[HOST]);
+    let all = || vec![cluster_ca().message, certificate.to_message("prod")];
+    let with = |version, ids: &[u64], present| {
+        let mut routes = with_certificates(table(version, &[&upstream]), &["prod"], all());
         routes.tls.as_mut().unwrap().tickets = Some(tickets(ids, present));
         routes
     };
-    let (_one, first) = world(with(1, &[1, 2], 1)).await;
+    let (_one, first) = start_ingress(with(1, &[1, 2], 1)).await;
     // The other has heard of a rotation that the first has not.
-    let (other, second) = world(with(1, &[1, 2, 3], 2)).await;
+    let (other, second) = start_ingress(with(1, &[1, 2, 3], 2)).await;
     for versions in [&[&version::TLS13][..], &[&version::TLS12]] {
-        let client = || Client::trusting(&[&given.der], versions).remembering();
+        let client = || Client::trusting(&[&certificate.der], versions).with_resumption();
         let kind = async |client: &Client, address| {
-            let stream = client.shake(address, HOST).await.unwrap();
+            let stream = client.handshake(address, HOST).await.unwrap();
             let kind = stream.get_ref().1.handshake_kind();
             // Tickets of 1.3 come after the handshake.
             assert_eq!(get(stream, HOST, "/").await.0, 200);
@@ -367,12 +402,12 @@ async fn a_session_is_resumed_at_another_ingress_over_a_rotation() {
             Some(HandshakeKind::Resumed)
         );
     }
-    let client = Client::trusting(&[&given.der], &[&version::TLS13]).remembering();
-    let stream = client.shake(first.https, HOST).await.unwrap();
+    let client = Client::trusting(&[&certificate.der], &[&version::TLS13]).with_resumption();
+    let stream = client.handshake(first.https, HOST).await.unwrap();
     assert_eq!(get(stream, HOST, "/").await.0, 200);
-    other.order_full(with(2, &[2, 3, 4], 3));
+    other.send_table(with(2, &[2, 3, 4], 3));
     other.applied(2).await;
-    let stream = client.shake(second.https, HOST).await.unwrap();
+    let stream = client.handshake(second.https, HOST).await.unwrap();
     let kind = stream.get_ref().1.handshake_kind();
     assert_eq!(
         kind,
@@ -384,19 +419,19 @@ async fn a_session_is_resumed_at_another_ingress_over_a_rotation() {
 #[tokio::test(flavor = "multi_thread")]
 async fn certificates_outlive_control_in_a_file_for_nobody_else() {
     use std::os::unix::fs::PermissionsExt as _;
-    let frontend = Frontend::start(1).await;
-    let control = Control::start().await;
-    let given = Given::new(&[HOST]);
-    let all = vec![own().wire, given.wire("prod")];
-    control.order_full(secured(table(7, &[&frontend]), &["prod"], all));
+    let upstream = MockUpstream::start(1).await;
+    let control = MockControl::start().await;
+    let certificate = TestCertificate::new(&[HOST]);
+    let all = vec![cluster_ca().message, certificate.to_message("prod")];
+    control.send_table(with_certificates(table(7, &[&upstream]), &["prod"], all));
     let setup = Setup::with(&[&control]);
     let first = setup.start();
     control.applied(7).await;
     drop(control);
     first.kill().await;
     let second = setup.start();
-    let client = Client::trusting(&[&given.der], &[&version::TLS13]);
-    let stream = client.shake(second.https, HOST).await.unwrap();
+    let client = Client::trusting(&[&certificate.der], &[&version::TLS13]);
+    let stream = client.handshake(second.https, HOST).await.unwrap();
     assert_eq!(get(stream, HOST, "/").await, (200, "1".to_owned()));
     let mode = std::fs::metadata(&second.table)
         .unwrap()
@@ -411,25 +446,30 @@ async fn without_any_table_and_without_tls_a_client_is_let_go() {
     let ingress = setup.start();
     let client = Client::trusting(&[], &[&version::TLS13]);
     assert!(
-        client.shake(ingress.https, HOST).await.is_err(),
+        client.handshake(ingress.https, HOST).await.is_err(),
         "there is nothing to show"
     );
-    let frontend = Frontend::start(1).await;
-    let (_control, ingress) = world(secured(table(1, &[&frontend]), &[""], vec![own().wire])).await;
+    let upstream = MockUpstream::start(1).await;
+    let (_control, ingress) = start_ingress(with_certificates(
+        table(1, &[&upstream]),
+        &[""],
+        vec![cluster_ca().message],
+    ))
+    .await;
     let mut plain = TcpStream::connect(ingress.https).await.unwrap();
     plain
         .write_all(b"GET / HTTP/1.1\r\nHost: a\r\n\r\n")
         .await
         .unwrap();
-    let mut answer = Vec::new();
-    let read = tokio::time::timeout(PATIENCE, plain.read_to_end(&mut answer)).await;
+    let mut response = Vec::new();
+    let read = tokio::time::timeout(TIMEOUT, plain.read_to_end(&mut response)).await;
     let _ = read.expect("it is let go");
     assert!(
-        answer.first().is_none_or(|kind| *kind == 21),
-        "an alert or nothing: {answer:?}"
+        response.first().is_none_or(|kind| *kind == 21),
+        "an alert or nothing: {response:?}"
     );
-    assert!(frontend.seen().is_empty());
+    assert!(upstream.requests().is_empty());
     // Another cluster's own, of the same names, is not believed in its place.
-    let other = Client::trusting(&[&own().der], &[&version::TLS13]);
-    assert!(other.shake(ingress.https, HOST).await.is_err());
+    let other = Client::trusting(&[&cluster_ca().der], &[&version::TLS13]);
+    assert!(other.handshake(ingress.https, HOST).await.is_err());
 }

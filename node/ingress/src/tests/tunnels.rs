@@ -5,10 +5,10 @@ use std::time::{Duration, Instant};
 
 use fleet_proto::internal as wire;
 
-use super::control::Control;
-use super::frontend::Frontend;
-use super::raw::Raw;
-use super::world::{HOST, Ingress, Setup, environment, pool, table, world};
+use super::control::MockControl;
+use super::harness::{HOST, Ingress, Setup, environment, pool, start_ingress, table};
+use super::mock_upstream::MockUpstream;
+use super::raw_connection::RawConnection;
 
 /// A frame that closes, with 1001: this end goes away.
 const GOING_AWAY: &[u8] = &[0x88, 2, 3, 0xe9];
@@ -16,19 +16,19 @@ const GOING_AWAY: &[u8] = &[0x88, 2, 3, 0xe9];
 const DRAIN: Duration = Duration::from_secs(4);
 
 /// Routes by which a WebSocket lasts so long.
-fn drained(generation: u64, frontend: &Frontend) -> wire::RouteTable {
-    let mut table = table(generation, &[frontend]);
+fn with_drain_timeout(version: u64, upstream: &MockUpstream) -> wire::RouteTable {
+    let mut table = table(version, &[upstream]);
     for pool in &mut table.environments[0].pools {
         pool.drain_ms = u32::try_from(DRAIN.as_millis()).ok();
     }
     table
 }
 
-async fn switched(ingress: &Ingress, protocol: &str) -> Raw {
-    switched_at(ingress, HOST, protocol).await
+async fn upgrade(ingress: &Ingress, protocol: &str) -> RawConnection {
+    upgrade_at(ingress, HOST, protocol).await
 }
 
-async fn switched_at(ingress: &Ingress, host: &str, protocol: &str) -> Raw {
+async fn upgrade_at(ingress: &Ingress, host: &str, protocol: &str) -> RawConnection {
     let mut client = ingress.connect().await;
     client
         .send(format!(
@@ -37,58 +37,62 @@ async fn switched_at(ingress: &Ingress, host: &str, protocol: &str) -> Raw {
         ))
         .await;
     assert_eq!(client.response().await.status, 101);
-    echoed(&mut client).await;
+    assert_echo(&mut client).await;
     client
 }
 
 /// A frame as clients send them goes there and back.
-async fn echoed(client: &mut Raw) {
+async fn assert_echo(client: &mut RawConnection) {
     let frame = [0x81, 0x85, 0, 0, 0, 0, b'h', b'e', b'l', b'l', b'o'];
     client.send(frame).await;
-    assert_eq!(client.exactly(frame.len()).await, frame);
+    assert_eq!(client.read_exact(frame.len()).await, frame);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_websocket_that_is_left_behind_lives_for_the_drain_time_and_is_told() {
-    let (frontend, next) = (Frontend::start(1).await, Frontend::start(2).await);
-    let (control, ingress) = world(drained(1, &frontend)).await;
-    let mut client = switched(&ingress, "websocket").await;
-    let ordered = Instant::now();
-    control.order_full(drained(2, &next));
+    let (upstream, next) = (MockUpstream::start(1).await, MockUpstream::start(2).await);
+    let (control, ingress) = start_ingress(with_drain_timeout(1, &upstream)).await;
+    let mut client = upgrade(&ingress, "websocket").await;
+    let switched_at = Instant::now();
+    control.send_table(with_drain_timeout(2, &next));
     assert_eq!(control.applied(2).await.busy, [1]);
-    echoed(&mut client).await;
-    assert_eq!(client.exactly(GOING_AWAY.len()).await, GOING_AWAY);
-    assert!(ordered.elapsed() >= DRAIN, "{:?}", ordered.elapsed());
-    client.ends().await;
+    assert_echo(&mut client).await;
+    assert_eq!(client.read_exact(GOING_AWAY.len()).await, GOING_AWAY);
+    assert!(
+        switched_at.elapsed() >= DRAIN,
+        "{:?}",
+        switched_at.elapsed()
+    );
+    client.wait_for_close().await;
     // The frontend may be stopped.
     control.next_status(|status| status.busy.is_empty()).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_host_that_another_environment_takes_from_a_wildcard_takes_its_websockets_along() {
-    let (frontend, next) = (Frontend::start(1).await, Frontend::start(2).await);
-    let (control, ingress) = world(drained(1, &frontend)).await;
+    let (upstream, next) = (MockUpstream::start(1).await, MockUpstream::start(2).await);
+    let (control, ingress) = start_ingress(with_drain_timeout(1, &upstream)).await;
     let (taken, stays) = (format!("a.{HOST}"), format!("b.{HOST}"));
-    let mut client = switched_at(&ingress, &taken, "websocket").await;
-    let mut neighbour = switched_at(&ingress, &stays, "websocket").await;
-    let mut table = drained(2, &frontend);
+    let mut client = upgrade_at(&ingress, &taken, "websocket").await;
+    let mut neighbour = upgrade_at(&ingress, &stays, "websocket").await;
+    let mut table = with_drain_timeout(2, &upstream);
     let hosts = [(taken.as_str(), "R1")];
     let other = environment("other", &hosts, vec![pool("R1", &[&next])]);
     table.environments.push(other);
-    control.order_full(table);
-    assert_eq!(client.exactly(GOING_AWAY.len()).await, GOING_AWAY);
-    client.ends().await;
-    echoed(&mut neighbour).await;
+    control.send_table(table);
+    assert_eq!(client.read_exact(GOING_AWAY.len()).await, GOING_AWAY);
+    client.wait_for_close().await;
+    assert_echo(&mut neighbour).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn one_whose_protocol_is_not_known_just_ends() {
-    let (frontend, next) = (Frontend::start(1).await, Frontend::start(2).await);
-    let (control, ingress) = world(drained(1, &frontend)).await;
-    let mut client = switched(&ingress, "something").await;
-    control.order_full(drained(2, &next));
+    let (upstream, next) = (MockUpstream::start(1).await, MockUpstream::start(2).await);
+    let (control, ingress) = start_ingress(with_drain_timeout(1, &upstream)).await;
+    let mut client = upgrade(&ingress, "something").await;
+    control.send_table(with_drain_timeout(2, &next));
     assert_eq!(
-        client.until(&[0x88]).await,
+        client.read_until(&[0x88]).await,
         None,
         "words in another language"
     );
@@ -97,63 +101,64 @@ async fn one_whose_protocol_is_not_known_just_ends() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn routes_that_still_lead_there_leave_it_alone() {
-    let (frontend, next) = (Frontend::start(1).await, Frontend::start(2).await);
-    let (control, ingress) = world(drained(1, &frontend)).await;
-    let mut client = switched(&ingress, "websocket").await;
+    let (upstream, next) = (MockUpstream::start(1).await, MockUpstream::start(2).await);
+    let (control, ingress) = start_ingress(with_drain_timeout(1, &upstream)).await;
+    let mut client = upgrade(&ingress, "websocket").await;
     // One more frontend; maintenance, which is about new requests; and back.
-    let mut both = table(2, &[&frontend, &next]);
-    both.environments[0].pools[0].drain_ms = drained(2, &next).environments[0].pools[0].drain_ms;
+    let mut both = table(2, &[&upstream, &next]);
+    both.environments[0].pools[0].drain_ms =
+        with_drain_timeout(2, &next).environments[0].pools[0].drain_ms;
     let mut closed = both.clone();
     (closed.generation, closed.environments[0].maintenance) = (3, true);
-    for table in [both, closed, drained(4, &frontend)] {
-        let generation = table.generation;
-        control.order_full(table);
-        control.applied(generation).await;
+    for table in [both, closed, with_drain_timeout(4, &upstream)] {
+        let version = table.generation;
+        control.send_table(table);
+        control.applied(version).await;
     }
     let since = Instant::now();
     while since.elapsed() < 2 * DRAIN {
-        echoed(&mut client).await;
+        assert_echo(&mut client).await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_process_that_ends_tells_them_at_its_deadline() {
-    let frontend = Frontend::start(1).await;
-    let control = Control::start().await;
-    control.order_full(table(1, &[&frontend]));
+    let upstream = MockUpstream::start(1).await;
+    let control = MockControl::start().await;
+    control.send_table(table(1, &[&upstream]));
     let mut setup = Setup::with(&[&control]);
     setup.drain = DRAIN;
     let ingress = setup.start();
     control.applied(1).await;
-    let mut client = switched(&ingress, "websocket").await;
+    let mut client = upgrade(&ingress, "websocket").await;
     let stopped = Instant::now();
     ingress.stop();
     control.status(|status| status.stopping).await;
-    echoed(&mut client).await;
-    assert_eq!(client.exactly(GOING_AWAY.len()).await, GOING_AWAY);
+    assert_echo(&mut client).await;
+    assert_eq!(client.read_exact(GOING_AWAY.len()).await, GOING_AWAY);
     assert!(stopped.elapsed() >= DRAIN, "{:?}", stopped.elapsed());
-    client.ends().await;
+    client.wait_for_close().await;
     drop(client);
-    assert_eq!(ingress.stopped().await.cut, 0);
+    assert_eq!(ingress.stopped().await.aborted, 0);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_request_may_outlast_the_websockets() {
-    let frontend = Frontend::start(1).await;
-    let control = Control::start().await;
-    control.order_full(table(1, &[&frontend]));
+    let upstream = MockUpstream::start(1).await;
+    let control = MockControl::start().await;
+    control.send_table(table(1, &[&upstream]));
     let mut setup = Setup::with(&[&control]);
     setup.drain = Duration::from_millis(200);
     let ingress = setup.start();
     control.applied(1).await;
-    let mut socket = switched(&ingress, "websocket").await;
+    let mut socket = upgrade(&ingress, "websocket").await;
     let mut busy = ingress.connect().await;
     busy.get(HOST, "/held").await;
-    frontend.asked(2).await;
+    upstream.wait_for_requests(2).await;
     ingress.retire();
-    assert_eq!(socket.exactly(GOING_AWAY.len()).await, GOING_AWAY);
-    socket.ends().await;
-    frontend.release();
+    assert_eq!(socket.read_exact(GOING_AWAY.len()).await, GOING_AWAY);
+    socket.wait_for_close().await;
+    upstream.release();
     assert_eq!(busy.response().await.status, 200);
-    assert_eq!(ingress.stopped().await.cut, 0);
+    assert_eq!(ingress.stopped().await.aborted, 0);
 }

@@ -4,30 +4,31 @@ use fleet_proto::internal::backend::Protocol;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 
-use super::abuse::{DATA, END_HEADERS, END_STREAM, GOAWAY, HEADERS, RST_STREAM, SETTINGS, frame};
-use super::http2::by_hand;
-use super::owing::next;
-use super::raw::Raw;
-use super::world::{HOST, PATIENCE, world};
+use super::frames::{
+    DATA, END_HEADERS, END_STREAM, GOAWAY, HEADERS, RST_STREAM, SETTINGS, frame, read_frame,
+};
+use super::harness::{HOST, TIMEOUT, start_ingress};
+use super::http2::manual_upstream;
+use super::raw_connection::RawConnection;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn repeated_lengths_and_spaces_before_colons_are_normalised() {
-    let (listener, routes) = by_hand(Protocol::Http1).await;
-    let (_control, ingress) = world(routes).await;
+    let (listener, routes) = manual_upstream(Protocol::Http1).await;
+    let (_control, ingress) = start_ingress(routes).await;
     let mut client = ingress.connect().await;
     client.get(HOST, "/").await;
-    let mut upstream = Raw::accept(&listener).await;
+    let mut upstream = RawConnection::accept(&listener).await;
     for rest in [
         "Content-Length: 5, 5\r\n\r\nhello",
         "Content-Length\t: 5\r\n\r\nhello",
         "Transfer-Encoding : chunked\r\n\r\n5\r\nhello\r\n0\r\nSum : 1\r\n\r\n",
     ] {
-        upstream.until(b"\r\n\r\n").await.unwrap();
+        upstream.read_until(b"\r\n\r\n").await.unwrap();
         let response = format!("HTTP/1.1 200 OK\r\nName : value\r\n{rest}");
         upstream.send(response).await;
-        let reply = client.response().await;
-        assert_eq!(reply.header("name"), Some("value"), "{rest}");
-        assert_eq!(reply.text(), "hello");
+        let response = client.response().await;
+        assert_eq!(response.header("name"), Some("value"), "{rest}");
+        assert_eq!(response.text(), "hello");
         client.get(HOST, "/").await;
     }
 }
@@ -39,13 +40,13 @@ pub(super) const FINAL: &str = "HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok";
 async fn early_hints_reach_http_1_1_clients_before_the_response() {
     // `TE` hands the connection to hyper.
     for more in ["", "TE: trailers\r\n"] {
-        let (listener, routes) = by_hand(Protocol::Http1).await;
-        let (_control, ingress) = world(routes).await;
+        let (listener, routes) = manual_upstream(Protocol::Http1).await;
+        let (_control, ingress) = start_ingress(routes).await;
         let mut client = ingress.connect().await;
         client
             .send(format!("GET / HTTP/1.1\r\nHost: {HOST}\r\n{more}\r\n"))
             .await;
-        let mut upstream = Raw::accept(&listener).await;
+        let mut upstream = RawConnection::accept(&listener).await;
         upstream.send(HINTS).await;
         let hints = client.response().await;
         assert_eq!(hints.status, 103);
@@ -54,18 +55,18 @@ async fn early_hints_reach_http_1_1_clients_before_the_response() {
         assert_eq!(client.response().await.status, 103);
         assert_eq!(client.response().await.text(), "ok");
 
-        upstream.until(b"\r\n\r\n").await.unwrap();
+        upstream.read_until(b"\r\n\r\n").await.unwrap();
         client
             .send(format!("GET / HTTP/1.0\r\nHost: {HOST}\r\n\r\n"))
             .await;
-        upstream.until(b"\r\n\r\n").await.unwrap();
+        upstream.read_until(b"\r\n\r\n").await.unwrap();
         upstream.send([HINTS, FINAL].concat()).await;
         assert_eq!(client.response().await.status, 200);
     }
 }
 
 async fn accept_http2(listener: &TcpListener) -> TcpStream {
-    let accepted = tokio::time::timeout(PATIENCE, listener.accept()).await;
+    let accepted = tokio::time::timeout(TIMEOUT, listener.accept()).await;
     let (mut upstream, _) = accepted.expect("a connection").unwrap();
     upstream.read_exact(&mut [0; 24]).await.unwrap();
     let settings = frame(SETTINGS, 0, 0, &[]);
@@ -76,7 +77,7 @@ async fn accept_http2(listener: &TcpListener) -> TcpStream {
 /// The next DATA frame's stream and payload.
 async fn data(upstream: &mut TcpStream) -> (u32, Vec<u8>) {
     loop {
-        if let (DATA, stream, payload) = next(upstream).await {
+        if let (DATA, stream, payload) = read_frame(upstream).await {
             return (stream, payload);
         }
     }
@@ -88,8 +89,8 @@ async fn a_post_is_sent_again_only_if_the_upstream_has_not_processed_it() {
     let excluded = frame(GOAWAY, 0, 0, &[0; 8]);
     let failed = frame(RST_STREAM, 0, 1, &2u32.to_be_bytes());
     for (refusal, retried_as) in [(refused, Some(3)), (excluded, Some(1)), (failed, None)] {
-        let (listener, routes) = by_hand(Protocol::Http2).await;
-        let (_control, ingress) = world(routes).await;
+        let (listener, routes) = manual_upstream(Protocol::Http2).await;
+        let (_control, ingress) = start_ingress(routes).await;
         let mut client = ingress.connect().await;
         let head = format!("POST / HTTP/1.1\r\nHost: {HOST}\r\nTransfer-Encoding: chunked\r\n");
         client.send(head + "\r\n3\r\none\r\n").await;

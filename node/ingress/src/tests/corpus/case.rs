@@ -7,120 +7,122 @@ use std::fmt;
 pub(super) struct Case {
     pub(super) name: &'static str,
     pub(super) level: &'static str,
-    pub(super) right: Vec<Right>,
+    pub(super) expected: Vec<Expected>,
     pub(super) bytes: Vec<u8>,
     /// The client says afterwards that nothing more comes.
-    pub(super) ends: bool,
+    pub(super) half_close: bool,
 }
 
 /// An answer that is right.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Right {
+pub(super) enum Expected {
     Status(u16),
     Success,
     /// A success after which the connection ends.
-    SuccessThenEnd,
+    SuccessThenClose,
     /// No answer, and the connection ends.
-    End,
+    Close,
     /// Everything but 101.
     NoSwitch,
 }
 
 /// What was answered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Answer {
+pub(super) enum Outcome {
     /// And whether the connection could be used afterwards.
-    Status(u16, Afterwards),
+    Status(u16, ConnectionState),
     /// The connection ended without one.
     None,
     /// Neither came in time.
-    Silence,
+    Timeout,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Afterwards {
+pub(super) enum ConnectionState {
     Open,
-    Ended,
+    Closed,
 }
 
 impl Case {
     /// All of them, for this host.
     pub(super) fn all(host: &str) -> Vec<Self> {
         let lines = include_str!("cases.txt").lines();
-        let told = lines.filter(|line| !line.is_empty() && !line.starts_with('#'));
+        let content = lines.filter(|line| !line.is_empty() && !line.starts_with('#'));
         let mut cases: Vec<Self> = Vec::new();
-        for line in told {
+        for line in content {
             match line.strip_prefix("  ") {
-                None => cases.push(Self::titled(line)),
+                None => cases.push(Self::from_title(line)),
                 Some(text) => {
                     let case = cases.last_mut().expect("bytes belong to a case");
-                    let (text, ends) = match text.strip_suffix("{EOF}") {
+                    let (text, half_close) = match text.strip_suffix("{EOF}") {
                         Some(text) => (text, true),
                         None => (text, false),
                     };
                     case.bytes.extend(bytes(text, host));
-                    case.ends = ends;
+                    case.half_close = half_close;
                 }
             }
         }
         cases
     }
 
-    fn titled(line: &'static str) -> Self {
+    fn from_title(line: &'static str) -> Self {
         let mut words = line.split(' ');
         let mut word = || words.next().expect("name, level, answers");
         let (name, level) = (word(), word());
         Self {
             name,
             level,
-            right: words.map(Right::read).collect(),
+            expected: words.map(Expected::parse).collect(),
             bytes: Vec::new(),
-            ends: false,
+            half_close: false,
         }
     }
 
-    pub(super) fn is_right(&self, answer: Answer) -> bool {
-        self.right.iter().any(|right| right.is(answer))
+    pub(super) fn accepts(&self, outcome: Outcome) -> bool {
+        self.expected
+            .iter()
+            .any(|expected| expected.matches(outcome))
     }
 
-    pub(super) fn asks_for_head(&self) -> bool {
+    pub(super) fn is_head_request(&self) -> bool {
         self.bytes.starts_with(b"HEAD ")
     }
 }
 
-impl Right {
-    fn read(word: &str) -> Self {
+impl Expected {
+    fn parse(word: &str) -> Self {
         match word {
             "2xx" => Self::Success,
-            "2xx-close" => Self::SuccessThenEnd,
-            "close" => Self::End,
+            "2xx-close" => Self::SuccessThenClose,
+            "close" => Self::Close,
             "other" => Self::NoSwitch,
             status => Self::Status(status.parse().expect("a status")),
         }
     }
 
-    fn is(self, answer: Answer) -> bool {
-        match (self, answer) {
-            (Self::Status(right), Answer::Status(status, _)) => status == right,
-            (Self::Success, Answer::Status(status, _)) => (200..300).contains(&status),
-            (Self::SuccessThenEnd, Answer::Status(status, Afterwards::Ended)) => {
+    fn matches(self, outcome: Outcome) -> bool {
+        match (self, outcome) {
+            (Self::Status(expected), Outcome::Status(status, _)) => status == expected,
+            (Self::Success, Outcome::Status(status, _)) => (200..300).contains(&status),
+            (Self::SuccessThenClose, Outcome::Status(status, ConnectionState::Closed)) => {
                 (200..300).contains(&status)
             }
-            (Self::End, Answer::None) => true,
-            (Self::NoSwitch, Answer::Status(status, _)) => status != 101,
-            (Self::NoSwitch, Answer::None) => true,
+            (Self::Close, Outcome::None) => true,
+            (Self::NoSwitch, Outcome::Status(status, _)) => status != 101,
+            (Self::NoSwitch, Outcome::None) => true,
             _ => false,
         }
     }
 }
 
-impl fmt::Display for Answer {
+impl fmt::Display for Outcome {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let text = match self {
-            Self::Status(status, Afterwards::Open) => format!("{status}"),
-            Self::Status(status, Afterwards::Ended) => format!("{status} closed"),
+            Self::Status(status, ConnectionState::Open) => format!("{status}"),
+            Self::Status(status, ConnectionState::Closed) => format!("{status} closed"),
             Self::None => "closed".to_owned(),
-            Self::Silence => "silent".to_owned(),
+            Self::Timeout => "silent".to_owned(),
         };
         f.pad(&text)
     }
@@ -152,8 +154,8 @@ fn braced(inside: &str, host: &str) -> Vec<u8> {
         "h" => host.as_bytes().to_vec(),
         "H" => format!("Host: {host}\r\n").into_bytes(),
         repeated => {
-            let (what, times) = repeated.rsplit_once('*').expect("a repetition");
-            bytes(what, host).repeat(times.parse().expect("a number"))
+            let (what, count) = repeated.rsplit_once('*').expect("a repetition");
+            bytes(what, host).repeat(count.parse().expect("a number"))
         }
     }
 }

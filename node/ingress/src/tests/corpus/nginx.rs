@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::Instant;
 
-use super::super::world::PATIENCE;
+use crate::tests::harness::TIMEOUT;
 
 /// Ended when dropped.
 pub(crate) struct Nginx {
@@ -16,7 +16,7 @@ pub(crate) struct Nginx {
 
 impl Nginx {
     /// None where there is none.
-    pub(super) fn before(backend: SocketAddr) -> Option<Self> {
+    pub(super) fn in_front_of(backend: SocketAddr) -> Option<Self> {
         let program = ["/usr/sbin/nginx", "/usr/local/sbin/nginx", "/usr/bin/nginx"];
         let program = program.into_iter().find(|path| Path::new(path).exists())?;
         Self::start(program, backend)
@@ -51,7 +51,7 @@ impl Nginx {
     }
 
     fn listens(&self) -> bool {
-        let until = Instant::now() + PATIENCE;
+        let until = Instant::now() + TIMEOUT;
         while Instant::now() < until {
             if std::net::TcpStream::connect(self.address).is_ok() {
                 return true;

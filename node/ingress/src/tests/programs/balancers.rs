@@ -3,23 +3,23 @@
 use fleet_proto::internal::backend::Protocol;
 
 use super::{command, installed, output, serve};
-use crate::health::PATH;
-use crate::tests::control::Control;
-use crate::tests::frontend::Frontend;
-use crate::tests::http2::by_hand;
-use crate::tests::raw::Raw;
+use crate::protocol::HEALTH_PATH;
+use crate::tests::control::MockControl;
+use crate::tests::harness::{HOST, Setup, table};
+use crate::tests::http2::manual_upstream;
+use crate::tests::mock_upstream::MockUpstream;
+use crate::tests::raw_connection::RawConnection;
 use crate::tests::upstreams::{FINAL, HINTS};
-use crate::tests::world::{HOST, Setup, table};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn haproxy_reports_the_tls_that_it_terminates() {
     if !installed(&["haproxy", "curl"]) {
         return;
     }
-    let (control, frontend) = (Control::start().await, Frontend::start(1).await);
+    let (control, upstream) = (MockControl::start().await, MockUpstream::start(1).await);
     let mut setup = Setup::with(&[&control]);
     setup.balancers = vec!["127.0.0.1".parse().unwrap()];
-    let ingress = setup.serve(&control, table(1, &[&frontend])).await;
+    let ingress = setup.serve(&control, table(1, &[&upstream])).await;
     let key = rcgen::KeyPair::generate().unwrap();
     let params = rcgen::CertificateParams::new([HOST.to_owned()]).unwrap();
     let certificate = params.self_signed(&key).unwrap();
@@ -31,7 +31,7 @@ async fn haproxy_reports_the_tls_that_it_terminates() {
     for (bind, scheme) in [("ssl crt tls.pem", "https"), ("", "http")] {
         let configuration = format!(
             "global\n maxconn 100\nlisten l\n mode tcp\n timeout connect 20s\n timeout client 20s\n \
-             timeout server 20s\n bind fd@3 {bind}\n option httpchk {PATH}\n \
+             timeout server 20s\n bind fd@3 {bind}\n option httpchk {HEALTH_PATH}\n \
              server s {} send-proxy-v2-ssl check\n",
             ingress.address
         );
@@ -52,7 +52,7 @@ async fn haproxy_reports_the_tls_that_it_terminates() {
             output(curl.arg(format!("{scheme}://{address}/"))).await,
             "1"
         );
-        let seen = frontend.seen().pop().unwrap();
+        let seen = upstream.requests().pop().unwrap();
         assert_eq!(seen.headers["x-forwarded-proto"], scheme);
         assert_eq!(seen.headers["x-forwarded-port"], address.port().to_string());
     }
@@ -63,15 +63,18 @@ async fn nginx_passes_on_a_response_that_has_early_hints() {
     if !installed(&["nginx"]) {
         return;
     }
-    let (control, (listener, routes)) = (Control::start().await, by_hand(Protocol::Http1).await);
+    let (control, (listener, routes)) = (
+        MockControl::start().await,
+        manual_upstream(Protocol::Http1).await,
+    );
     let mut setup = Setup::with(&[&control]);
     setup.trusted = vec!["127.0.0.1".parse().unwrap()];
     let ingress = setup.serve(&control, routes).await;
     let nginx = crate::tests::corpus::nginx::Nginx::start("nginx", ingress.address).unwrap();
-    let mut client = Raw::connect(nginx.address).await;
+    let mut client = RawConnection::connect(nginx.address).await;
     client.get(HOST, "/").await;
-    let mut upstream = Raw::accept(&listener).await;
+    let mut upstream = RawConnection::accept(&listener).await;
     upstream.send([HINTS, FINAL].concat()).await;
-    let reply = client.response().await;
-    assert_eq!((reply.status, &*reply.text()), (200, "ok"));
+    let response = client.response().await;
+    assert_eq!((response.status, &*response.text()), (200, "ok"));
 }

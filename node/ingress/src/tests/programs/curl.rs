@@ -15,11 +15,11 @@ use tokio::sync::{Semaphore, mpsc};
 use tokio::time::{Instant, sleep_until};
 
 use super::{command, installed, output};
-use crate::tests::frontend::Frontend;
-use crate::tests::http2::by_hand;
-use crate::tests::raw::Raw;
+use crate::tests::harness::{HOST, start_ingress, table};
+use crate::tests::http2::manual_upstream;
+use crate::tests::mock_upstream::MockUpstream;
+use crate::tests::raw_connection::RawConnection;
 use crate::tests::upstreams::{FINAL, HINTS};
-use crate::tests::world::{HOST, table, world};
 
 const HTTP_1: &str = "--http1.1";
 const HTTP_2: &str = "--http2-prior-knowledge";
@@ -44,8 +44,8 @@ async fn interim_responses_arrive_in_both_versions() {
         return;
     }
     for version in [HTTP_1, HTTP_2] {
-        let (listener, routes) = by_hand(Protocol::Http1).await;
-        let (_control, ingress) = world(routes).await;
+        let (listener, routes) = manual_upstream(Protocol::Http1).await;
+        let (_control, ingress) = start_ingress(routes).await;
         let mut curl = curl(version, ingress.address, "/");
         curl.args([
             "-i",
@@ -57,8 +57,8 @@ async fn interim_responses_arrive_in_both_versions() {
             "60",
         ]);
         let upstream = async {
-            let mut upstream = Raw::accept(&listener).await;
-            upstream.until(b"\r\n\r\nbody").await.unwrap();
+            let mut upstream = RawConnection::accept(&listener).await;
+            upstream.read_until(b"\r\n\r\nbody").await.unwrap();
             upstream.send([HINTS, FINAL].concat()).await;
         };
         let (shown, ()) = tokio::join!(output(&mut curl), upstream);
@@ -110,8 +110,8 @@ async fn uploads_over_a_long_path_are_about_as_fast_in_both_versions() {
     if !installed(&["curl"]) {
         return;
     }
-    let frontend = Frontend::start(1).await;
-    let (_control, ingress) = world(table(1, &[&frontend])).await;
+    let upstream = MockUpstream::start(1).await;
+    let (_control, ingress) = start_ingress(table(1, &[&upstream])).await;
     let file = tempfile::NamedTempFile::new().unwrap();
     file.as_file().set_len(LENGTH).unwrap();
     let path = TcpListener::bind("127.0.0.1:0").await.unwrap();

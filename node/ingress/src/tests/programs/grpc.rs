@@ -5,7 +5,7 @@ use std::path::Path;
 use fleet_proto::internal::backend::Protocol;
 
 use super::{command, fixture, installed, is_long, output, routes_to, serve};
-use crate::tests::world::{HOST, Ingress, world};
+use crate::tests::harness::{HOST, Ingress, start_ingress};
 
 const GOPATH: &str = "/usr/share/gocode";
 const JARS: &str = "grpc-api grpc-context grpc-core grpc-netty grpc-stub guava perfmark-api jctools-core \
@@ -33,7 +33,7 @@ async fn small_messages_and_cancelled_calls_keep_their_connection() {
     )
     .await;
     let (_server, address) = serve(command(&program).arg("server"));
-    let (_control, ingress) = world(routes_to(address, Protocol::Http2)).await;
+    let (_control, ingress) = start_ingress(routes_to(address, Protocol::Http2)).await;
     tokio::join!(
         go(&program, "streams", &ingress),
         go(&program, "cancels", &ingress),

@@ -10,15 +10,15 @@ use tokio::task::JoinSet;
 use tokio::time::{interval, interval_at};
 
 use super::{command, fixture, installed, is_long, routes_to, serve};
-use crate::tests::control::Control;
-use crate::tests::raw::Raw;
-use crate::tests::world::{HOST, Ingress, world};
+use crate::tests::control::MockControl;
+use crate::tests::harness::{HOST, Ingress, start_ingress};
+use crate::tests::raw_connection::RawConnection;
 
 /// gunicorn behind an ingress of its own.
 struct App {
     master: Child,
     ingress: Ingress,
-    _control: Control,
+    _control: MockControl,
 }
 
 impl App {
@@ -31,7 +31,7 @@ impl App {
             .args(["-c", &line])
             .env("PYTHONDONTWRITEBYTECODE", "1");
         let (master, address) = serve(shell.current_dir(fixture("")).process_group(0));
-        let (_control, ingress) = world(routes_to(address, Protocol::Http1)).await;
+        let (_control, ingress) = start_ingress(routes_to(address, Protocol::Http1)).await;
         let app = Self {
             master,
             ingress,
@@ -56,8 +56,8 @@ impl Drop for App {
     }
 }
 
-async fn begin_upload(ingress: SocketAddr, length: usize) -> Raw {
-    let mut client = Raw::connect(ingress).await;
+async fn begin_upload(ingress: SocketAddr, length: usize) -> RawConnection {
+    let mut client = RawConnection::connect(ingress).await;
     let head = format!("POST / HTTP/1.1\r\nHost: {HOST}\r\nContent-Length: {length}\r\n\r\n");
     client.send(head).await;
     client

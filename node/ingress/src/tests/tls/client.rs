@@ -17,12 +17,12 @@ use tokio::task::JoinHandle;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-use crate::tests::world::PATIENCE;
+use crate::tests::harness::TIMEOUT;
 
 #[derive(Clone)]
 pub(super) struct Client(ClientConfig);
 
-type Secure = TlsStream<TcpStream>;
+type Stream = TlsStream<TcpStream>;
 type Sender = http1::SendRequest<Empty<Bytes>>;
 
 impl Client {
@@ -45,79 +45,79 @@ impl Client {
         Self(config)
     }
 
-    pub(super) fn speaking(&self, protocols: &[&str]) -> Self {
+    pub(super) fn with_alpn(&self, protocols: &[&str]) -> Self {
         let mut config = self.0.clone();
         config.alpn_protocols = protocols.iter().map(|p| p.as_bytes().to_vec()).collect();
         Self(config)
     }
 
     /// Says for nobody what host it wants.
-    pub(super) fn nameless(&self) -> Self {
+    pub(super) fn without_sni(&self) -> Self {
         let mut config = self.0.clone();
         config.enable_sni = false;
         Self(config)
     }
 
     /// Resumes sessions; clones remember together.
-    pub(super) fn remembering(mut self) -> Self {
+    pub(super) fn with_resumption(mut self) -> Self {
         self.0.resumption = Resumption::in_memory_sessions(32);
         self
     }
 
-    pub(super) async fn shake(&self, address: SocketAddr, host: &str) -> io::Result<Secure> {
+    pub(super) async fn handshake(&self, address: SocketAddr, host: &str) -> io::Result<Stream> {
         let connector = TlsConnector::from(Arc::new(self.0.clone()));
         let host = ServerName::try_from(host.to_owned()).unwrap();
-        let shaken = async {
+        let handshake = async {
             connector
                 .connect(host, TcpStream::connect(address).await?)
                 .await
         };
-        tokio::time::timeout(PATIENCE, shaken)
+        tokio::time::timeout(TIMEOUT, handshake)
             .await
             .expect("a handshake or its end")
     }
 }
 
 /// Status and body of one GET, after which the connection is closed.
-pub(super) async fn get(stream: Secure, host: &str, path: &str) -> (u16, String) {
+pub(super) async fn get(stream: Stream, host: &str, path: &str) -> (u16, String) {
     let (mut sender, driving) = open(stream).await;
-    let answer = ask(&mut sender, host, path).await;
+    let response = request(&mut sender, host, path).await;
     driving.abort();
-    answer
+    response
 }
 
-pub(super) async fn open(stream: Secure) -> (Sender, JoinHandle<hyper::Result<()>>) {
+pub(super) async fn open(stream: Stream) -> (Sender, JoinHandle<hyper::Result<()>>) {
     let (sender, connection) = http1::handshake(TokioIo::new(stream)).await.unwrap();
     (sender, tokio::spawn(connection))
 }
 
-pub(super) async fn ask(sender: &mut Sender, host: &str, path: &str) -> (u16, String) {
+pub(super) async fn request(sender: &mut Sender, host: &str, path: &str) -> (u16, String) {
     let request = Request::get(path)
         .header("host", host)
         .body(Empty::new())
         .unwrap();
-    let answer = async {
+    let response = async {
         sender.ready().await.unwrap();
-        answer(sender.send_request(request).await.unwrap()).await
+        status_and_body(sender.send_request(request).await.unwrap()).await
     };
-    tokio::time::timeout(PATIENCE, answer)
+    tokio::time::timeout(TIMEOUT, response)
         .await
         .expect("an answer")
 }
 
-pub(super) async fn get_h2(stream: Secure, host: &str, path: &str) -> (u16, String) {
+pub(super) async fn get_h2(stream: Stream, host: &str, path: &str) -> (u16, String) {
     let builder = http2::Builder::new(TokioExecutor::new());
     let (mut sender, connection) = builder.handshake(TokioIo::new(stream)).await.unwrap();
     let driving = tokio::spawn(connection);
     let uri = format!("https://{host}{path}");
     let request = Request::get(uri).body(Empty::<Bytes>::new()).unwrap();
-    let sent = tokio::time::timeout(PATIENCE, sender.send_request(request)).await;
-    let answer = answer(sent.expect("an answer").unwrap()).await;
+    let sent = tokio::time::timeout(TIMEOUT, sender.send_request(request)).await;
+    let response = status_and_body(sent.expect("an answer").unwrap()).await;
     driving.abort();
-    answer
+    response
 }
 
-async fn answer(response: http::Response<hyper::body::Incoming>) -> (u16, String) {
+async fn status_and_body(response: http::Response<hyper::body::Incoming>) -> (u16, String) {
     let status = response.status().as_u16();
     let body = response.into_body().collect().await.unwrap().to_bytes();
     (status, String::from_utf8(body.to_vec()).unwrap())

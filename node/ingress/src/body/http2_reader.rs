@@ -1,0 +1,77 @@
+//! Reads the request body of an HTTP/2 stream.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::task::{Context, Poll, ready};
+
+use bytes::Bytes;
+use h2::RecvStream;
+use http_body::{Frame, SizeHint};
+
+/// Smaller DATA frames do not make the window grow: h2 closes a connection on which too many of them wait.
+const LARGE_FRAME: usize = 1 << 10;
+
+/// Counters of the streams of one connection. `Guarded` resets the first two when it reads them.
+#[derive(Debug, Default)]
+pub(crate) struct Http2Counters {
+    /// Response heads sent.
+    pub(crate) responses: AtomicU64,
+    /// Pieces of response bodies sent, however many frames the client's window made of each.
+    pub(crate) pieces: AtomicU64,
+    /// Requests and DATA frames received.
+    pub(crate) received: AtomicU64,
+    /// Bytes of request bodies that came in large frames and were passed on.
+    pub(crate) uploaded: AtomicU64,
+}
+
+/// The body of a request.
+#[derive(Debug)]
+pub(crate) struct Http2BodyReader {
+    stream: RecvStream,
+    /// According to `content-length`, which h2 enforces.
+    remaining: Option<u64>,
+    counters: Arc<Http2Counters>,
+}
+
+impl Http2BodyReader {
+    /// `remaining` is the value of `content-length`.
+    pub(crate) fn new(
+        stream: RecvStream,
+        remaining: Option<u64>,
+        counters: Arc<Http2Counters>,
+    ) -> Self {
+        Self {
+            stream,
+            remaining,
+            counters,
+        }
+    }
+
+    pub(crate) fn poll_frame(
+        &mut self,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, h2::Error>>> {
+        let Some(data) = ready!(self.stream.poll_data(cx)?) else {
+            let trailers = ready!(self.stream.poll_trailers(cx))?;
+            return Poll::Ready(trailers.map(|trailers| Ok(Frame::trailers(trailers))));
+        };
+        let length = data.len() as u64;
+        self.remaining = self
+            .remaining
+            .map(|remaining| remaining.saturating_sub(length));
+        self.counters.received.fetch_add(1, Ordering::Relaxed);
+        if data.len() >= LARGE_FRAME {
+            self.counters.uploaded.fetch_add(length, Ordering::Relaxed);
+        }
+        self.stream.flow_control().release_capacity(data.len())?;
+        Poll::Ready(Some(Ok(Frame::data(data))))
+    }
+
+    pub(crate) fn is_end_stream(&self) -> bool {
+        self.stream.is_end_stream()
+    }
+
+    pub(crate) fn size_hint(&self) -> SizeHint {
+        self.remaining.map(SizeHint::with_exact).unwrap_or_default()
+    }
+}

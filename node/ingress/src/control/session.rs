@@ -1,0 +1,313 @@
+//! The conversation with control: orders down, reports up.
+//!
+//! Routing never waits for it. Without control the last table goes on serving; with it, a new
+//! table is in use first, then durable, then acknowledged: what was acknowledged is not forgotten
+//! by a crash.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use fleet_proto::internal as wire;
+use fleet_proto::internal::ingress_order::Routes as RouteUpdate;
+use fleet_proto::internal::ingress_report::Report;
+use fleet_proto::internal::ingress_sessions_client::IngressSessionsClient;
+use fleet_trust::ExpectedPeer;
+use prost::Message as _;
+use sha2::{Digest as _, Sha256};
+use tokio::sync::{mpsc, watch};
+use tokio_stream::wrappers::ReceiverStream;
+use tokio_util::task::TaskTracker;
+use tonic::transport::Endpoint;
+
+use super::addresses::ControlAddresses;
+use super::error_chain;
+use super::table_store::TableStore;
+use crate::clock::now_ms;
+use crate::config::Node;
+use crate::lifecycle::{Lifecycle, Phase};
+use crate::proxy::upstream::ConnectionPool;
+use crate::route::router::Router;
+use crate::trust::Trust;
+
+/// Renewal of the lease (docs/architecture.md).
+const HEARTBEAT: Duration = Duration::from_secs(1);
+/// For a connection, and for control to take a report or begin to answer.
+const TIMEOUT: Duration = Duration::from_secs(3);
+/// The largest order: a full table of some hundred thousand frontends.
+const MAX_ORDER_BYTES: usize = 64 << 20;
+/// Metadata in which a control node that does not lead names the one that does.
+const LEADER_METADATA: &str = "fleet-leader";
+
+/// What is known of control.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ControlStatus {
+    /// Nobody has answered or refused yet.
+    Unknown,
+    /// Everybody known was asked in vain.
+    Unreachable,
+    /// Orders come, and the first table of this contact is in use.
+    Connected,
+}
+
+/// Who this ingress is, and what the session works on.
+pub(crate) struct Session {
+    pub(crate) cluster_id: String,
+    pub(crate) node_id: u64,
+    pub(crate) trust: Trust,
+    pub(crate) addresses: ControlAddresses,
+    pub(crate) node: Option<Node>,
+    pub(crate) router: Arc<Router<ConnectionPool>>,
+    pub(crate) store: TableStore,
+    pub(crate) lifecycle: Arc<Lifecycle>,
+    pub(crate) connections: TaskTracker,
+    pub(crate) control_status: watch::Sender<ControlStatus>,
+    pub(crate) started: Instant,
+    /// The highest fence obeyed.
+    pub(crate) fence: wire::Fence,
+    pub(crate) report_state: ReportState,
+}
+
+/// What reports carry from one to the next.
+#[derive(Debug)]
+pub(crate) struct ReportState {
+    nonce: u64,
+    sequence: u64,
+    wants_full: bool,
+    reason: String,
+    /// The disk has not taken the table that is in use.
+    unsaved: bool,
+}
+
+impl Default for ReportState {
+    fn default() -> Self {
+        Self {
+            nonce: rand::random(),
+            sequence: 0,
+            wants_full: false,
+            reason: String::new(),
+            unsaved: false,
+        }
+    }
+}
+
+/// How a session ended.
+#[derive(Debug, thiserror::Error)]
+enum SessionEnd {
+    #[error("reaching control")]
+    Unreachable(#[from] tonic::transport::Error),
+    #[error("control ended the session")]
+    Refused(#[from] Box<tonic::Status>),
+    #[error("control ended the session without a word")]
+    Closed,
+    #[error("control did not answer in time")]
+    TimedOut(#[from] tokio::time::error::Elapsed),
+    #[error("an order came from a leader that has been replaced")]
+    Superseded,
+    #[error("this process has said goodbye")]
+    Stopped,
+}
+
+impl Session {
+    /// Holds a session with whoever leads, until it has said goodbye.
+    pub(crate) async fn run(mut self) {
+        loop {
+            // The agent may have stored new addresses.
+            for address in self.node.iter().flat_map(Node::control_addresses) {
+                self.addresses.add(&address.to_string());
+            }
+            let Some(address) = self.addresses.next() else {
+                self.control_status.send_replace(ControlStatus::Unreachable);
+                tokio::time::sleep(HEARTBEAT).await;
+                continue;
+            };
+            let Err(end) = self.run_session(&address).await;
+            if matches!(end, SessionEnd::Stopped) {
+                return;
+            }
+            let leader = end.leader();
+            tracing::info!(%address, error = %error_chain(&end), ?leader, "no session with control");
+            let wait = self.addresses.failed(leader);
+            if self.addresses.exhausted() {
+                self.control_status.send_replace(ControlStatus::Unreachable);
+            }
+            tokio::time::sleep(wait.mul_f64(rand::random_range(0.75..1.25))).await;
+        }
+    }
+
+    /// One session, from hello to its end.
+    async fn run_session(&mut self, address: &str) -> Result<std::convert::Infallible, SessionEnd> {
+        let endpoint = Endpoint::from_shared(format!("https://{address}"))?
+            .connect_timeout(TIMEOUT)
+            .tcp_nodelay(true)
+            .http2_keep_alive_interval(HEARTBEAT)
+            .keep_alive_timeout(TIMEOUT)
+            .keep_alive_while_idle(true);
+        let channel = self.trust.connect(&endpoint, ExpectedPeer::Control).await?;
+        let mut client =
+            IngressSessionsClient::new(channel).max_decoding_message_size(MAX_ORDER_BYTES);
+        let (reports_sender, reports) = mpsc::channel(4);
+        let hello = Report::Hello(self.hello());
+        // The channel is empty and its reader at hand, so this cannot fail.
+        let _ = reports_sender.try_send(wire::IngressReport {
+            report: Some(hello),
+        });
+        let session = client.session(ReceiverStream::new(reports));
+        let session = tokio::time::timeout(TIMEOUT, session)
+            .await?
+            .map_err(Box::new)?;
+        let mut orders = session.into_inner();
+        let mut phase = self.lifecycle.watch();
+        let mut heartbeat = tokio::time::interval(HEARTBEAT);
+        heartbeat.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let router = Arc::clone(&self.router);
+        loop {
+            tokio::select! {
+                order = orders.message() => {
+                    let order = order.map_err(Box::new)?.ok_or(SessionEnd::Closed)?;
+                    let is_full = matches!(order.routes, Some(RouteUpdate::Full(_)));
+                    self.apply_order(order).await?;
+                    // Not before: who leads no more is not to be asked first again.
+                    self.addresses.succeeded(address);
+                    // Asked for at once, a table that makes no sense would come back at once.
+                    if is_full && self.report_state.wants_full {
+                        continue;
+                    }
+                }
+                _ = heartbeat.tick() => if self.report_state.unsaved {
+                    self.save().await;
+                },
+                () = router.drained() => {}
+                Ok(()) = phase.changed() => {}
+            }
+            let status = Report::Status(self.status());
+            let sent = reports_sender.send(wire::IngressReport {
+                report: Some(status),
+            });
+            tokio::time::timeout(TIMEOUT, sent)
+                .await?
+                .map_err(|_| SessionEnd::Closed)?;
+            if *phase.borrow() == Phase::Stopped {
+                drop(reports_sender);
+                // Control ends its side once it has read ours to the end.
+                let rest = async { while let Ok(Some(_)) = orders.message().await {} };
+                tokio::time::timeout(TIMEOUT, rest).await?;
+                return Err(SessionEnd::Stopped);
+            }
+        }
+    }
+
+    /// Does what an order says. An order that makes no sense is answered by asking for a full
+    /// table; only one from the past ends the session.
+    async fn apply_order(&mut self, order: wire::IngressOrder) -> Result<(), SessionEnd> {
+        let order_fence = order.fence.unwrap_or_default();
+        if (order_fence.term, order_fence.index) < (self.fence.term, self.fence.index) {
+            return Err(SessionEnd::Superseded);
+        }
+        let addresses_changed = self.addresses.update(order.control_addresses);
+        let new_term = order_fence.term != self.fence.term;
+        self.fence = order_fence;
+        let applied = order.routes.map(|update| match update {
+            RouteUpdate::Full(table) => self.router.apply(table),
+            RouteUpdate::Delta(delta) => self.router.apply_delta(delta),
+        });
+        let changed = match applied {
+            None => false,
+            Some(Ok(())) => {
+                self.report_state.wants_full = false;
+                self.report_state.reason.clear();
+
+                true
+            }
+            Some(Err(error)) => {
+                let reason = error.to_string();
+                tracing::warn!(reason, "asking control for a full table");
+                self.report_state.wants_full = true;
+                self.report_state.reason = reason;
+                false
+            }
+        };
+        if changed || addresses_changed || new_term {
+            self.save().await;
+        }
+        if self.router.has_table() {
+            self.control_status.send_replace(ControlStatus::Connected);
+        }
+        Ok(())
+    }
+
+    /// A table that cannot be stored is still the right one to route by: said, not refused.
+    ///
+    /// A process that was replaced leaves the file to the other.
+    async fn save(&mut self) {
+        if self.lifecycle.is_replaced() {
+            return;
+        }
+        let table = wire::DurableTable {
+            cluster_id: self.cluster_id.clone(),
+            node_id: self.node_id,
+            obeyed: Some(self.fence),
+            control_addresses: self.addresses.known().to_vec(),
+            table: self.router.to_message(),
+        };
+        let store = self.store.clone();
+        let saved = tokio::task::spawn_blocking(move || store.save(&table)).await;
+        let problem = match saved {
+            Ok(Ok(())) => {
+                if std::mem::take(&mut self.report_state.unsaved) && !self.report_state.wants_full {
+                    self.report_state.reason.clear();
+                }
+                return;
+            }
+            Ok(Err(error)) => error_chain(&error),
+            Err(panicked) => error_chain(&panicked),
+        };
+        if !std::mem::replace(&mut self.report_state.unsaved, true) {
+            tracing::error!(error = problem, "the route table is in use but not durable");
+        }
+        self.report_state.reason = format!("the table is not durable: {problem}");
+    }
+
+    fn hello(&self) -> wire::IngressHello {
+        let status = self.router.in_flight();
+        // See `RouteTable` in ingress.proto for the definition of the digest.
+        let digest = self
+            .router
+            .to_message()
+            .map(|table| Sha256::digest(table.encode_to_vec()).to_vec());
+        wire::IngressHello {
+            cluster_id: self.cluster_id.clone(),
+            node_id: self.node_id,
+            process_nonce: self.report_state.nonce,
+            applied_generation: status.applied_generation,
+            table_digest: digest.unwrap_or_default().into(),
+            obeyed: Some(self.fence),
+            outdated: status.outdated,
+            busy: status.busy,
+        }
+    }
+
+    fn status(&mut self) -> wire::IngressStatus {
+        let status = self.router.take_status(now_ms(self.started));
+        self.report_state.sequence += 1;
+        wire::IngressStatus {
+            sequence: self.report_state.sequence,
+
+            connections: self.connections.len() as u64,
+            wants_full: self.report_state.wants_full,
+            reason: self.report_state.reason.clone(),
+            stopping: self.lifecycle.is_closing(),
+            ..status
+        }
+    }
+}
+
+impl SessionEnd {
+    /// The node that leads, as one that does not says.
+    fn leader(&self) -> Option<String> {
+        let Self::Refused(status) = self else {
+            return None;
+        };
+        let leader = status.metadata().get(LEADER_METADATA)?.to_str().ok()?;
+        (status.code() == tonic::Code::FailedPrecondition).then(|| leader.to_owned())
+    }
+}

@@ -1,0 +1,111 @@
+//! What one address may open: connections at once, and handshakes of TLS a second.
+//!
+//! A connection belongs to no environment before it asks for something, so these are settings of the
+//! node. Trusted proxies and balancers are exempt: they come for everybody, and tell for whom.
+
+use std::io;
+use std::net::IpAddr;
+use std::num::NonZeroU32;
+use std::sync::Arc;
+use std::time::Instant;
+
+use super::env_limits::{CONNECTIONS, HANDSHAKES};
+use super::per_ip::{IpPermit, PerIpTable};
+use super::rate_limit::RateLimit;
+use crate::clock::now_ns;
+use crate::config::Network;
+
+/// What an address may open; what is absent is without limit.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct PerIpLimits {
+    /// Connections at once.
+    pub connections: Option<NonZeroU32>,
+    /// Handshakes of TLS a second, and as many at once after a silence.
+    pub handshakes: Option<NonZeroU32>,
+}
+
+/// Counts what comes.
+#[derive(Debug)]
+pub(crate) struct ConnectionLimiter {
+    per_ip: Arc<PerIpTable>,
+    trusted: Vec<Network>,
+    limits: PerIpLimits,
+    /// Zero of the clock that handshakes are paced by.
+    started: Instant,
+}
+
+impl ConnectionLimiter {
+    pub(crate) fn new(
+        per_ip: Arc<PerIpTable>,
+        trusted: Vec<Network>,
+        limits: PerIpLimits,
+        started: Instant,
+    ) -> Self {
+        Self {
+            per_ip,
+            trusted,
+            limits,
+            started,
+        }
+    }
+
+    /// Counts a connection in, until what is answered is dropped.
+    ///
+    /// # Errors
+    /// When its client has opened too much. It is closed without a word: an answer would cost more than
+    /// the connection.
+    pub(crate) fn acquire(&self, client: IpAddr, tls: bool) -> io::Result<Option<IpPermit>> {
+        let PerIpLimits {
+            connections,
+            handshakes,
+        } = self.limits;
+        let handshakes = handshakes.filter(|_| tls);
+        let is_trusted = || self.trusted.iter().any(|network| network.contains(client));
+        if (connections.is_none() && handshakes.is_none()) || is_trusted() {
+            return Ok(None);
+        }
+        let now = now_ns(self.started);
+        let acquire = |scope, max, rate| {
+            let permit = self.per_ip.acquire(scope, client, max, rate, now);
+            permit.map_err(|_| io::Error::other("its address has opened too many"))
+        };
+        let ip_permit = match connections {
+            None => None,
+            Some(max) => Some(acquire(CONNECTIONS, Some(max.get()), None)?),
+        };
+        if let Some(per_second) = handshakes {
+            let per_second = per_second.get();
+            acquire(HANDSHAKES, None, RateLimit::new(per_second, per_second))?;
+        }
+        Ok(ip_permit)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_address_has_so_many_connections_and_handshakes_and_proxies_have_all() {
+        let trusted = vec!["10.0.0.0/8".parse().unwrap()];
+        let limits = PerIpLimits {
+            connections: NonZeroU32::new(2),
+            handshakes: NonZeroU32::new(1),
+        };
+        let connection_limiter =
+            ConnectionLimiter::new(Arc::default(), trusted, limits, Instant::now());
+        let acquire =
+            |address: &str, tls| connection_limiter.acquire(address.parse().unwrap(), tls);
+        let first = acquire("192.0.2.1", true).unwrap();
+        acquire("192.0.2.1", true).expect_err("a second handshake at once");
+        // The connection that was refused is not counted.
+        let second = acquire("192.0.2.1", false).unwrap();
+        acquire("192.0.2.1", false).expect_err("a third connection");
+        drop(first);
+        drop(acquire("192.0.2.1", false).unwrap());
+        drop((acquire("192.0.2.2", true).unwrap(), second));
+        for _ in 0..10 {
+            assert!(acquire("10.0.0.1", true).unwrap().is_none());
+        }
+    }
+}

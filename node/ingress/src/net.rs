@@ -1,0 +1,7 @@
+//! Sockets and timers.
+
+pub(crate) mod address;
+pub(crate) mod client_stream;
+pub(crate) mod lazy_timer;
+pub(crate) mod shared_conn;
+pub(crate) mod write_timeout;

@@ -1,0 +1,61 @@
+//! What is counted of connections. Each costs system calls, so one counter for all cores will do.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+
+#[derive(Debug, Default)]
+pub(crate) struct ConnectionStats {
+    pub(crate) accepted: Counter,
+    /// Closed without a word: who had to begin with a PROXY header did not.
+    pub(crate) refused: Counter,
+    /// Closed over something that is no HTTP, or would not be the same to everybody.
+    pub(crate) malformed: Counter,
+    /// Descriptors or memory had run out.
+    pub(crate) accept_errors: Counter,
+    /// Request bodies that were streamed because the buffers were full.
+    pub(crate) unbuffered: Counter,
+    handshakes: [Counter; HandshakeResult::ALL.len()],
+}
+
+/// How a TLS handshake ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum HandshakeResult {
+    Full,
+    Resumed,
+    Failed,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Counter(AtomicU64);
+
+impl Counter {
+    pub(crate) fn increment(&self) {
+        self.0.fetch_add(1, Ordering::Relaxed);
+    }
+
+    pub(super) fn get(&self) -> u64 {
+        self.0.load(Ordering::Relaxed)
+    }
+}
+
+impl HandshakeResult {
+    const ALL: [Self; 3] = [Self::Full, Self::Resumed, Self::Failed];
+
+    fn as_str(self) -> &'static str {
+        match self {
+            Self::Full => "full",
+            Self::Resumed => "resumed",
+            Self::Failed => "failed",
+        }
+    }
+}
+
+impl ConnectionStats {
+    pub(crate) fn count_handshake(&self, result: HandshakeResult) {
+        self.handshakes[result as usize].increment();
+    }
+
+    pub(super) fn handshakes(&self) -> impl Iterator<Item = (&'static str, u64)> {
+        let counts = HandshakeResult::ALL.iter().zip(&self.handshakes);
+        counts.map(|(result, count)| (result.as_str(), count.get()))
+    }
+}

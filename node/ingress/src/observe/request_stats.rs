@@ -1,0 +1,285 @@
+//! Sums of what requests did, per release; and the bounds of what is told apart.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use crate::protocol::error_page;
+use crate::shards::{Padded, Sharded};
+
+/// Upper bounds of the buckets of the time to a response's head, in seconds: those that clients of
+/// Prometheus begin with, one below and two above, for an app on the same network is often faster
+/// than 5 ms, and waits end at 60 s.
+pub(crate) const BOUNDS: [f64; 14] = [
+    0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 60.0,
+];
+
+/// How requests are told apart by their status. The first had none: the client left before.
+pub(crate) const CLASSES: [&str; 6] = ["none", "1xx", "2xx", "3xx", "4xx", "5xx"];
+
+/// The requests of one release of one environment.
+#[derive(Debug)]
+pub(crate) struct RequestStats {
+    pub(crate) labels: ReleaseLabels,
+    /// None until the first request: most of ten thousand routes are asked for nothing.
+    shards: OnceLock<Sharded<ShardRef>>,
+}
+
+/// What figures of a release are labelled with.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct ReleaseLabels {
+    pub(crate) app: String,
+    pub(crate) environment: String,
+    pub(crate) release: String,
+}
+
+/// A cell and the right to count in it: kept by every account that is open.
+pub(super) type ShardRef = Arc<Padded<Shard>>;
+
+/// Counters of one shard, in the order of [`Sum`].
+#[derive(Debug)]
+pub(super) struct Shard([AtomicU64; FIELDS]);
+
+/// What was counted, of however many requests.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Totals([u64; FIELDS]);
+
+/// What one request comes to.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct RequestSummary {
+    /// 0: no head of a response came about.
+    pub(super) status: u16,
+    /// To the head.
+    pub(super) latency: Option<Duration>,
+    pub(super) received: u64,
+    pub(super) sent: u64,
+    pub(super) retries: u32,
+    pub(super) resends: u32,
+    /// Position in `error_page::NAMES` of why the answer was ours.
+    pub(super) reason: Option<usize>,
+}
+
+const CLASS: usize = 0;
+const LATENCY: usize = CLASS + CLASSES.len();
+const LATENCY_MICROS: usize = LATENCY + BOUNDS.len() + 1;
+const RECEIVED: usize = LATENCY_MICROS + 1;
+const SENT: usize = RECEIVED + 1;
+const RETRIES: usize = SENT + 1;
+const RESENDS: usize = RETRIES + 1;
+const EJECTIONS: usize = RESENDS + 1;
+const PAGES: usize = EJECTIONS + 1;
+const FIELDS: usize = PAGES + error_page::REASON_LABELS.len();
+
+impl ReleaseLabels {
+    pub(crate) fn new(app: &str, environment: &str, release: &str) -> Self {
+        Self {
+            app: app.to_owned(),
+            environment: environment.to_owned(),
+            release: release.to_owned(),
+        }
+    }
+}
+
+impl RequestStats {
+    pub(super) fn unrouted() -> Self {
+        Self::new(ReleaseLabels::default())
+    }
+
+    pub(crate) fn new(labels: ReleaseLabels) -> Self {
+        Self {
+            labels,
+            shards: OnceLock::new(),
+        }
+    }
+
+    /// The cell of the calling thread.
+    pub(super) fn shard(&self) -> &ShardRef {
+        self.shards.get_or_init(Sharded::new).local()
+    }
+
+    /// A frontend was ejected.
+    pub(crate) fn count_ejection(&self) {
+        self.shard().0.add(EJECTIONS, 1);
+    }
+
+    /// Everything settled so far; `None` while nothing ever was counted.
+    pub(super) fn totals(&self) -> Option<Totals> {
+        let mut totals = Totals::default();
+        for shard in self.shards.get()?.iter() {
+            totals.add(&shard.0.read());
+        }
+        Some(totals)
+    }
+
+    /// The last sum, once no account is open any more: whoever calls must be the only one who knows
+    /// the tally, so that none is opened either.
+    pub(super) fn close(&mut self) -> Option<Totals> {
+        let mut totals = Totals::default();
+        if let Some(shards) = self.shards.get_mut() {
+            for shard in shards.iter_mut() {
+                totals.add(&Arc::get_mut(shard)?.0.read());
+            }
+        }
+        Some(totals)
+    }
+}
+
+impl Shard {
+    pub(super) fn record(&self, summary: &RequestSummary) {
+        let class = usize::from(summary.status / 100);
+        let class = if class < CLASSES.len() { class } else { 0 };
+        self.add(CLASS + class, 1);
+        if let Some(latency) = summary.latency {
+            let micros = u64::try_from(latency.as_micros()).unwrap_or(u64::MAX);
+            self.add(LATENCY + bucket(latency), 1);
+            self.add(LATENCY_MICROS, micros);
+        }
+        // Most requests have nothing of the rest.
+        let rare = [
+            (RECEIVED, summary.received),
+            (SENT, summary.sent),
+            (RETRIES, summary.retries.into()),
+            (RESENDS, summary.resends.into()),
+        ];
+        for (field, value) in rare {
+            if value != 0 {
+                self.add(field, value);
+            }
+        }
+        if let Some(reason) = summary.reason {
+            self.add(PAGES + reason, 1);
+        }
+    }
+
+    fn add(&self, field: usize, value: u64) {
+        self.0[field].fetch_add(value, Ordering::Relaxed);
+    }
+
+    fn read(&self) -> Totals {
+        Totals(std::array::from_fn(|field| {
+            self.0[field].load(Ordering::Relaxed)
+        }))
+    }
+}
+
+fn bucket(latency: Duration) -> usize {
+    let seconds = latency.as_secs_f64();
+    BOUNDS.partition_point(|bound| *bound < seconds)
+}
+
+impl Default for Shard {
+    fn default() -> Self {
+        Self(std::array::from_fn(|_| AtomicU64::new(0)))
+    }
+}
+
+impl Default for Totals {
+    fn default() -> Self {
+        Self([0; FIELDS])
+    }
+}
+
+impl Totals {
+    pub(super) fn add(&mut self, other: &Self) {
+        for (totals, value) in self.0.iter_mut().zip(&other.0) {
+            *totals += value;
+        }
+    }
+
+    /// By [`CLASSES`].
+    pub(crate) fn requests(&self) -> impl Iterator<Item = (&'static str, u64)> {
+        let counts = &self.0[CLASS..LATENCY];
+        CLASSES.into_iter().zip(counts.iter().copied())
+    }
+
+    /// By why they were sent.
+    pub(crate) fn pages(&self) -> impl Iterator<Item = (&'static str, u64)> {
+        let counts = &self.0[PAGES..];
+        error_page::REASON_LABELS
+            .into_iter()
+            .zip(counts.iter().copied())
+    }
+
+    /// Per bucket, the last one above all [`BOUNDS`].
+    pub(crate) fn latency(&self) -> &[u64] {
+        &self.0[LATENCY..LATENCY_MICROS]
+    }
+
+    pub(crate) fn latency_seconds(&self) -> f64 {
+        Duration::from_micros(self.0[LATENCY_MICROS]).as_secs_f64()
+    }
+
+    pub(crate) fn received(&self) -> u64 {
+        self.0[RECEIVED]
+    }
+
+    pub(crate) fn sent(&self) -> u64 {
+        self.0[SENT]
+    }
+
+    pub(crate) fn retries(&self) -> u64 {
+        self.0[RETRIES]
+    }
+
+    pub(crate) fn resends(&self) -> u64 {
+        self.0[RESENDS]
+    }
+
+    pub(crate) fn ejections(&self) -> u64 {
+        self.0[EJECTIONS]
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn summary(status: u16, millis: u64) -> RequestSummary {
+        RequestSummary {
+            status,
+            latency: Some(Duration::from_millis(millis)),
+            ..RequestSummary::default()
+        }
+    }
+
+    #[test]
+    fn every_status_has_a_class_and_every_time_a_bucket() {
+        let stats = RequestStats::unrouted();
+        assert_eq!(stats.totals(), None, "nothing was counted");
+        for status in [101, 200, 204, 308, 404, 599, 600, 999] {
+            stats.shard().0.record(&summary(status, 1));
+        }
+        stats.shard().0.record(&RequestSummary::default());
+        let totals = stats.totals().unwrap();
+        let requests: Vec<_> = totals.requests().collect();
+        let expected = [
+            ("none", 3),
+            ("1xx", 1),
+            ("2xx", 2),
+            ("3xx", 1),
+            ("4xx", 1),
+            ("5xx", 1),
+        ];
+        assert_eq!(requests, expected);
+        assert_eq!(totals.latency().iter().sum::<u64>(), 8, "one had no head");
+        assert_eq!(totals.latency()[0], 8, "a bound belongs to its bucket");
+        assert!((totals.latency_seconds() - 0.008).abs() < 1e-9);
+
+        stats.shard().0.record(&summary(200, 60_001));
+        stats.shard().0.record(&summary(200, 60_000));
+        let totals = stats.totals().unwrap();
+        assert_eq!(totals.latency()[BOUNDS.len()], 1);
+        assert_eq!(totals.latency()[BOUNDS.len() - 1], 1);
+    }
+
+    #[test]
+    fn a_tally_is_closed_when_no_account_is_open() {
+        let mut stats = RequestStats::unrouted();
+        let shard = Arc::clone(stats.shard());
+        assert_eq!(stats.close(), None);
+        shard.0.record(&summary(200, 1));
+        drop(shard);
+        let totals = stats.close().unwrap();
+        assert_eq!(totals.requests().map(|(_, count)| count).sum::<u64>(), 1);
+    }
+}

@@ -1,0 +1,352 @@
+//! Follows a client's HTTP/2 frames and objects to one that keeps us busy without asking for
+//! anything.
+//!
+//! The engine bounds what costs memory: header lists, continuations, streams, streams reset before
+//! anybody looked at them. What costs only time it answers as long as it comes: pings, settings,
+//! priorities, empty data, requests that are taken back at once. So each frame has a price, and
+//! what a client honestly does brings in more than that costs: asking for something, sending a
+//! body, letting us send one. Time brings in a little for those who are merely nervous.
+//!
+//! Frames that respond to ours are free: WINDOW_UPDATE and PING after a piece of a response, and
+//! RST_STREAM after its head. Pieces are counted as the upstream sent them, so a client that opens
+//! its window byte by byte gains nothing.
+//!
+//! Pure: bytes and time in, verdict out. Payloads are skipped without being looked at.
+
+/// The scanner of one connection, from its preface on.
+#[derive(Debug)]
+pub(crate) struct FrameBudget {
+    /// The header of a frame, as far as it has come.
+    header: [u8; HEADER_LEN],
+    header_len: usize,
+    /// Payload of the present frame still to come; first of all the preface.
+    remaining: usize,
+    balance: i64,
+    /// WINDOW_UPDATE and PING frames that are free.
+    free_replies: u64,
+    /// RST_STREAM frames that are free.
+    free_resets: u64,
+    /// How many more streams the client may reset before their response.
+    early_resets: i64,
+    /// Bytes of use that have not made a whole unit yet.
+    uncredited_bytes: u64,
+    credited_until_ms: u64,
+    /// Frames that have begun since this was last taken.
+    started: u32,
+}
+
+/// The connection asks too much; from this index on nothing shall reach the engine.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct BudgetExceeded {
+    pub(crate) at: usize,
+}
+
+const HEADER_LEN: usize = 9;
+
+// Frame types and the flag of RFC 9113, 6.
+const DATA: u8 = 0;
+const HEADERS: u8 = 1;
+const PRIORITY: u8 = 2;
+const RST_STREAM: u8 = 3;
+const SETTINGS: u8 = 4;
+const PING: u8 = 6;
+const GOAWAY: u8 = 7;
+const WINDOW_UPDATE: u8 = 8;
+const CONTINUATION: u8 = 9;
+const END_STREAM: u8 = 1;
+
+/// The most that is saved: bursts of cancelled page loads and of settings stay far below it.
+const MAX_BALANCE: i64 = 2_000;
+/// What a second brings: 50 pings.
+const CREDIT_PER_SECOND: i64 = 100;
+/// What a request or its trailers bring: a ping and a window's update beside each are normal.
+const CREDIT_PER_REQUEST: i64 = 4;
+/// What a KiB of body brings, in either direction: clients that measure the path answer every few
+/// frames of ours with a ping, and every one with a window's update.
+const CREDIT_PER_KIB: i64 = 1;
+
+/// A client may answer each frame with a window update for the stream, one for the connection, and a ping.
+const REPLIES_PER_FRAME: u64 = 3;
+/// Enough for a client that reads ten thousand small messages late.
+const MAX_FREE_REPLIES: u64 = 10_000 * REPLIES_PER_FRAME;
+const MAX_FREE_RESETS: u64 = 2 * crate::limit::MAX_STREAMS as u64;
+/// Streams that may be reset before their response, per second and at once: calls whose deadline expires.
+const EARLY_RESETS: i64 = 500;
+
+impl FrameBudget {
+    pub(crate) fn new(preface: usize, now_ms: u64) -> Self {
+        Self {
+            header: [0; HEADER_LEN],
+            header_len: 0,
+            remaining: preface,
+            balance: MAX_BALANCE,
+            free_replies: 0,
+            free_resets: 0,
+            early_resets: EARLY_RESETS,
+            uncredited_bytes: 0,
+            credited_until_ms: now_ms,
+            started: 0,
+        }
+    }
+
+    /// Frames that have begun since the last call.
+    pub(crate) fn take_started(&mut self) -> u32 {
+        std::mem::take(&mut self.started)
+    }
+
+    /// Records response heads and pieces of bodies that were sent since the last call.
+    pub(crate) fn sent(&mut self, responses: u64, pieces: u64) {
+        let replies = (responses + pieces) * REPLIES_PER_FRAME;
+        self.free_replies = (self.free_replies + replies).min(MAX_FREE_REPLIES);
+        self.free_resets = (self.free_resets + responses).min(MAX_FREE_RESETS);
+    }
+
+    /// Takes the next bytes of the connection; `written` is what went to the client meanwhile.
+    ///
+    /// The verdict always falls between two frames, so that the engine can be told in frames.
+    pub(crate) fn scan(
+        &mut self,
+        bytes: &[u8],
+        written: u64,
+        now_ms: u64,
+    ) -> Result<(), BudgetExceeded> {
+        self.credit_time(now_ms);
+        self.credit_bytes(written);
+        let mut at = 0;
+        loop {
+            let step = self.remaining.min(bytes.len() - at);
+            self.remaining -= step;
+            at += step;
+            if self.remaining == 0
+                && self.header_len == 0
+                && self.balance.min(self.early_resets) < 0
+            {
+                return Err(BudgetExceeded { at });
+            }
+            if at == bytes.len() {
+                return Ok(());
+            }
+            let step = (HEADER_LEN - self.header_len).min(bytes.len() - at);
+            self.header[self.header_len..self.header_len + step]
+                .copy_from_slice(&bytes[at..at + step]);
+            self.header_len += step;
+            at += step;
+            if self.header_len == HEADER_LEN {
+                self.header_len = 0;
+                self.frame();
+            }
+        }
+    }
+
+    /// A frame has begun.
+    fn frame(&mut self) {
+        self.started += 1;
+        let [high, middle, low, kind, flags, ..] = self.header;
+        self.remaining = usize::from(high) << 16 | usize::from(middle) << 8 | usize::from(low);
+        let empty = self.remaining == 0;
+        let cost = match kind {
+            DATA if empty && flags & END_STREAM == 0 => 4,
+            DATA => 0,
+            HEADERS => -CREDIT_PER_REQUEST,
+            WINDOW_UPDATE | PING if self.free_replies > 0 => {
+                self.free_replies -= 1;
+                0
+            }
+            RST_STREAM => {
+                match self.free_resets.checked_sub(1) {
+                    Some(remaining) => self.free_resets = remaining,
+                    None => self.early_resets -= 1,
+                }
+                0
+            }
+            SETTINGS | GOAWAY => 8,
+            PING => 2,
+            PRIORITY | WINDOW_UPDATE | CONTINUATION => 1,
+            _ => 2,
+        };
+        if kind == DATA {
+            self.credit_bytes(self.remaining as u64);
+        }
+        self.credit(-cost);
+    }
+
+    fn credit_time(&mut self, now_ms: u64) {
+        let whole = now_ms.saturating_sub(self.credited_until_ms) * CREDIT_PER_SECOND as u64 / 1000;
+        if whole > 0 {
+            self.credited_until_ms = now_ms;
+            let whole = whole.min(MAX_BALANCE as u64) as i64;
+            self.credit(whole);
+            let resets = whole * EARLY_RESETS / CREDIT_PER_SECOND;
+            self.early_resets = (self.early_resets + resets).min(EARLY_RESETS);
+        }
+    }
+
+    fn credit_bytes(&mut self, bytes: u64) {
+        let bytes = self.uncredited_bytes + bytes;
+        self.uncredited_bytes = bytes % 1024;
+        self.credit((bytes / 1024) as i64 * CREDIT_PER_KIB);
+    }
+
+    fn credit(&mut self, amount: i64) {
+        self.balance = self.balance.saturating_add(amount).min(MAX_BALANCE);
+    }
+}
+
+/// Frames that make the engine end the connection with GOAWAY and ENHANCE_YOUR_CALM: a head that
+/// never ends, on a stream that no client has reached. Its bound on continuations is 5 where heads
+/// are bounded by 64 KiB; more does no harm, since nothing is read after its verdict.
+pub(crate) fn goaway_trigger() -> Vec<u8> {
+    const UNUSED_STREAM_ID: u32 = 0x7fff_ffff;
+    const CONTINUATIONS: usize = 16;
+    let frame = |kind: u8| {
+        let mut frame = [0, 0, 0, kind, 0, 0, 0, 0, 0];
+        frame[5..].copy_from_slice(&UNUSED_STREAM_ID.to_be_bytes());
+        frame
+    };
+    let mut frames = frame(HEADERS).to_vec();
+    frames.extend(std::iter::repeat_n(frame(CONTINUATION), CONTINUATIONS).flatten());
+    frames
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn frame(kind: u8, flags: u8, length: usize) -> Vec<u8> {
+        let length = u32::try_from(length).expect("a small frame").to_be_bytes();
+        let mut frame = vec![length[1], length[2], length[3], kind, flags, 0, 0, 0, 1];
+        frame.resize(
+            HEADER_LEN + usize::from(length[2]) * 256 + usize::from(length[3]),
+            0xff,
+        );
+        frame
+    }
+
+    /// How many rounds of `frames` pass within a moment, out of `most`.
+    fn rounds(frames: &[Vec<u8>], written: u64, max: usize) -> usize {
+        let mut budget = FrameBudget::new(0, 0);
+        let round = frames.concat();
+        (0..max)
+            .take_while(|_| budget.scan(&round, written, 0).is_ok())
+            .count()
+    }
+
+    #[test]
+    fn what_is_asked_for_may_go_on_for_ever() {
+        let legitimate = [
+            // requests, each with what clients send around them
+            (vec![frame(HEADERS, 5, 20), frame(WINDOW_UPDATE, 0, 4)], 60),
+            (
+                vec![frame(HEADERS, 5, 20), frame(PING, 0, 8), frame(PING, 1, 8)],
+                0,
+            ),
+            // uploads, also of small pieces
+            (vec![frame(DATA, 0, 16_384)], 0),
+            (vec![frame(DATA, 0, 100)], 0),
+            // a download, and a client that answers each frame of it
+            (
+                vec![
+                    frame(WINDOW_UPDATE, 0, 4),
+                    frame(WINDOW_UPDATE, 0, 4),
+                    frame(PING, 0, 8),
+                ],
+                16_384,
+            ),
+        ];
+        for (frames, written) in legitimate {
+            assert_eq!(rounds(&frames, written, 50_000), 50_000, "{frames:?}");
+        }
+    }
+
+    #[test]
+    fn replies_to_our_frames_are_free_and_no_more_than_those() {
+        let update = frame(WINDOW_UPDATE, 0, 4);
+        let replies = [update.clone(), update, frame(PING, 0, 8)].concat();
+        let cancelled = [frame(HEADERS, 5, 20), frame(RST_STREAM, 0, 4)].concat();
+        for (round, (responses, pieces)) in [(replies, (0, 1)), (cancelled, (1, 0))] {
+            let mut budget = FrameBudget::new(0, 0);
+            let mut passes = |bytes: &[u8]| {
+                budget.sent(responses, pieces);
+                budget.scan(bytes, 0, 0).is_ok()
+            };
+            assert!((0..50_000).all(|_| passes(&round)));
+            assert!(!(0..1_000).all(|_| passes(&round.repeat(2))));
+        }
+    }
+
+    #[test]
+    fn calls_may_be_cancelled_before_their_response_at_a_limited_rate() {
+        let cancelled = [frame(HEADERS, 5, 20), frame(RST_STREAM, 0, 4)].concat();
+        let lasts_a_minute = |per_second: usize| {
+            let (mut budget, tenth) = (FrameBudget::new(0, 0), cancelled.repeat(per_second / 10));
+            (0..600).all(|tenths| budget.scan(&tenth, 0, tenths * 100).is_ok())
+        };
+        assert!(lasts_a_minute(500) && !lasts_a_minute(600));
+    }
+
+    #[test]
+    fn what_only_costs_ends_soon() {
+        let floods = [
+            ("pings", vec![frame(PING, 0, 8)], 1_001),
+            ("settings", vec![frame(SETTINGS, 0, 6)], 251),
+            (
+                "resets",
+                vec![frame(HEADERS, 5, 20), frame(RST_STREAM, 0, 4)],
+                501,
+            ),
+            ("priorities", vec![frame(PRIORITY, 0, 5)], 2_001),
+            ("empty data", vec![frame(DATA, 0, 0)], 501),
+            ("windows", vec![frame(WINDOW_UPDATE, 0, 4)], 2_001),
+            ("unknown", vec![frame(0xfa, 0, 0)], 1_001),
+        ];
+        for (name, frames, max) in floods {
+            let passed = rounds(&frames, 0, 50_000);
+            assert!(passed < max, "{passed} rounds of {name}");
+        }
+    }
+
+    #[test]
+    fn time_brings_a_little() {
+        let mut budget = FrameBudget::new(0, 0);
+        let second = frame(PING, 0, 8).repeat(45);
+        for second_number in 0..1_000 {
+            let result = budget.scan(&second, 0, second_number * 1_000);
+            assert_eq!(result, Ok(()), "second {second_number}");
+        }
+        let faster = frame(PING, 0, 8).repeat(100);
+        let ends = (1_000..2_000).find(|second| budget.scan(&faster, 0, second * 1_000).is_err());
+        assert!(ends.is_some_and(|second| second < 1_050), "{ends:?}");
+    }
+
+    proptest! {
+        /// How the bytes are cut into reads changes neither the verdict nor the frame it falls at.
+        #[test]
+        fn pieces_are_judged_as_the_whole(
+            kinds in proptest::collection::vec((0u8..11, 0usize..40), 1..300),
+            cuts in proptest::collection::vec(1usize..50, 1..50),
+        ) {
+            let mut frames = vec![vec![b'P'; 24]];
+            frames.extend(kinds.iter().map(|(kind, length)| frame(*kind, 0, *length)));
+            // Poor from the beginning, so that verdicts fall within the sample.
+            let low_balance = || FrameBudget { balance: 50, ..FrameBudget::new(24, 0) };
+            let bytes = frames.concat();
+            let whole = low_balance().scan(&bytes, 0, 0).err().map(|exceeded| exceeded.at);
+            let (mut budget, mut started, mut cuts) = (low_balance(), 0, cuts.iter().cycle());
+            let mut pieces = None;
+            while started < bytes.len() && pieces.is_none() {
+                let end = bytes.len().min(started + cuts.next().expect("endless"));
+                let result = budget.scan(&bytes[started..end], 0, 0);
+                pieces = result.err().map(|exceeded| started + exceeded.at);
+                started = end;
+            }
+            prop_assert_eq!(whole, pieces);
+            let starts: Vec<usize> = frames
+                .iter()
+                .scan(0, |at, frame| { *at += frame.len(); Some(*at) })
+                .collect();
+            prop_assert!(whole.is_none_or(|at| starts.contains(&at)));
+        }
+    }
+}

@@ -1,0 +1,290 @@
+//! Which headers pass, in both directions. Knows header maps, not the engine.
+//!
+//! A header that speaks about one connection ends with that connection. A header by which a
+//! frontend learns who asked is ours alone (see `forwarded`): whatever a client sends under these names is
+//! gone, and naming them in `Connection` does not remove what we set.
+
+use http::header::{
+    AUTHORIZATION, CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, COOKIE, Entry, HOST, TE,
+    TRANSFER_ENCODING, UPGRADE,
+};
+use http::{HeaderMap, HeaderName, HeaderValue};
+
+use super::forwarded_headers::X_REQUEST_ID;
+
+const TRACEPARENT: HeaderName = HeaderName::from_static("traceparent");
+
+/// Whether a header speaks of one connection, whatever `Connection` says.
+fn is_hop_by_hop(name: &str) -> bool {
+    matches!(
+        name,
+        "connection"
+            | "keep-alive"
+            | "proxy-connection"
+            | "proxy-authenticate"
+            | "proxy-authorization"
+            | "transfer-encoding"
+            | "upgrade"
+    )
+}
+
+/// Whether frontends would believe a header that a client has sent: other spellings of what we set, and
+/// `Proxy`, which CGI turns into the variable HTTP_PROXY. `X_Forwarded_For` and `X-Forwarded-For` are one
+/// variable to CGI and its heirs, so names with underscores could forge what we set. No standard header
+/// has one; nginx drops them too. `X-Forwarded-Prefix` and its like are not ours, and frameworks make
+/// links of them.
+pub(crate) fn is_forgeable(name: &str) -> bool {
+    matches!(name, "forwarded" | "x-real-ip" | "proxy")
+        || name.starts_with("x-forwarded-")
+        || name.contains('_')
+}
+
+/// `Connection` may not name these: each decides who is asked, by whom, or where a body ends.
+const PROTECTED: [HeaderName; 6] = [
+    HOST,
+    CONTENT_LENGTH,
+    AUTHORIZATION,
+    COOKIE,
+    X_REQUEST_ID,
+    TRACEPARENT,
+];
+
+/// An id from outside longer than this is replaced: it goes into logs.
+const MAX_REQUEST_ID_BYTES: usize = 128;
+
+/// Leaves of the headers a client sent those that a frontend gets beside [`Forwarded`], and says whether an
+/// id for the request is among them. `Host` stays too, and is not sent.
+///
+/// [`Forwarded`]: super::forwarded::Forwarded
+pub(crate) fn to_upstream(headers: &mut HeaderMap) -> bool {
+    // `te` is handled apart, for trailers.
+    let is_dropped = |name: &str| is_hop_by_hop(name) || is_forgeable(name) || name == "te";
+    let [mut any_dropped, mut cookies, mut length, mut id] = [false; 4];
+    for name in headers.keys() {
+        match name.as_str() {
+            "cookie" => cookies = true,
+            "content-length" => length = true,
+            "x-request-id" => id = true,
+            name => any_dropped |= is_dropped(name),
+        }
+    }
+    if any_dropped {
+        let trailers = accepts_trailers(headers);
+        strip(headers, is_dropped);
+        if trailers {
+            headers.insert(TE, HeaderValue::from_static("trailers"));
+        }
+    }
+    if cookies {
+        join_cookies(headers);
+    }
+    if length {
+        normalise_length(headers);
+    }
+    id && has_valid_request_id(headers)
+}
+
+/// Whether the client has given his request an id that is fit to be passed on. Another is removed.
+fn has_valid_request_id(headers: &mut HeaderMap) -> bool {
+    let valid = |id: &HeaderValue| {
+        (1..=MAX_REQUEST_ID_BYTES).contains(&id.len())
+            && id.as_bytes().iter().all(u8::is_ascii_graphic)
+    };
+    let mut all = headers.get_all(&X_REQUEST_ID).iter();
+    let valid_id = matches!((all.next(), all.next()), (Some(id), None) if valid(id));
+    if !valid_id {
+        headers.remove(&X_REQUEST_ID);
+    }
+    valid_id
+}
+
+/// Turns the headers a frontend sent into those the client gets.
+pub(crate) fn to_client(headers: &mut HeaderMap) {
+    let any_dropped = headers.keys().any(|name| is_hop_by_hop(name.as_str()));
+    // With both, the length was ignored by whoever read the body, and must not be repeated.
+    if any_dropped && headers.contains_key(TRANSFER_ENCODING) {
+        headers.remove(CONTENT_LENGTH);
+    }
+    normalise_length(headers);
+    if any_dropped {
+        strip(headers, is_hop_by_hop);
+    }
+}
+
+/// Removes what stops here, and what `Connection` names.
+fn strip(headers: &mut HeaderMap, is_dropped: impl Fn(&str) -> bool) {
+    strip_connection_options(headers);
+    let dropped = headers.keys().filter(|name| is_dropped(name.as_str()));
+    let dropped: Vec<HeaderName> = dropped.cloned().collect();
+    for name in dropped {
+        headers.remove(name);
+    }
+}
+
+/// The protocol a client wants to change to, if the whole request says so and it may be passed.
+///
+/// HTTP/2 is refused: a tunnel of it would carry requests that were never routed.
+pub(crate) fn requested_upgrade(headers: &HeaderMap) -> Option<HeaderValue> {
+    let mut options = headers.get_all(CONNECTION).iter().flat_map(tokens);
+    if !options.any(|token| token.eq_ignore_ascii_case("upgrade")) {
+        return None;
+    }
+    let mut all = headers.get_all(UPGRADE).iter();
+    let (only, None) = (all.next()?, all.next()) else {
+        return None;
+    };
+    let http = |token: &str| {
+        let name = token.split('/').next().unwrap_or(token);
+        ["h2c", "h2", "http"]
+            .iter()
+            .any(|http| name.eq_ignore_ascii_case(http))
+    };
+    let passes = only.to_str().is_ok() && !tokens(only).any(http);
+    passes.then(|| only.clone())
+}
+
+fn accepts_trailers(headers: &HeaderMap) -> bool {
+    headers
+        .get_all(TE)
+        .iter()
+        .flat_map(tokens)
+        .any(|t| t.eq_ignore_ascii_case("trailers"))
+}
+
+fn strip_connection_options(headers: &mut HeaderMap) {
+    let Entry::Occupied(entry) = headers.entry(CONNECTION) else {
+        return;
+    };
+    // Nearly always all that it names, and hop-by-hop anyway.
+    let is_keep_alive = |value: &HeaderValue| value.as_bytes().eq_ignore_ascii_case(b"keep-alive");
+    if entry.iter().all(is_keep_alive) {
+        return drop(entry.remove());
+    }
+    let (_, values) = entry.remove_entry_mult();
+    let values: Vec<HeaderValue> = values.collect();
+    for name in values.iter().flat_map(tokens) {
+        let Ok(name) = HeaderName::try_from(name) else {
+            continue;
+        };
+        // The names that say how the message itself is framed are dealt with by the callers.
+        if !PROTECTED.contains(&name) {
+            headers.remove(name);
+        }
+    }
+}
+
+/// Writes a length as everybody reads it. The engine of HTTP/2 and frontends may say it twice, or with zeros in
+/// front, which some take for an octal number. What is no number says nothing: HTTP/2 lets an empty one pass, and
+/// frontends may write anything where no body follows.
+fn normalise_length(headers: &mut HeaderMap) {
+    let mut values = headers.get_all(CONTENT_LENGTH).iter();
+    let Some(first) = values.next() else {
+        return;
+    };
+    let single = values.next().is_none();
+    if single && parse_length(first).is_some() && !matches!(first.as_bytes(), [b'0', _, ..]) {
+        return;
+    }
+    match parse_length_list(first) {
+        Some(length) => drop(headers.insert(CONTENT_LENGTH, length.into())),
+        None => drop(headers.remove(CONTENT_LENGTH)),
+    }
+}
+
+/// Whether a request may say this behind its body: not what would say something else than its head, for who
+/// merges both believes the last (RFC 9110, 6.5.1).
+pub(crate) fn is_allowed_trailer(name: &str) -> bool {
+    let head_only = matches!(
+        name,
+        "host"
+            | "authorization"
+            | "cookie"
+            | "connection"
+            | "upgrade"
+            | "expect"
+            | "te"
+            | "trailer"
+            | "x-request-id"
+    );
+    let kinds = ["content-", "transfer-", "proxy"];
+    let head_only = head_only || kinds.iter().any(|kind| name.starts_with(kind));
+    // Made to be said last (RFC 9530).
+    name == "content-digest" || !(head_only || is_forgeable(name))
+}
+
+/// Takes away what a request may not say behind its body.
+pub(crate) fn trailers_to_upstream(trailers: &mut HeaderMap) {
+    let dropped = trailers
+        .keys()
+        .filter(|name| !is_allowed_trailer(name.as_str()));
+    let dropped: Vec<HeaderName> = dropped.cloned().collect();
+    for name in dropped {
+        trailers.remove(name);
+    }
+}
+
+/// Whether a request is a call of gRPC.
+pub(crate) fn is_grpc(headers: &HeaderMap) -> bool {
+    let kind = headers.get(CONTENT_TYPE).map(HeaderValue::as_bytes);
+    kind.is_some_and(|kind| kind.starts_with(b"application/grpc"))
+}
+
+/// Whether the app may have to respond before the request's body ends: gRPC, gRPC-Web and Connect streams.
+pub(crate) fn is_streaming_call(headers: &HeaderMap) -> bool {
+    let kind = headers.get(CONTENT_TYPE).map(HeaderValue::as_bytes);
+    let kinds = [&b"application/grpc"[..], b"application/connect+"];
+    kind.is_some_and(|kind| kinds.iter().any(|prefix| kind.starts_with(prefix)))
+}
+
+/// Whether a response is a stream of events, which ends when one side has had enough.
+pub(crate) fn is_event_stream(headers: &HeaderMap) -> bool {
+    let kind = headers.get(CONTENT_TYPE).map(HeaderValue::as_bytes);
+    kind.is_some_and(|kind| kind.starts_with(b"text/event-stream"))
+}
+
+/// Digits and nothing else: a sign is no part of a length.
+pub(crate) fn parse_length(value: &HeaderValue) -> Option<u64> {
+    decimal(value.as_bytes())
+}
+
+/// A number, or a list of equal numbers such as `5, 5` (RFC 9110, 8.6).
+pub(crate) fn parse_length_list(value: &HeaderValue) -> Option<u64> {
+    let elements = value.as_bytes().split(|byte| *byte == b',');
+    let mut numbers = elements.map(|element| decimal(element.trim_ascii()));
+    let first = numbers.next()??;
+    numbers.all(|other| other == Some(first)).then_some(first)
+}
+
+fn decimal(bytes: &[u8]) -> Option<u64> {
+    let push_digit = |number: u64, byte: &u8| {
+        let digit = byte.is_ascii_digit().then(|| u64::from(byte - b'0'))?;
+        number.checked_mul(10)?.checked_add(digit)
+    };
+    let digits = Some(bytes).filter(|digits| !digits.is_empty())?;
+    digits.iter().try_fold(0, push_digit)
+}
+
+/// HTTP/2 may send one `cookie` field per cookie; HTTP/1.1 knows a single one (RFC 9113, 8.2.3).
+fn join_cookies(headers: &mut HeaderMap) {
+    if headers.get_all(COOKIE).iter().nth(1).is_none() {
+        return;
+    }
+    let cookies: Vec<&[u8]> = headers
+        .get_all(COOKIE)
+        .iter()
+        .map(HeaderValue::as_bytes)
+        .collect();
+    if let Ok(joined) = HeaderValue::from_bytes(&cookies.join(&b"; "[..])) {
+        headers.insert(COOKIE, joined);
+    }
+}
+
+fn tokens(value: &HeaderValue) -> impl Iterator<Item = &str> {
+    let text = value.to_str().unwrap_or_default();
+    text.split(',')
+        .map(str::trim)
+        .filter(|token| !token.is_empty())
+}
+
+#[cfg(test)]
+mod tests;

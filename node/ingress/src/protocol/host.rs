@@ -1,0 +1,169 @@
+//! The host a request is for, in the one spelling the table knows.
+
+use std::borrow::Cow;
+use std::net::{Ipv4Addr, Ipv6Addr};
+
+/// RFC 1035's limit of a name. Bounds the wildcard search too.
+const MAX_HOST_BYTES: usize = 253;
+
+/// Not a host that could be looked up.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum InvalidHost {
+    #[error("the host is empty")]
+    Empty,
+    #[error("the host is longer than {MAX_HOST_BYTES} bytes")]
+    TooLong,
+    #[error("the host contains a character that no host has")]
+    Character,
+    #[error("the port is not a number from 0 to 65535")]
+    Port,
+}
+
+/// Lower case, without port and trailing dot. Borrows when that is how it came, as it nearly
+/// always is.
+pub(crate) fn normalise(authority: &str) -> Result<Cow<'_, str>, InvalidHost> {
+    if is_normal(authority) {
+        return Ok(Cow::Borrowed(authority));
+    }
+    let host = without_port(authority)?;
+    if let Some(inner) = host.strip_prefix('[') {
+        let inner = inner.strip_suffix(']').ok_or(InvalidHost::Character)?;
+        inner
+            .parse::<Ipv6Addr>()
+            .map_err(|_| InvalidHost::Character)?;
+        return Ok(Cow::Owned(host.to_ascii_lowercase()));
+    }
+    let host = host.strip_suffix('.').unwrap_or(host);
+    if host.is_empty() {
+        return Err(InvalidHost::Empty);
+    }
+    if host.len() > MAX_HOST_BYTES {
+        return Err(InvalidHost::TooLong);
+    }
+    // Underscores are no letters of host names, but live in some, and are harmless.
+    let allowed = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'.' | b'_');
+    if !host.bytes().all(allowed) || host.starts_with('.') || host.contains("..") {
+        return Err(InvalidHost::Character);
+    }
+    if host.bytes().any(|b| b.is_ascii_uppercase()) {
+        return Ok(Cow::Owned(host.to_ascii_lowercase()));
+    }
+    Ok(Cow::Borrowed(host))
+}
+
+/// Whether it is in that spelling already: told in one go, for every request asks.
+fn is_normal(text: &str) -> bool {
+    let mut previous = DOT;
+    let valid = |byte: u8| {
+        let valid = KINDS[usize::from(byte)] + previous < OTHER;
+        previous = KINDS[usize::from(byte)];
+        valid
+    };
+    text.len() <= MAX_HOST_BYTES && text.bytes().all(valid) && previous != DOT
+}
+
+/// Kinds of bytes in such a name: two dots in a row are as much as one that has no place there.
+const LETTER: u8 = 1;
+const DOT: u8 = 2;
+const OTHER: u8 = 4;
+const KINDS: [u8; 256] = {
+    let (mut kinds, mut byte) = ([OTHER; 256], 0);
+    while byte < 256 {
+        kinds[byte] = match byte as u8 {
+            b'a'..=b'z' | b'0'..=b'9' | b'-' | b'_' => LETTER,
+            b'.' => DOT,
+            _ => OTHER,
+        };
+        byte += 1;
+    }
+    kinds
+};
+
+/// A host of the table in that spelling: a name, or one with a wildcard as its first label.
+pub(crate) fn pattern(given: &str) -> Option<String> {
+    let (wildcard, name) = match given.strip_prefix("*.") {
+        Some(name) => ("*.", name),
+        None => ("", given),
+    };
+    let wildcard_on_ip = !wildcard.is_empty() && name.parse::<Ipv4Addr>().is_ok();
+    if name.contains(':') || wildcard_on_ip {
+        return None;
+    }
+    Some(format!("{wildcard}{}", normalise(name).ok()?))
+}
+
+fn without_port(authority: &str) -> Result<&str, InvalidHost> {
+    let after_bracket = authority.rfind(']').map_or(0, |end| end + 1);
+    let Some(colon) = authority[after_bracket..].find(':') else {
+        return Ok(authority);
+    };
+    let (host, port) = authority.split_at(after_bracket + colon);
+    let port = &port[1..];
+    let digits = port.len() <= 5 && port.bytes().all(|b| b.is_ascii_digit());
+    // "host:" with nothing after it is valid, and means the default.
+    if !digits || (!port.is_empty() && port.parse::<u16>().is_err()) {
+        return Err(InvalidHost::Port);
+    }
+    Ok(host)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn spellings() {
+        let table: &[(&str, Result<&str, InvalidHost>)] = &[
+            ("www.prod.shop.test", Ok("www.prod.shop.test")),
+            ("WWW.Prod.shop.TEST:8080", Ok("www.prod.shop.test")),
+            ("www.prod.shop.test.", Ok("www.prod.shop.test")),
+            ("www.prod.shop.test.:80", Ok("www.prod.shop.test")),
+            ("www:", Ok("www")),
+            ("127.0.0.1:8080", Ok("127.0.0.1")),
+            ("[::1]:80", Ok("[::1]")),
+            ("[::1", Err(InvalidHost::Port)),
+            ("[www]", Err(InvalidHost::Character)),
+            ("", Err(InvalidHost::Empty)),
+            (".", Err(InvalidHost::Empty)),
+            (":80", Err(InvalidHost::Empty)),
+            ("a..b", Err(InvalidHost::Character)),
+            (".a", Err(InvalidHost::Character)),
+            ("a b", Err(InvalidHost::Character)),
+            ("user@a", Err(InvalidHost::Character)),
+            ("a/b", Err(InvalidHost::Character)),
+            ("a,b", Err(InvalidHost::Character)),
+            ("bücher", Err(InvalidHost::Character)),
+            ("a:http", Err(InvalidHost::Port)),
+            ("a:99999", Err(InvalidHost::Port)),
+            ("a:80:80", Err(InvalidHost::Port)),
+            ("a:+1", Err(InvalidHost::Port)),
+        ];
+        for (given, expected) in table {
+            assert_eq!(
+                normalise(given).as_deref(),
+                expected.as_ref().copied(),
+                "{given:?}"
+            );
+        }
+        assert_eq!(normalise(&"a".repeat(254)), Err(InvalidHost::TooLong));
+    }
+
+    #[test]
+    fn patterns() {
+        for good in ["www.test", "*.www.test", "127.0.0.1"] {
+            assert_eq!(pattern(good).as_deref(), Some(good));
+        }
+        assert_eq!(pattern("*.WWW.test.").as_deref(), Some("*.www.test"));
+        for bad in [
+            "",
+            "*",
+            "*.",
+            "www.*.test",
+            "www:80",
+            "*.10.0.0.1",
+            "*.*.test",
+        ] {
+            assert_eq!(pattern(bad), None, "{bad}");
+        }
+    }
+}

@@ -1,0 +1,187 @@
+//! Bodies in chunks (RFC 9112, 7.1), as frontends send them.
+
+use std::ops::ControlFlow;
+
+use bytes::{Buf as _, Bytes, BytesMut};
+use http::HeaderMap;
+
+use super::head::{self, MalformedResponse};
+
+/// Follows one body.
+#[derive(Debug, Default)]
+pub(crate) struct ChunkedDecoder(State);
+
+#[derive(Clone, Copy, Debug, Default)]
+enum State {
+    #[default]
+    Size,
+    /// Bytes that the present chunk still has.
+    Data(u64),
+    /// The line's end behind a chunk.
+    End,
+    Trailers,
+    Done,
+}
+
+/// What comes next in a body.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Decoded {
+    Data(Bytes),
+    Trailers(HeaderMap),
+    /// Nothing more.
+    Done,
+    /// That depends on bytes that are not there yet.
+    NeedMore,
+}
+
+/// A size and its extensions; nobody has a use for longer ones.
+const MAX_LINE_BYTES: usize = 1 << 10;
+
+impl ChunkedDecoder {
+    /// Takes the next piece out of what was read.
+    pub(crate) fn next(&mut self, bytes: &mut BytesMut) -> Result<Decoded, MalformedResponse> {
+        loop {
+            match self.step(bytes)? {
+                ControlFlow::Continue(next) => self.0 = next,
+                ControlFlow::Break(decoded) => return Ok(decoded),
+            }
+        }
+    }
+
+    fn step(
+        &mut self,
+        bytes: &mut BytesMut,
+    ) -> Result<ControlFlow<Decoded, State>, MalformedResponse> {
+        let need_more = Ok(ControlFlow::Break(Decoded::NeedMore));
+        let next = match &mut self.0 {
+            State::Size => match line(bytes)? {
+                None => return need_more,
+                Some(line) => match size(&line)? {
+                    0 => State::Trailers,
+                    size => State::Data(size),
+                },
+            },
+            State::Data(0) => State::End,
+            State::Data(_) if bytes.is_empty() => return need_more,
+            State::Data(remaining) => {
+                let data = head::take(bytes, remaining);
+                return Ok(ControlFlow::Break(Decoded::Data(data)));
+            }
+            State::End => match line(bytes)? {
+                None => return need_more,
+                Some(line) if line.is_empty() => State::Size,
+                Some(_) => return Err(MalformedResponse::Chunk),
+            },
+            State::Trailers => match head::trailers(bytes)? {
+                None => return need_more,
+                Some(trailers) => {
+                    self.0 = State::Done;
+                    let decoded = match trailers.is_empty() {
+                        true => Decoded::Done,
+                        false => Decoded::Trailers(trailers),
+                    };
+                    return Ok(ControlFlow::Break(decoded));
+                }
+            },
+            State::Done => return Ok(ControlFlow::Break(Decoded::Done)),
+        };
+        Ok(ControlFlow::Continue(next))
+    }
+}
+
+/// Takes a line, without its end.
+fn line(bytes: &mut BytesMut) -> Result<Option<BytesMut>, MalformedResponse> {
+    let searched = &bytes[..bytes.len().min(MAX_LINE_BYTES)];
+    let Some(end) = memchr::memchr(b'\n', searched) else {
+        let too_long = searched.len() == MAX_LINE_BYTES;
+        return if too_long {
+            Err(MalformedResponse::Chunk)
+        } else {
+            Ok(None)
+        };
+    };
+    let line = bytes.split_to(end);
+    bytes.advance(1);
+    let mut line = line;
+    if line.last() != Some(&b'\r') {
+        return Err(MalformedResponse::Chunk);
+    }
+    line.truncate(end - 1);
+    Ok(Some(line))
+}
+
+/// Some servers pad their sizes with spaces.
+fn size(line: &[u8]) -> Result<u64, MalformedResponse> {
+    let digits = line.iter().take_while(|b| b.is_ascii_hexdigit()).count();
+    let (size, rest) = line.split_at(digits);
+    let ends = matches!(rest.trim_ascii_start(), [] | [b';', ..]);
+    let size = std::str::from_utf8(size).ok().filter(|_| ends);
+    size.and_then(|size| u64::from_str_radix(size, 16).ok())
+        .ok_or(MalformedResponse::Chunk)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The data and the number of trailers, however the bytes are cut.
+    fn read(text: &str, step: usize) -> Result<Option<(Vec<u8>, usize)>, MalformedResponse> {
+        let (mut chunks, mut bytes) = (ChunkedDecoder::default(), BytesMut::new());
+        let (mut data, mut trailers) = (Vec::new(), 0);
+        for part in text.as_bytes().chunks(step) {
+            bytes.extend_from_slice(part);
+            loop {
+                match chunks.next(&mut bytes)? {
+                    Decoded::Data(more) => data.extend_from_slice(&more),
+                    Decoded::Trailers(some) => trailers += some.len(),
+                    Decoded::Done => {
+                        assert!(bytes.is_empty(), "took too little");
+                        return Ok(Some((data, trailers)));
+                    }
+                    Decoded::NeedMore => break,
+                }
+            }
+        }
+        Ok(None)
+    }
+
+    #[test]
+    fn bodies_are_read_however_they_are_cut() {
+        let whole = [
+            ("0\r\n\r\n", "", 0),
+            ("5\r\nhello\r\n0\r\n\r\n", "hello", 0),
+            (
+                "A;x=y\r\n0123456789\r\n1 \r\nz\r\n0\r\n\r\n",
+                "0123456789z",
+                0,
+            ),
+            ("1\r\n\n\r\n0\r\nX-Sum: 1\r\nX: 2\r\n\r\n", "\n", 2),
+        ];
+        for (text, data, trailers) in whole {
+            for step in 1..=text.len() {
+                let read = read(text, step).unwrap();
+                assert_eq!(read, Some((data.into(), trailers)), "{text:?} by {step}");
+            }
+            let cut = read(&text[..text.len() - 1], text.len());
+            assert_eq!(cut.unwrap(), None, "{text:?} has no end");
+        }
+    }
+
+    #[test]
+    fn what_is_no_chunk_is_refused() {
+        let too_long = "1;".to_owned() + &"x".repeat(MAX_LINE_BYTES);
+        for text in [
+            "\r\n",
+            "x\r\n",
+            "-1\r\n",
+            "5\nhello",
+            "1 2\r\n",
+            "2\r\nhello\r\n",
+            "fffffffffffffffff\r\n",
+            "0\r\nno trailer\r\n\r\n",
+            &too_long,
+        ] {
+            assert!(read(text, text.len()).is_err(), "{text:?}");
+        }
+    }
+}

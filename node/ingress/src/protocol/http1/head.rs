@@ -1,0 +1,419 @@
+//! Heads: what a frontend says before its body, and where that ends; lines of both directions.
+
+use std::mem::MaybeUninit;
+use std::time::Duration;
+
+use bytes::{Buf as _, Bytes, BytesMut};
+use http::header::{CONNECTION, CONTENT_LENGTH, TRANSFER_ENCODING};
+use http::response::Parts;
+use http::{HeaderMap, HeaderName, HeaderValue, Method, Response, StatusCode, Version};
+use httparse::{Header, Status};
+use hyper::ext::ReasonPhrase;
+
+use crate::limit::MAX_HEADERS;
+use crate::protocol::headers::{parse_length, parse_length_list};
+
+/// What says where the body of a response ends, and whether another may follow.
+const FRAMING: [&str; 4] = [
+    "transfer-encoding",
+    "content-length",
+    "connection",
+    "keep-alive",
+];
+
+/// What a frontend sent is not HTTP/1.1, or not to be read in one way only.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum MalformedResponse {
+    #[error("its head cannot be read: {0}")]
+    Head(#[from] httparse::Error),
+    #[error("its head is too long")]
+    TooLong,
+    #[error("it says again and again that there will be a response")]
+    TooManyInterim,
+    #[error("its head does not say where its body ends")]
+    Length,
+    #[error("its body is not in proper chunks")]
+    Chunk,
+}
+
+/// A head, and what it says of what follows.
+#[derive(Debug)]
+pub(crate) struct Head {
+    pub(crate) parts: Parts,
+    pub(crate) body: Length,
+    /// The connection may carry another request after this.
+    pub(crate) keep_alive: bool,
+    /// How long the upstream keeps the connection while it is idle, if it announces that.
+    pub(crate) idle_timeout: Option<Duration>,
+}
+
+/// Where a body ends (RFC 9112, 6.3).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Length {
+    Bytes(u64),
+    Chunked,
+    /// Where the connection does.
+    UntilClose,
+}
+
+/// Takes the head of a response to `asked` out of what was read; `None` when some of it is missing.
+/// `searched` remembers from call to call how far its end was looked for.
+pub(crate) fn parse_response(
+    bytes: &mut BytesMut,
+    searched: &mut usize,
+    method: &Method,
+) -> Result<Option<Head>, MalformedResponse> {
+    let Some(end) = find_end(bytes, *searched) else {
+        *searched = bytes.len();
+        return Ok(None);
+    };
+    *searched = 0;
+    let bytes = bytes.split_to(end).freeze();
+    let mut buffer = [const { MaybeUninit::uninit() }; MAX_HEADERS];
+    let mut head = httparse::Response::new(&mut []);
+    let parsed = parser().parse_response_with_uninit_headers(&mut head, &bytes, &mut buffer)?;
+    let (Status::Complete(_), Some(code), Some(version)) = (parsed, head.code, head.version) else {
+        return Err(MalformedResponse::Head(httparse::Error::Status));
+    };
+    let status = StatusCode::from_u16(code).map_err(|_| httparse::Error::Status)?;
+    let (mut parts, ()) = Response::new(()).into_parts();
+    parts.status = status;
+    parts.version = match version {
+        0 => Version::HTTP_10,
+        _ => Version::HTTP_11,
+    };
+    let [encoding, length, connection, has_keep_alive];
+    (
+        parts.headers,
+        [encoding, length, connection, has_keep_alive],
+    ) = headers(&bytes, head.headers, &FRAMING)?;
+    // What the frontend calls its status is passed on where it has a name of its own for it.
+    if let Some(reason) = head.reason
+        && Some(reason) != status.canonical_reason()
+        && let Ok(reason) = ReasonPhrase::try_from(reason.as_bytes())
+    {
+        parts.extensions.insert(reason);
+    }
+    let body = self::length(&parts, method, [encoding, length])?;
+    let has_option = |option| connection && connection_has(&parts.headers, option);
+    let keep_alive = match parts.version {
+        Version::HTTP_11 => !has_option("close"),
+        _ => has_option("keep-alive"),
+    };
+    // With both, somebody on the way may have believed the other one. And a body that was spoken of where there
+    // is none may follow all the same: small servers answer HEAD as they answer GET, and the next client would
+    // take it for his answer.
+    let body_may_follow =
+        body == Length::Bytes(0) && (encoding || length && declares_body(&parts.headers));
+    let ambiguous = encoding && length || body_may_follow;
+    let keep_alive = keep_alive && !ambiguous && body != Length::UntilClose;
+    let idle_timeout = has_keep_alive
+        .then(|| idle_timeout(&parts.headers))
+        .flatten();
+    Ok(Some(Head {
+        parts,
+        body,
+        keep_alive,
+        idle_timeout,
+    }))
+}
+
+/// Reads `Keep-Alive: timeout=5, max=100`.
+fn idle_timeout(headers: &HeaderMap) -> Option<Duration> {
+    let mut parameters = headers.get("keep-alive")?.to_str().ok()?.split(',');
+    let seconds = parameters.find_map(|parameter| {
+        let (name, value) = parameter.trim().split_once('=')?;
+        name.eq_ignore_ascii_case("timeout").then_some(value)
+    });
+    Some(Duration::from_secs(seconds?.parse::<u32>().ok()?.into()))
+}
+
+/// A proxy must remove whitespace between a field name and its colon from a response (RFC 9112, 5.1).
+fn parser() -> httparse::ParserConfig {
+    let mut parser = httparse::ParserConfig::default();
+    parser.allow_spaces_after_header_name_in_responses(true);
+    parser
+}
+
+/// Takes trailers out of what was read, with the empty line behind them; `None` when some are missing.
+pub(crate) fn trailers(bytes: &mut BytesMut) -> Result<Option<HeaderMap>, MalformedResponse> {
+    if bytes.starts_with(b"\r\n") {
+        bytes.advance(2);
+        return Ok(Some(HeaderMap::new()));
+    }
+    let Some(end) = find_end(bytes, 0) else {
+        return Ok(None);
+    };
+    // httparse applies its configuration only to whole messages.
+    let bytes = Bytes::from([b"HTTP/1.1 200\r\n", &bytes.split_to(end)[..]].concat());
+    let mut buffer = [httparse::EMPTY_HEADER; MAX_HEADERS];
+    let mut head = httparse::Response::new(&mut buffer);
+    match parser().parse_response(&mut head, &bytes)? {
+        Status::Complete(_) => headers(&bytes, head.headers, &[]).map(|(all, [])| Some(all)),
+        Status::Partial => Err(MalformedResponse::Chunk),
+    }
+}
+
+/// Takes what there is of so many bytes, and counts them off.
+pub(crate) fn take(bytes: &mut BytesMut, remaining: &mut u64) -> Bytes {
+    let step =
+        usize::try_from(*remaining).map_or(bytes.len(), |remaining| remaining.min(bytes.len()));
+    *remaining -= step as u64;
+    bytes.split_to(step).freeze()
+}
+
+/// Where the empty line ends that follows a head. Some frontends end lines by LF alone.
+fn find_end(bytes: &[u8], searched: usize) -> Option<usize> {
+    let from = searched.saturating_sub(2);
+    memchr::memchr_iter(b'\n', &bytes[from..]).find_map(|at| {
+        let after = from + at + 1;
+        match &bytes[after..] {
+            [b'\n', ..] => Some(after + 1),
+            [b'\r', b'\n', ..] => Some(after + 2),
+            _ => None,
+        }
+    })
+}
+
+/// The headers, as slices of the head that they stand in, and whether each of `wanted` is among them: to ask
+/// for all that are seldom there, one after the other, costs more than to look at those that are.
+#[inline(always)] // so that `wanted` is compared as constants
+pub(crate) fn headers<const N: usize>(
+    head: &Bytes,
+    parsed: &[Header<'_>],
+    wanted: &[&str; N],
+) -> Result<(HeaderMap, [bool; N]), MalformedResponse> {
+    let mut headers = HeaderMap::with_capacity(parsed.len());
+    let mut present = [false; N];
+    for header in parsed {
+        let name = HeaderName::from_bytes(header.name.as_bytes());
+        let value = HeaderValue::from_maybe_shared(head.slice_ref(header.value));
+        let (Ok(name), Ok(value)) = (name, value) else {
+            return Err(MalformedResponse::Head(httparse::Error::HeaderValue));
+        };
+        for (present, wanted) in present.iter_mut().zip(wanted) {
+            *present |= header.name.eq_ignore_ascii_case(wanted);
+        }
+        headers.append(name, value);
+    }
+    Ok((headers, present))
+}
+
+/// Where the body ends, of which a transfer coding or a length may speak.
+fn length(
+    parts: &Parts,
+    method: &Method,
+    [encoding, length]: [bool; 2],
+) -> Result<Length, MalformedResponse> {
+    let (status, headers) = (parts.status, &parts.headers);
+    let no_body = [StatusCode::NO_CONTENT, StatusCode::NOT_MODIFIED].contains(&status);
+    if status.is_informational() || no_body || method == Method::HEAD {
+        return Ok(Length::Bytes(0));
+    }
+    if !(encoding || length) {
+        return Ok(Length::UntilClose);
+    }
+    let codings = encoding.then(|| headers.get_all(TRANSFER_ENCODING));
+    let codings = codings.into_iter().flatten();
+    let codings = codings.flat_map(|value| value.as_bytes().split(|byte| *byte == b','));
+    let mut codings = codings
+        .map(<[u8]>::trim_ascii)
+        .filter(|coding| !coding.is_empty() && !coding.eq_ignore_ascii_case(b"identity"));
+    if let Some(first) = codings.next() {
+        // Others would have to be undone, for their name ends here. And HTTP/1.0 knows none, so who says one
+        // there means something else.
+        let chunked = |coding: &[u8]| coding.eq_ignore_ascii_case(b"chunked");
+        // Said twice it is meant once, by apps that pass on what they were sent.
+        let only_chunked = chunked(first) && codings.all(chunked);
+        return match only_chunked && parts.version == Version::HTTP_11 {
+            true => Ok(Length::Chunked),
+            false => Err(MalformedResponse::Length),
+        };
+    }
+    let mut lengths = headers
+        .get_all(CONTENT_LENGTH)
+        .iter()
+        .map(parse_length_list);
+    let Some(first) = lengths.next() else {
+        return Ok(Length::UntilClose);
+    };
+    match first.filter(|first| lengths.all(|other| other == Some(*first))) {
+        Some(length) => Ok(Length::Bytes(length)),
+        None => Err(MalformedResponse::Length),
+    }
+}
+
+fn declares_body(headers: &HeaderMap) -> bool {
+    let mut lengths = headers.get_all(CONTENT_LENGTH).iter();
+    lengths.any(|length| parse_length(length) != Some(0))
+}
+
+/// Writes a line of a head or of trailers.
+pub(crate) fn write_field(into: &mut BytesMut, name: &HeaderName, value: &[u8]) {
+    into.extend_from_slice(name.as_str().as_bytes());
+    into.extend_from_slice(b": ");
+    into.extend_from_slice(value);
+    into.extend_from_slice(b"\r\n");
+}
+
+/// Whether `Connection` names this.
+pub(crate) fn connection_has(headers: &HeaderMap, option: &str) -> bool {
+    let values = headers.get_all(CONNECTION).iter();
+    let mut tokens = values.flat_map(|value| value.as_bytes().split(|byte| *byte == b','));
+    tokens.any(|token| token.trim_ascii().eq_ignore_ascii_case(option.as_bytes()))
+}
+
+/// Writes a 1xx response.
+pub(crate) fn write_interim(into: &mut BytesMut, head: &Parts) {
+    write_status(into, head);
+    for (name, value) in &head.headers {
+        write_field(into, name, value.as_bytes());
+    }
+    into.extend_from_slice(b"\r\n");
+}
+
+pub(crate) fn write_status(into: &mut BytesMut, head: &Parts) {
+    let custom = head.extensions.get::<ReasonPhrase>();
+    let reason = match custom {
+        Some(custom) => custom.as_bytes(),
+        None => head
+            .status
+            .canonical_reason()
+            .unwrap_or_default()
+            .as_bytes(),
+    };
+    into.extend_from_slice(b"HTTP/1.1 ");
+    into.extend_from_slice(head.status.as_str().as_bytes());
+    into.extend_from_slice(b" ");
+    into.extend_from_slice(reason);
+    into.extend_from_slice(b"\r\n");
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn read(text: &str, method: &Method) -> Result<Option<(Head, usize)>, MalformedResponse> {
+        let (mut bytes, mut searched) = (BytesMut::from(text), 0);
+        let head = parse_response(&mut bytes, &mut searched, method)?;
+        Ok(head.map(|head| (head, bytes.len())))
+    }
+
+    #[test]
+    fn where_a_body_ends_and_whether_the_connection_lasts() {
+        use Length::{Bytes, Chunked, UntilClose};
+        let table = [
+            ("HTTP/1.1 200 OK\r\nContent-Length: 5\r\n", Bytes(5), true),
+            ("HTTP/1.1 200 OK\nContent-Length: 5\n", Bytes(5), true),
+            (
+                "HTTP/1.1 200\r\nContent-Length: 0\r\nConnection: x, Close\r\n",
+                Bytes(0),
+                false,
+            ),
+            ("HTTP/1.0 200 OK\r\nContent-Length: 5\r\n", Bytes(5), false),
+            (
+                "HTTP/1.0 200 OK\r\nContent-Length: 5\r\nConnection: keep-alive\r\n",
+                Bytes(5),
+                true,
+            ),
+            (
+                "HTTP/1.1 200 OK\r\nContent-Length: 5\r\nContent-Length: 5\r\n",
+                Bytes(5),
+                true,
+            ),
+            (
+                "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\nContent-Length: 5\r\n",
+                Chunked,
+                false,
+            ),
+            (
+                "HTTP/1.1 200 OK\r\nTransfer-Encoding: identity\r\nContent-Length: 5\r\n",
+                Bytes(5),
+                false,
+            ),
+            ("HTTP/1.1 200 OK\r\n", UntilClose, false),
+            ("HTTP/1.1 204 No Content\r\n", Bytes(0), true),
+            (
+                "HTTP/1.1 304 Not Modified\r\nContent-Length: 5\r\n",
+                Bytes(0),
+                false,
+            ),
+            ("HTTP/1.1 304 Not Modified\r\n", Bytes(0), true),
+            ("HTTP/1.1 103 Early Hints\r\n", Bytes(0), true),
+        ];
+        for (lines, body, keep_alive) in table {
+            let end = if lines.contains('\r') { "\r\n" } else { "\n" };
+            let (head, rest) = read(&format!("{lines}{end}rest"), &Method::GET)
+                .unwrap()
+                .unwrap();
+            assert_eq!(
+                (head.body, head.keep_alive, rest),
+                (body, keep_alive, 4),
+                "{lines:?}"
+            );
+        }
+        for (length, keep_alive) in [("5", false), ("0", true)] {
+            let text = format!("HTTP/1.1 200 OK\r\nContent-Length: {length}\r\n\r\n");
+            let (head, _) = read(&text, &Method::HEAD).unwrap().unwrap();
+            assert_eq!((head.body, head.keep_alive), (Bytes(0), keep_alive));
+            assert_eq!(head.parts.headers[CONTENT_LENGTH], length, "still said");
+        }
+    }
+
+    #[test]
+    fn what_can_be_read_in_two_ways_is_refused() {
+        for lines in [
+            "Content-Length: 5\r\nContent-Length: 6",
+            "Content-Length: +5",
+            "Content-Length: 5, 6",
+            "Content-Length: 5,",
+            "Content-Length:",
+            "Transfer-Encoding: gzip, chunked",
+            "Transfer-Encoding: gzip",
+            "X Y: z",
+            "X: a\r\n folded",
+            "X: a\0b",
+        ] {
+            let text = format!("HTTP/1.1 200 OK\r\n{lines}\r\n\r\n");
+            assert!(read(&text, &Method::GET).is_err(), "{lines:?}");
+        }
+        for text in [
+            "HTTP/1.0 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n",
+            "HTTP/2 200 OK\r\n\r\n",
+            "hello\r\n\r\n",
+        ] {
+            assert!(read(text, &Method::GET).is_err(), "{text:?}");
+        }
+    }
+
+    #[test]
+    fn the_idle_timeout_is_read() {
+        for (value, seconds) in [
+            ("timeout=2", Some(2)),
+            ("max=9, Timeout=5", Some(5)),
+            ("timeout=-1", None),
+        ] {
+            let text = format!("HTTP/1.1 204\r\nKeep-Alive: {value}\r\n\r\n");
+            let (head, _) = read(&text, &Method::GET).unwrap().unwrap();
+            assert_eq!(head.idle_timeout, seconds.map(Duration::from_secs));
+        }
+    }
+
+    #[test]
+    fn a_head_may_come_byte_by_byte() {
+        let text = b"HTTP/1.1 299 Fine\r\nX: y\r\n\r\n";
+        let (mut bytes, mut searched) = (BytesMut::new(), 0);
+        for byte in &text[..text.len() - 1] {
+            bytes.extend_from_slice(&[*byte]);
+            let head = parse_response(&mut bytes, &mut searched, &Method::GET).unwrap();
+            assert!(head.is_none());
+        }
+        bytes.extend_from_slice(b"\n");
+        let head = parse_response(&mut bytes, &mut searched, &Method::GET)
+            .unwrap()
+            .unwrap();
+        assert_eq!(head.parts.headers["x"], "y");
+        let reason = head.parts.extensions.get::<ReasonPhrase>().unwrap();
+        assert_eq!(reason.as_bytes(), b"Fine");
+    }
+}

@@ -1,0 +1,320 @@
+//! A message on its way: its head, and its body as it comes.
+
+use std::io::{self, IoSlice};
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+
+use bytes::{Buf as _, Bytes, BytesMut};
+use http::{HeaderMap, HeaderName};
+use http_body::Body;
+use tokio::io::AsyncWrite;
+
+use super::head::{Length, write_field};
+
+/// Bytes of a body that are written as part of what stands before them.
+pub(crate) const MAX_COPIED: usize = 2 << 10;
+
+/// So much is gathered of pieces that are there already, before it is written.
+const MAX_BATCH: usize = 8 << 10;
+
+/// What is still to be sent of a message.
+#[derive(Debug)]
+pub(crate) struct MessageWriter<B: Body> {
+    /// None when nothing more is wanted of it.
+    body: Option<B>,
+    remaining: Length,
+    /// Trailers that the head has announced; only those are sent.
+    trailers: Vec<HeaderName>,
+    /// To be written in this order: head or size of a chunk, piece of the body, what ends the piece.
+    prefix: BytesMut,
+    data: Bytes,
+    suffix: &'static [u8],
+    /// Nothing will come after what is to be written.
+    ended: bool,
+    /// Nor this: why the message has no end.
+    error: Option<WriteError<B::Error>>,
+}
+
+/// A message that did not get to its end.
+#[derive(Debug)]
+pub(crate) enum WriteError<E> {
+    /// The connection failed.
+    Io(io::Error),
+    /// The body did.
+    Body(E),
+    /// The body is longer or shorter than the head has said.
+    Length,
+}
+
+impl<B: Body<Data = Bytes> + Unpin> MessageWriter<B> {
+    /// Before the first message.
+    pub(crate) fn idle() -> Self {
+        Self {
+            body: None,
+            remaining: Length::Bytes(0),
+            trailers: Vec::new(),
+            prefix: BytesMut::new(),
+            data: Bytes::new(),
+            suffix: b"",
+            ended: true,
+            error: None,
+        }
+    }
+
+    /// Begins with the next message, whose head `write` writes.
+    pub(crate) fn start(
+        &mut self,
+        body: B,
+        length: Length,
+        trailers: Vec<HeaderName>,
+        write: impl FnOnce(&mut BytesMut),
+    ) {
+        write(&mut self.prefix);
+        self.ended = length == Length::Bytes(0);
+        (self.remaining, self.trailers) = (length, trailers);
+        self.body = Some(body);
+    }
+
+    /// Whether all of it was sent.
+    pub(crate) fn is_done(&self) -> bool {
+        self.ended && self.is_written()
+    }
+
+    /// Sends what can be sent now. Ready when that was the last of it.
+    pub(crate) fn poll(
+        &mut self,
+        io: &mut (impl AsyncWrite + Unpin),
+        cx: &mut Context<'_>,
+    ) -> Poll<Result<(), WriteError<B::Error>>> {
+        loop {
+            // Before anything is written, so that the head leaves together with what there is.
+            let pending = self.fill(cx).is_pending();
+            while !self.is_written() {
+                ready!(self.write(io, cx)).map_err(WriteError::Io)?;
+            }
+            if let Some(error) = self.error.take() {
+                return Poll::Ready(Err(error));
+            }
+            if !self.ended && !pending {
+                continue;
+            }
+            if self.ended {
+                // Its source is not to wait until the last of it has left a buffer of TLS.
+                self.body = None;
+            }
+            ready!(Pin::new(&mut *io).poll_flush(cx)).map_err(WriteError::Io)?;
+            return match pending {
+                true => Poll::Pending,
+                false => Poll::Ready(Ok(())),
+            };
+        }
+    }
+
+    /// Takes of the body what can be written at once. Pending when more depends on it.
+    fn fill(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        while !self.ended
+            && self.error.is_none()
+            && self.data.is_empty()
+            && self.suffix.is_empty()
+            && self.prefix.len() < MAX_BATCH
+        {
+            // What came before is written all the same.
+            self.error = ready!(self.poll_body(cx)).err();
+        }
+        Poll::Ready(())
+    }
+
+    /// Takes the next piece of the body.
+    fn poll_body(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), WriteError<B::Error>>> {
+        let frame = match &mut self.body {
+            Some(body) => ready!(Pin::new(body).poll_frame(cx)),
+            None => None,
+        };
+        let frame = frame.transpose().map_err(WriteError::Body)?;
+        let done = match frame.map(http_body::Frame::into_data) {
+            Some(Ok(data)) => self.push_data(data),
+            Some(Err(frame)) => self.finish(&frame.into_trailers().unwrap_or_default()),
+            None => self.finish(&HeaderMap::new()),
+        };
+        Poll::Ready(done)
+    }
+
+    fn push_data(&mut self, data: Bytes) -> Result<(), WriteError<B::Error>> {
+        // Copying little is cheaper than having the kernel gather it, or than writing twice.
+        let copied = data.len() <= MAX_COPIED;
+        match &mut self.remaining {
+            _ if data.is_empty() => return Ok(()),
+            Length::Bytes(remaining) => {
+                // More than was said would be read as the next message.
+                *remaining = remaining
+                    .checked_sub(data.len() as u64)
+                    .ok_or(WriteError::Length)?;
+                self.ended = *remaining == 0;
+            }
+            Length::Chunked => {
+                let size = format!("{:x}\r\n", data.len());
+                self.prefix.extend_from_slice(size.as_bytes());
+                if copied {
+                    self.prefix.extend_from_slice(&data);
+                    self.prefix.extend_from_slice(b"\r\n");
+                    return Ok(());
+                }
+                self.suffix = b"\r\n";
+            }
+            Length::UntilClose => {}
+        }
+        match copied && !self.prefix.is_empty() {
+            true => self.prefix.extend_from_slice(&data),
+            false => self.data = data,
+        }
+        Ok(())
+    }
+
+    fn finish(&mut self, trailers: &HeaderMap) -> Result<(), WriteError<B::Error>> {
+        match self.remaining {
+            Length::Bytes(0) | Length::UntilClose => {}
+            Length::Bytes(_) => return Err(WriteError::Length),
+            Length::Chunked => {
+                self.prefix.extend_from_slice(b"0\r\n");
+                for (name, value) in trailers {
+                    if self.trailers.contains(name) {
+                        write_field(&mut self.prefix, name, value.as_bytes());
+                    }
+                }
+                self.prefix.extend_from_slice(b"\r\n");
+            }
+        }
+        self.ended = true;
+        Ok(())
+    }
+
+    fn is_written(&self) -> bool {
+        self.prefix.is_empty() && self.data.is_empty() && self.suffix.is_empty()
+    }
+
+    fn write(
+        &mut self,
+        io: &mut (impl AsyncWrite + Unpin),
+        cx: &mut Context<'_>,
+    ) -> Poll<io::Result<()>> {
+        let io = Pin::new(io);
+        let written = match self.data.is_empty() && self.suffix.is_empty() {
+            true => io.poll_write(cx, &self.prefix),
+            false => {
+                let parts = [&*self.prefix, &*self.data, self.suffix].map(IoSlice::new);
+                io.poll_write_vectored(cx, &parts)
+            }
+        };
+        let mut written = ready!(written)?;
+        if written == 0 {
+            return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
+        }
+        let step = written.min(self.prefix.len());
+        self.prefix.advance(step);
+        written -= step;
+        let step = written.min(self.data.len());
+        self.data.advance(step);
+        self.suffix = &self.suffix[written - step..];
+        Poll::Ready(Ok(()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::convert::Infallible;
+
+    use http_body::Frame;
+    use http_body_util::StreamBody;
+    use tokio::io::AsyncReadExt as _;
+
+    use super::*;
+
+    /// What arrives of a body in these pieces, with a trailer that was announced and one that was not.
+    async fn sent(
+        length: Length,
+        pieces: &[&'static str],
+    ) -> Result<String, WriteError<Infallible>> {
+        let (mut local, mut remote) = tokio::io::duplex(7);
+        let mut trailers = HeaderMap::new();
+        trailers.insert("x-sum", "1".parse().unwrap());
+        trailers.insert("x-else", "2".parse().unwrap());
+        let pieces: Vec<_> = pieces
+            .iter()
+            .map(|data| Bytes::from_static(data.as_bytes()))
+            .collect();
+        let frames = pieces.into_iter().map(http_body::Frame::data);
+        let frames = frames.chain([http_body::Frame::trailers(trailers)]);
+        let body = StreamBody::new(futures::stream::iter(frames.map(Ok)));
+        let mut writer = MessageWriter::idle();
+        let announced = vec![HeaderName::from_static("x-sum")];
+        writer.start(body, length, announced, |prefix| {
+            prefix.extend_from_slice(b"head ")
+        });
+        let sender = tokio::spawn(async move {
+            std::future::poll_fn(|cx| writer.poll(&mut local, cx)).await?;
+            assert!(writer.is_done());
+            Ok(())
+        });
+        let mut all = String::new();
+        remote.read_to_string(&mut all).await.unwrap();
+        sender.await.unwrap().map(|()| all)
+    }
+
+    /// Keeps what was written, write by write.
+    #[derive(Default)]
+    struct Writes(Vec<String>);
+
+    impl AsyncWrite for Writes {
+        fn poll_write(
+            self: Pin<&mut Self>,
+            _: &mut Context<'_>,
+            bytes: &[u8],
+        ) -> Poll<io::Result<usize>> {
+            let text = String::from_utf8(bytes.to_vec()).unwrap();
+            self.get_mut().0.push(text);
+            Poll::Ready(Ok(bytes.len()))
+        }
+
+        fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+            Poll::Ready(Ok(()))
+        }
+
+        fn poll_shutdown(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+            Poll::Ready(Ok(()))
+        }
+    }
+
+    #[tokio::test]
+    async fn small_pieces_that_are_there_leave_together_also_before_a_break() {
+        for fails in [false, true] {
+            let data = ["one", "two"].map(|text| Ok(Frame::data(Bytes::from(text))));
+            let fails = fails.then_some(Err("broken"));
+            let error = fails.is_some();
+            let body = StreamBody::new(futures::stream::iter(data.into_iter().chain(fails)));
+            let mut writer = MessageWriter::idle();
+            let head = |prefix: &mut BytesMut| prefix.extend_from_slice(b"head ");
+            writer.start(body, Length::Chunked, Vec::new(), head);
+            let mut io = Writes::default();
+            let sent = std::future::poll_fn(|cx| writer.poll(&mut io, cx)).await;
+            assert_eq!(matches!(sent, Err(WriteError::Body("broken"))), error);
+            assert_eq!(writer.is_done(), !error);
+            let end = if error { "" } else { "0\r\n\r\n" };
+            assert_eq!(io.0, [format!("head 3\r\none\r\n3\r\ntwo\r\n{end}")]);
+        }
+    }
+
+    #[tokio::test]
+    async fn a_body_is_framed_as_its_head_has_said() {
+        let pieces = ["hello", "", "0123456789abcdef"];
+        let chunked = "head 5\r\nhello\r\n10\r\n0123456789abcdef\r\n0\r\nx-sum: 1\r\n\r\n";
+        assert_eq!(sent(Length::Chunked, &pieces).await.unwrap(), chunked);
+        let plain = "head hello0123456789abcdef";
+        assert_eq!(sent(Length::Bytes(21), &pieces).await.unwrap(), plain);
+        assert_eq!(sent(Length::UntilClose, &pieces).await.unwrap(), plain);
+        assert_eq!(sent(Length::Bytes(0), &[]).await.unwrap(), "head ");
+        for wrong in [20, 22] {
+            let sent = sent(Length::Bytes(wrong), &pieces).await;
+            assert!(matches!(sent, Err(WriteError::Length)), "{wrong}: {sent:?}");
+        }
+    }
+}

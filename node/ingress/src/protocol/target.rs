@@ -1,0 +1,204 @@
+//! Whom a request is for, or why it is for nobody. Knows request lines and headers, not the engine.
+
+use http::header::{COOKIE, HOST};
+use http::uri::{Authority, PathAndQuery};
+use http::{HeaderMap, HeaderValue, Method, Request, Uri, Version};
+
+use super::host::{self, InvalidHost};
+use crate::limit::MAX_HEADERS;
+
+/// A request that cannot be routed. The sentences complete "The request was refused: ".
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum InvalidTarget {
+    #[error("{0}")]
+    Host(#[from] InvalidHost),
+    #[error("it names no host")]
+    NoHost,
+    #[error("it names more than one host")]
+    MultipleHosts,
+    #[error("its target names another host than its Host header")]
+    HostMismatch,
+    #[error("its target is not a path")]
+    Form,
+    #[error("its method is not served here")]
+    Method,
+    #[error("it has more than {MAX_HEADERS} headers")]
+    Headers,
+}
+
+/// What was asked.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct RequestTarget {
+    /// As in the table.
+    pub(crate) host: String,
+    /// As the client wrote it, port included.
+    pub(crate) authority: HeaderValue,
+    /// What the frontend is asked for: a path with its query, or "*".
+    pub(crate) path: Uri,
+}
+
+impl RequestTarget {
+    /// `scheme` is that of the connection.
+    pub(crate) fn parse<B>(request: &Request<B>, scheme: &str) -> Result<Self, InvalidTarget> {
+        if [Method::CONNECT, Method::TRACE].contains(request.method()) {
+            return Err(InvalidTarget::Method);
+        }
+        // Of HTTP/1.1 there are never more; of HTTP/2 nobody has counted them.
+        if request.headers().len() > MAX_HEADERS
+            && count_with_cookies_joined(request.headers()) > MAX_HEADERS
+        {
+            return Err(InvalidTarget::Headers);
+        }
+        let authority = authority(request, scheme)?;
+        let text = authority.to_str().map_err(|_| InvalidHost::Character)?;
+        let host = host::normalise(text)?.into_owned();
+        let path = match request.uri().path_and_query() {
+            Some(path) if path.as_str() == "*" && request.method() != Method::OPTIONS => None,
+            Some(path) if path.as_str().starts_with(['/', '*']) => Some(path.clone()),
+            // "http://host?query" and HTTP/2 without a path
+            Some(path) => PathAndQuery::try_from(format!("/{}", path.as_str())).ok(),
+            None => Some(PathAndQuery::from_static("/")),
+        };
+        let path = path.ok_or(InvalidTarget::Form)?;
+        Ok(Self {
+            host,
+            authority,
+            path: Uri::from(path),
+        })
+    }
+}
+
+/// Headers, with the cookies as one: browsers send each by itself in HTTP/2, and frontends get them together.
+fn count_with_cookies_joined(headers: &HeaderMap) -> usize {
+    headers.len() - headers.get_all(COOKIE).iter().count().saturating_sub(1)
+}
+
+/// The one authority that everything in the request agrees on.
+fn authority<B>(request: &Request<B>, scheme: &str) -> Result<HeaderValue, InvalidTarget> {
+    let mut hosts = request.headers().get_all(HOST).iter();
+    let header = hosts.next();
+    if hosts.next().is_some() {
+        return Err(InvalidTarget::MultipleHosts);
+    }
+    let Some(target) = request.uri().authority() else {
+        return header.cloned().ok_or(InvalidTarget::NoHost);
+    };
+    if request.version() < Version::HTTP_2 && request.uri().scheme_str() != Some(scheme) {
+        return Err(InvalidTarget::Form);
+    }
+    if header.is_some_and(|header| !same_authority(header, target, request.uri().scheme_str())) {
+        return Err(InvalidTarget::HostMismatch);
+    }
+    HeaderValue::try_from(target.as_str()).map_err(|_| InvalidTarget::Host(InvalidHost::Character))
+}
+
+/// Compares after scheme-based normalisation (RFC 9113, 8.3.1; RFC 9110, 4.2.3).
+fn same_authority(header: &HeaderValue, target: &Authority, scheme: Option<&str>) -> bool {
+    let default_port = match scheme {
+        Some("https") => ":443",
+        _ => ":80",
+    };
+    let [header, target] = [header.as_bytes(), target.as_str().as_bytes()].map(|authority| {
+        let bare = authority.strip_suffix(default_port.as_bytes());
+        bare.or(authority.strip_suffix(b":")).unwrap_or(authority)
+    });
+    header.eq_ignore_ascii_case(target)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn target(
+        version: Version,
+        method: &str,
+        uri: &str,
+        hosts: &[&str],
+    ) -> Result<(String, String), InvalidTarget> {
+        let mut request = Request::builder().version(version).method(method).uri(uri);
+        for host in hosts {
+            request = request.header(HOST, *host);
+        }
+        let request = request.body(()).expect("a request");
+        RequestTarget::parse(&request, "http").map(|target| (target.host, target.path.to_string()))
+    }
+
+    #[test]
+    fn whom_a_request_is_for() {
+        use InvalidTarget::{Form, HostMismatch, MultipleHosts, NoHost};
+        // Method, target, Host headers; host and path, or why not.
+        type Case = (
+            &'static str,
+            &'static str,
+            &'static [&'static str],
+            Expected,
+        );
+        type Expected = Result<(&'static str, &'static str), InvalidTarget>;
+        let table: &[Case] = &[
+            ("GET", "/a?b", &["WWW.test:80"], Ok(("www.test", "/a?b"))),
+            (
+                "GET",
+                "http://www.test/a",
+                &["www.test"],
+                Ok(("www.test", "/a")),
+            ),
+            (
+                "GET",
+                "http://www.test?q",
+                &["WWW.test"],
+                Ok(("www.test", "/?q")),
+            ),
+            (
+                "GET",
+                "http://www.test/",
+                &["other.test"],
+                Err(HostMismatch),
+            ),
+            ("GET", "http://a:80/", &["a"], Ok(("a", "/"))),
+            ("GET", "http://a/", &["a:80"], Ok(("a", "/"))),
+            ("GET", "http://a:443/", &["a"], Err(HostMismatch)),
+            (
+                "GET",
+                "http://me@www.test/",
+                &["me@www.test"],
+                Err(InvalidHost::Character.into()),
+            ),
+            ("GET", "https://www.test/", &["www.test"], Err(Form)),
+            ("GET", "/", &[], Err(NoHost)),
+            ("GET", "/", &["a", "a"], Err(MultipleHosts)),
+            ("GET", "/", &["a b"], Err(InvalidHost::Character.into())),
+            ("OPTIONS", "*", &["a"], Ok(("a", "*"))),
+            ("GET", "*", &["a"], Err(Form)),
+            ("CONNECT", "a:80", &["a:80"], Err(InvalidTarget::Method)),
+            ("TRACE", "/", &["a"], Err(InvalidTarget::Method)),
+        ];
+        for (method, uri, hosts, expected) in table {
+            let expected = expected.clone().map(|(h, p)| (h.to_owned(), p.to_owned()));
+            let given = target(Version::HTTP_11, method, uri, hosts);
+            assert_eq!(given, expected, "{method} {uri} {hosts:?}");
+        }
+    }
+
+    #[test]
+    fn headers_are_counted() {
+        let with = |count| {
+            let mut request = Request::get("https://www.test/").version(Version::HTTP_2);
+            for _ in 1..count {
+                request = request.header("x", "y").header(COOKIE, "a=b");
+            }
+            RequestTarget::parse(&request.body(()).expect("a request"), "https").map(drop)
+        };
+        assert_eq!(with(MAX_HEADERS), Ok(()));
+        assert_eq!(with(MAX_HEADERS + 1), Err(InvalidTarget::Headers));
+    }
+
+    #[test]
+    fn http_2_may_leave_out_host_but_not_contradict_itself() {
+        let h2 = |hosts: &[&str]| target(Version::HTTP_2, "GET", "https://www.test/", hosts);
+        assert_eq!(h2(&[]), Ok(("www.test".to_owned(), "/".to_owned())));
+        assert_eq!(h2(&["www.test"]), h2(&[]));
+        assert_eq!(h2(&["www.test:443"]), h2(&[]));
+        assert_eq!(h2(&["www.test:80"]), Err(InvalidTarget::HostMismatch));
+        assert_eq!(h2(&["other.test"]), Err(InvalidTarget::HostMismatch));
+    }
+}

@@ -1,0 +1,305 @@
+//! One request: route it, send it to a frontend, bring back what it answers.
+
+use std::sync::Arc;
+
+use http::header::{CONNECTION, CONTENT_LENGTH, EXPECT, SET_COOKIE, UPGRADE};
+use http::{HeaderMap, HeaderValue, Request, Response, StatusCode, Version};
+use http_body::Body as _;
+use hyper::upgrade::OnUpgrade;
+
+use super::Proxy;
+use super::response_body::ResponseBody;
+use super::retry::policy::Failure;
+use super::retry::{Attempts, ForwardError, UpstreamResponse};
+use super::tunnel::{self, Protocol};
+use super::tunnel_lifetime::TunnelLifetime;
+use super::upstream::Exchange;
+use super::upstream::request::UpstreamRequest;
+use super::webhook::is_webhook;
+use crate::body::buffering::BufferError;
+use crate::body::{Progress, RequestBody};
+use crate::clock::now_ns;
+use crate::limit;
+use crate::limit::env_limits::Permit;
+use crate::limit::rate_limit::RetryAfter;
+use crate::observe::{ByteCounter, RequestRecord};
+use crate::protocol::error_page::{self, Reason};
+use crate::protocol::forwarded_headers::{Client, Forwarded};
+use crate::protocol::headers;
+use crate::protocol::interim::InterimQueue;
+use crate::protocol::target::{InvalidTarget, RequestTarget};
+
+impl Proxy {
+    /// Answers a request. There is always an answer, if only a page of ours.
+    pub(crate) async fn handle(
+        &self,
+        client: &Client,
+        request: &mut Request<RequestBody>,
+        interim: Option<&InterimQueue>,
+        record: &mut RequestRecord,
+    ) -> Response<ResponseBody> {
+        if let Some(progress) = request.body().progress() {
+            record.set_request_body(progress as Arc<dyn ByteCounter>);
+        }
+        let target = RequestTarget::parse(request, client.scheme);
+        let result = match &target {
+            // Boxed, so that it does not enlarge the future of every request.
+            Ok(_) if is_webhook(request) => Ok(Box::pin(self.webhooks.handle(request)).await),
+            Ok(target) => self.forward(client, request, target, interim, record).await,
+            Err(error) => Err(invalid_target_page(error, request)),
+        };
+        result.unwrap_or_else(|page| page)
+    }
+
+    async fn forward(
+        &self,
+        client: &Client,
+        request: &mut Request<RequestBody>,
+        target: &RequestTarget,
+        interim: Option<&InterimQueue>,
+        record: &mut RequestRecord,
+    ) -> Result<Response<ResponseBody>, Response<ResponseBody>> {
+        let permit = self.acquire_permit(client, target).map_err(|retry_after| {
+            let reason = Reason::TooManyRequests(&target.host, retry_after.seconds());
+            page(reason, request.headers())
+        })?;
+        let max_body = permit.as_ref().and_then(|permit| permit.max_body);
+        if max_body.is_some_and(|max_body| !request.body().limit(max_body.get())) {
+            return Err(page(Reason::TooLarge(&target.host), request.headers()));
+        }
+        let version = request.version();
+        let mut body = std::mem::take(request.body_mut());
+        let progress = body.progress();
+        let upgrade = upgrade(request, progress.is_none());
+        let protocol = upgrade.as_ref().map(|(protocol, _)| protocol.clone());
+        let mut outgoing = outgoing(client, request, target, protocol, progress.clone());
+        record.set_request_id(|| outgoing.request_id());
+        let failed = |failure, headers: &HeaderMap| {
+            error_page_for(failure, &target.host, progress.as_deref(), headers, version)
+        };
+        if progress.is_some() && self.is_buffered(client, target, &outgoing.headers, &body) {
+            outgoing.headers.remove(EXPECT);
+            let buffered = Box::pin(self.buffer(body)).await;
+            body = buffered.map_err(|failure| failed(failure, &outgoing.headers))?;
+        }
+        let attempts = Attempts {
+            router: &self.router,
+            handoff: &self.handoff,
+            host: &target.host,
+            interim,
+            body_timeout: self.timeouts.body,
+            client: client.address.ip(),
+            started: self.started,
+        };
+        let response = attempts.run(&outgoing, body, record).await;
+        let mut response = response.map_err(|failure| failed(failure, &outgoing.headers))?;
+        response.exchange.set_permit(permit);
+        if response.head.status == StatusCode::SWITCHING_PROTOCOLS {
+            return self
+                .start_tunnel(client, target, response, upgrade, record)
+                .ok_or_else(|| page(Reason::BadGateway(&target.host), &outgoing.headers));
+        }
+        let UpstreamResponse {
+            mut head,
+            mut exchange,
+        } = response;
+        if headers::is_event_stream(&head.headers) {
+            exchange.mark_long_lived();
+        }
+        headers::to_client(&mut head.headers);
+        if head.status == StatusCode::NO_CONTENT {
+            // It may not speak of a length (RFC 9110, 8.6), and who believes one waits for it.
+            head.headers.remove(CONTENT_LENGTH);
+        }
+        set_cookie(&mut head.headers, client, &exchange);
+        head.version = Version::default();
+        Ok(Response::from_parts(head, ResponseBody::streamed(exchange)))
+    }
+
+    /// Whether a body is read before an upstream is chosen. It is not if the request will be refused anyway.
+    fn is_buffered(
+        &self,
+        client: &Client,
+        target: &RequestTarget,
+        headers: &HeaderMap,
+        body: &RequestBody,
+    ) -> bool {
+        if body.has_arrived() {
+            return false;
+        }
+        let length = body.size_hint().exact();
+        if length.is_none_or(|n| n > limit::MAX_BODY_ON_DISK) || headers::is_streaming_call(headers)
+        {
+            return false;
+        }
+        let table = self.router.current.load();
+        table.lookup(&target.host).is_some_and(|route| {
+            let routes = &route.environment.routes;
+            !routes.pools[route.pool].streams_requests
+                && !routes.maintenance
+                && route.environment.allows(route.pool, client.address.ip())
+        })
+    }
+
+    async fn buffer(&self, body: RequestBody) -> Result<RequestBody, ForwardError> {
+        let body = self.buffers.fill(body, self.timeouts.body).await;
+        let body = body.map_err(|error| match error {
+            BufferError::TimedOut => ForwardError::Failed(Failure::ClientTimedOut),
+            BufferError::Failed => ForwardError::Failed(Failure::Malformed),
+        })?;
+        if body.progress().is_some_and(|body| !body.is_done()) {
+            self.observer.counters.unbuffered.increment();
+        }
+        Ok(body)
+    }
+
+    /// Counts a request in within the limits of its environment.
+    fn acquire_permit(
+        &self,
+        client: &Client,
+        target: &RequestTarget,
+    ) -> Result<Option<Permit>, RetryAfter> {
+        let table = self.router.current.load();
+        let now = || now_ns(self.started);
+        table.acquire_permit(&self.per_ip, &target.host, client.address.ip(), now)
+    }
+
+    /// Joins both ends once both have switched. None when the frontend switched unasked.
+    fn start_tunnel(
+        &self,
+        client_info: &Client,
+        target: &RequestTarget,
+        response: UpstreamResponse,
+        upgrade: Option<(HeaderValue, OnUpgrade)>,
+        record: &mut RequestRecord,
+    ) -> Option<Response<ResponseBody>> {
+        let (_, client) = upgrade?;
+        let UpstreamResponse {
+            mut head,
+            mut exchange,
+        } = response;
+        exchange.mark_long_lived();
+        let protocol = head.headers.get(UPGRADE).cloned();
+        set_cookie(&mut head.headers, client_info, &exchange);
+        record.responded(head.status.as_u16());
+        let tunnel_protocol = match protocol.as_ref().map(HeaderValue::as_bytes) {
+            Some(name) if name.eq_ignore_ascii_case(b"websocket") => Protocol::WebSocket,
+            _ => Protocol::Other,
+        };
+        let lifetime = TunnelLifetime {
+            router: Arc::clone(&self.router),
+            phase: self.lifecycle.watch(),
+            host: target.host.to_string(),
+            upstream: exchange.guard().upstream.id,
+            drain: exchange.guard().drain(),
+        };
+        let (expired, record) = (lifetime.expired(), record.take());
+        self.tasks.spawn(tunnel::run(
+            client,
+            tunnel_protocol,
+            *exchange,
+            record,
+            expired,
+        ));
+        headers::to_client(&mut head.headers);
+        head.headers
+            .insert(CONNECTION, HeaderValue::from_static("upgrade"));
+        if let Some(protocol) = protocol {
+            head.headers.insert(UPGRADE, protocol);
+        }
+        head.version = Version::default();
+        head.extensions.clear();
+        Some(Response::from_parts(
+            head,
+            ResponseBody::page(String::new()),
+        ))
+    }
+}
+
+/// The request as a frontend gets it.
+fn outgoing<'a>(
+    client: &'a Client,
+    request: &mut Request<RequestBody>,
+    target: &'a RequestTarget,
+    upgrade: Option<HeaderValue>,
+    progress: Option<Arc<Progress>>,
+) -> UpstreamRequest<'a> {
+    let mut headers = std::mem::take(request.headers_mut());
+    let has_id = headers::to_upstream(&mut headers);
+    let id = (!has_id).then(rand::random);
+    if let Some(protocol) = upgrade {
+        headers.insert(CONNECTION, HeaderValue::from_static("upgrade"));
+        headers.insert(UPGRADE, protocol);
+    }
+    UpstreamRequest {
+        method: request.method().clone(),
+        path: &target.path,
+        headers,
+        forwarded: Forwarded::new(client, &target.authority, id),
+        progress,
+    }
+}
+
+/// Where clients keep their frontend, tells one that has none yet.
+fn set_cookie(headers: &mut HeaderMap, client: &Client, exchange: &Exchange) {
+    if let Some(cookie) = exchange.guard().cookie(client.proto == "https") {
+        headers.append(SET_COOKIE, cookie);
+    }
+}
+
+/// What the client wants to switch to, with its end of the tunnel.
+fn upgrade(request: &mut Request<RequestBody>, no_body: bool) -> Option<(HeaderValue, OnUpgrade)> {
+    let client = request.extensions_mut().remove::<OnUpgrade>()?;
+    if request.version() != Version::HTTP_11 || !no_body {
+        return None;
+    }
+    headers::requested_upgrade(request.headers()).map(|protocol| (protocol, client))
+}
+
+fn invalid_target_page(
+    error: &InvalidTarget,
+    request: &Request<RequestBody>,
+) -> Response<ResponseBody> {
+    let message = error.to_string();
+    let reason = match error {
+        InvalidTarget::Method => Reason::Method,
+        InvalidTarget::Headers => Reason::TooManyHeaders,
+        _ => Reason::BadRequest(&message),
+    };
+    let mut page = page(reason, request.headers());
+    if request.version() < Version::HTTP_2 {
+        close(&mut page);
+    }
+    page
+}
+
+/// The page for a request that no upstream answered.
+fn error_page_for(
+    failure: ForwardError,
+    host: &str,
+    body: Option<&Progress>,
+    request_headers: &HeaderMap,
+    version: Version,
+) -> Response<ResponseBody> {
+    let reason = match body {
+        Some(body) if body.is_too_large() => Reason::TooLarge(host),
+        Some(body) if body.has_failed() => Reason::BadRequest("its body is not whole"),
+        _ => failure.reason(host),
+    };
+    let mut page = page(reason, request_headers);
+    if failure == ForwardError::Failed(Failure::ClientTimedOut) && version < Version::HTTP_2 {
+        close(&mut page);
+    }
+    page
+}
+
+fn page(reason: Reason<'_>, request_headers: &HeaderMap) -> Response<ResponseBody> {
+    error_page::page(reason, request_headers).map(ResponseBody::page)
+}
+
+/// Says that the connection ends with this.
+pub(crate) fn close<B>(response: &mut Response<B>) {
+    response
+        .headers_mut()
+        .insert(CONNECTION, HeaderValue::from_static("close"));
+}

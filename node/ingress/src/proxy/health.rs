@@ -1,0 +1,54 @@
+//! The health check for load balancers in front of the ingress.
+
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
+use http::header::{CACHE_CONTROL, CONTENT_TYPE};
+use http::{HeaderValue, Method, Request, Response, StatusCode};
+
+use super::Proxy;
+use super::response_body::ResponseBody;
+use crate::clock::now_ms;
+use crate::protocol::HEALTH_PATH;
+
+/// A load balancer counts as present for this long after its last check: twice Cloudflare's default
+/// interval.
+const BALANCER_PRESENT_MS: u64 = 120_000;
+
+#[derive(Debug, Default)]
+pub(crate) struct Health {
+    /// The process stops, and no other takes over its sockets.
+    stopping: AtomicBool,
+    checked_until_ms: AtomicU64,
+}
+
+/// haproxy checks with OPTIONS by default.
+pub(crate) fn is_health_check<B>(request: &Request<B>) -> bool {
+    request.uri().path() == HEALTH_PATH
+        && [Method::GET, Method::HEAD, Method::OPTIONS].contains(request.method())
+}
+
+impl Health {
+    pub(crate) fn respond(&self, proxy: &Proxy) -> Response<ResponseBody> {
+        let until_ms = now_ms(proxy.started) + BALANCER_PRESENT_MS;
+        self.checked_until_ms.store(until_ms, Ordering::Relaxed);
+        let (status, text) = if self.stopping.load(Ordering::Relaxed) {
+            (StatusCode::SERVICE_UNAVAILABLE, "stopping\n")
+        } else if proxy.router.current.load().epoch == 0 {
+            (StatusCode::SERVICE_UNAVAILABLE, "no route table\n")
+        } else {
+            (StatusCode::OK, "ready\n")
+        };
+        let mut response = Response::new(ResponseBody::page(text.to_owned()));
+        *response.status_mut() = status;
+        let headers = response.headers_mut();
+        headers.insert(CONTENT_TYPE, HeaderValue::from_static("text/plain"));
+        headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
+        response
+    }
+
+    /// Fails all further checks. Returns whether a load balancer has checked recently.
+    pub(crate) fn stop(&self, now_ms: u64) -> bool {
+        self.stopping.store(true, Ordering::Relaxed);
+        now_ms < self.checked_until_ms.load(Ordering::Relaxed)
+    }
+}

@@ -1,0 +1,153 @@
+//! Response bodies. They are streamed, so a slow client slows down its upstream.
+
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+
+use bytes::Bytes;
+use http_body::{Body, Frame, SizeHint};
+
+use super::upstream::Exchange;
+use super::upstream::error::UpstreamError;
+use crate::observe::RequestRecord;
+
+/// A response body on its way to a client.
+#[derive(Debug)]
+pub(crate) enum ResponseBody {
+    /// Ours, and whole.
+    Page(Option<Bytes>),
+    /// A frontend's. Holds the exchange: as long as bytes may come, the frontend is busy.
+    Streamed {
+        /// None when it is over.
+        exchange: Option<Box<Exchange>>,
+        ended: bool,
+    },
+}
+
+impl ResponseBody {
+    pub(crate) fn page(text: String) -> Self {
+        Self::Page((!text.is_empty()).then(|| Bytes::from(text)))
+    }
+
+    pub(crate) fn streamed(exchange: Box<Exchange>) -> Self {
+        Self::Streamed {
+            exchange: Some(exchange),
+            ended: false,
+        }
+    }
+}
+
+impl Body for ResponseBody {
+    type Data = Bytes;
+    type Error = UpstreamError;
+
+    fn poll_frame(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, UpstreamError>>> {
+        match self.get_mut() {
+            Self::Page(bytes) => Poll::Ready(bytes.take().map(|bytes| Ok(Frame::data(bytes)))),
+            Self::Streamed { exchange, ended } => {
+                let Some(exchange) = exchange else {
+                    return Poll::Ready(None);
+                };
+                let frame = ready!(exchange.poll_frame(cx));
+                *ended = frame.is_none();
+                Poll::Ready(frame)
+            }
+        }
+    }
+
+    fn is_end_stream(&self) -> bool {
+        match self {
+            Self::Page(bytes) => bytes.is_none(),
+            Self::Streamed { exchange, .. } => exchange
+                .as_ref()
+                .is_none_or(|exchange| exchange.is_end_stream()),
+        }
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        match self {
+            Self::Page(bytes) => SizeHint::with_exact(bytes.as_ref().map_or(0, Bytes::len) as u64),
+            Self::Streamed { exchange, .. } => exchange
+                .as_ref()
+                .map_or_else(|| SizeHint::with_exact(0), |exchange| exchange.size_hint()),
+        }
+    }
+}
+
+impl Drop for ResponseBody {
+    fn drop(&mut self) {
+        let Self::Streamed { exchange, ended } = self else {
+            return;
+        };
+        if let Some(exchange) = exchange.take()
+            && (*ended || exchange.is_end_stream())
+        {
+            exchange.complete();
+        }
+    }
+}
+
+/// A body, its account, and what is to be kept for as long as it lives.
+#[derive(Debug)]
+pub(crate) struct TrackedBody<T> {
+    body: ResponseBody,
+    record: RequestRecord,
+    _guard: T,
+}
+
+impl<T> TrackedBody<T> {
+    pub(crate) fn new(body: ResponseBody, record: RequestRecord, guard: T) -> Self {
+        Self {
+            body,
+            record,
+            _guard: guard,
+        }
+    }
+
+    /// Records that the client did not get the last piece that was taken.
+    pub(crate) fn abandon(&mut self) {
+        drop(self.record.take());
+    }
+}
+
+impl<T> Drop for TrackedBody<T> {
+    fn drop(&mut self) {
+        // With a known length nobody asks again after the last byte, and HTTP/2 may say the end behind it.
+        let complete = self.body.is_end_stream() || self.body.size_hint().exact() == Some(0);
+        if complete {
+            self.record.completed();
+        }
+    }
+}
+
+impl<T: Unpin> Body for TrackedBody<T> {
+    type Data = Bytes;
+    type Error = UpstreamError;
+
+    fn poll_frame(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, UpstreamError>>> {
+        let this = self.get_mut();
+        let frame = ready!(Pin::new(&mut this.body).poll_frame(cx));
+        match &frame {
+            Some(Ok(frame)) => this
+                .record
+                .add_sent(frame.data_ref().map_or(0, Bytes::len) as u64),
+            Some(Err(_)) => this.record.upstream_aborted(),
+            None => this.record.completed(),
+        }
+        Poll::Ready(frame)
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
+    }
+
+    /// Asked for before the first piece.
+    fn size_hint(&self) -> SizeHint {
+        self.body.size_hint()
+    }
+}

@@ -1,0 +1,301 @@
+//! Bytes both ways after a granted upgrade, until both sides have ended or their time is over.
+//!
+//! Then a WebSocket is told so in its own language, to both sides and between two frames, so that a
+//! client knows that it may come again, and where it will be served. Of other protocols nothing is
+//! known: there the connections end.
+
+use std::io;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use hyper::upgrade::OnUpgrade;
+use hyper_util::rt::TokioIo;
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
+use tokio_util::io::{InspectReader, InspectWriter};
+use tokio_util::sync::CancellationToken;
+
+use super::upstream::Exchange;
+use crate::limit;
+use crate::observe::RequestRecord;
+use crate::protocol::websocket::{self, FrameTracker};
+
+/// What is held of each direction.
+const BUFFER: usize = 8 << 10;
+
+/// What two ends have switched to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Protocol {
+    WebSocket,
+    Other,
+}
+
+/// Copies until both sides have ended, or one has failed, or a while after `over`. The exchange
+/// keeps the frontend busy meanwhile, and its connection is never used again.
+pub(crate) async fn run(
+    client: OnUpgrade,
+    protocol: Protocol,
+    mut exchange: Exchange,
+    mut record: RequestRecord,
+    expired: impl Future<Output = ()>,
+) {
+    let upstream = exchange.upgraded().ok_or(io::ErrorKind::Unsupported);
+    match (client.await, upstream) {
+        (Ok(client), Ok(upstream)) => {
+            let (received, sent) = (AtomicU64::new(0), AtomicU64::new(0));
+            let count = |to: &AtomicU64, bytes: &[u8]| {
+                to.fetch_add(bytes.len() as u64, Ordering::Relaxed);
+            };
+            let client = InspectReader::new(TokioIo::new(client), |bytes| count(&received, bytes));
+            let client = InspectWriter::new(client, |bytes| count(&sent, bytes));
+            let ends = (client, upstream);
+            if let Err(error) = relay(ends, protocol, expired).await {
+                tracing::debug!(%error, "an upgraded connection ended");
+            }
+            record.add_received(received.load(Ordering::Relaxed));
+            record.add_sent(sent.load(Ordering::Relaxed));
+            // Either side may end it, in whatever way: there is no whole that something is missing of.
+            record.completed();
+        }
+        (client, upstream) => {
+            tracing::debug!(?client, ?upstream, "an upgrade did not come about");
+        }
+    }
+    drop(exchange);
+}
+
+async fn relay<C, F>(
+    (client, upstream): (C, F),
+    protocol: Protocol,
+    expired: impl Future<Output = ()>,
+) -> io::Result<()>
+where
+    C: AsyncRead + AsyncWrite,
+    F: AsyncRead + AsyncWrite,
+{
+    let (mut from_client, mut to_client) = tokio::io::split(client);
+    let (mut from_upstream, mut to_upstream) = tokio::io::split(upstream);
+    let closing = CancellationToken::new();
+    let down = Direction::new(protocol, websocket::close_frame_for_client);
+    let up = Direction::new(protocol, || {
+        websocket::close_frame_for_server(rand::random())
+    });
+    let both = async {
+        let down = down.copy(&mut from_upstream, &mut to_client, &closing);
+        let up = up.copy(&mut from_client, &mut to_upstream, &closing);
+        match protocol {
+            Protocol::WebSocket => until_either_ends(down, up).await?,
+            Protocol::Other => tokio::try_join!(down, up).map(drop)?,
+        }
+        if closing.is_cancelled() {
+            // What nobody has read makes a kernel reset the connection, and then its client may
+            // lose what it was told last.
+            tokio::try_join!(discard(&mut from_client), discard(&mut from_upstream))?;
+        }
+        Ok(())
+    };
+    let mut both = std::pin::pin!(both);
+    tokio::select! {
+        ended = both.as_mut() => return ended,
+        () = expired => {}
+    }
+    closing.cancel();
+    match tokio::time::timeout(limit::LINGER_TIMEOUT, both).await {
+        Ok(ended) => ended,
+        Err(_) => Err(io::ErrorKind::TimedOut.into()),
+    }
+}
+
+/// Both ways of a WebSocket, which ends as a whole: the second has a moment after the first.
+async fn until_either_ends(
+    down: impl Future<Output = io::Result<()>>,
+    up: impl Future<Output = io::Result<()>>,
+) -> io::Result<()> {
+    let (mut down, mut up) = (std::pin::pin!(down), std::pin::pin!(up));
+    let rest = tokio::select! {
+        ended = down.as_mut() => {
+            ended?;
+            tokio::time::timeout(limit::LINGER_TIMEOUT, up).await
+        }
+        ended = up.as_mut() => {
+            ended?;
+            tokio::time::timeout(limit::LINGER_TIMEOUT, down).await
+        }
+    };
+    rest.unwrap_or(Err(io::ErrorKind::TimedOut.into()))
+}
+
+/// Reads to the end.
+async fn discard(from: &mut (impl AsyncRead + Unpin)) -> io::Result<u64> {
+    tokio::io::copy(from, &mut tokio::io::sink()).await
+}
+
+/// One way through the tunnel.
+struct Direction<W> {
+    /// Of a WebSocket, where its frames end.
+    frames: Option<FrameTracker>,
+    close_frame: W,
+}
+
+impl<W: Fn() -> Vec<u8>> Direction<W> {
+    fn new(protocol: Protocol, close_frame: W) -> Self {
+        let frames = (protocol == Protocol::WebSocket).then(FrameTracker::default);
+        Self {
+            frames,
+            close_frame,
+        }
+    }
+
+    /// Copies until the source ends, or until it may be ended after `ending`.
+    async fn copy(
+        mut self,
+        from: &mut (impl AsyncRead + Unpin),
+        to: &mut (impl AsyncWrite + Unpin),
+        closing: &CancellationToken,
+    ) -> io::Result<()> {
+        let mut buffer = vec![0; BUFFER];
+        loop {
+            let at_boundary = self.frames.as_ref().is_none_or(FrameTracker::at_boundary);
+            let count = tokio::select! {
+                biased;
+                () = closing.cancelled(), if at_boundary => {
+                    to.write_all(&self.closing_bytes()).await?;
+                    break;
+                }
+                read = from.read(&mut buffer) => read?,
+            };
+            if count == 0 {
+                break;
+            }
+            let count = self.track(&buffer[..count], closing);
+            to.write_all(&buffer[..count]).await?;
+            to.flush().await?;
+        }
+        to.shutdown().await
+    }
+
+    /// How much of what was read is still to be sent.
+    fn track(&mut self, bytes: &[u8], closing: &CancellationToken) -> usize {
+        match &mut self.frames {
+            Some(frames) if closing.is_cancelled() => frames.finish(bytes),
+            Some(frames) => {
+                frames.track(bytes);
+                bytes.len()
+            }
+            None => bytes.len(),
+        }
+    }
+
+    /// Nothing, where the sides have taken leave of each other, or where it is not known how.
+    fn closing_bytes(&self) -> Vec<u8> {
+        match &self.frames {
+            Some(frames) if !frames.is_closed() => (self.close_frame)(),
+            _ => Vec::new(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use tokio::io::DuplexStream;
+    use tokio::sync::oneshot;
+    use tokio::task::JoinHandle;
+
+    use super::*;
+
+    struct Ends {
+        client: DuplexStream,
+        upstream: DuplexStream,
+        expired: oneshot::Sender<()>,
+        task: JoinHandle<io::Result<()>>,
+    }
+
+    fn tunnel(protocol: Protocol) -> Ends {
+        let (client, client_end) = tokio::io::duplex(1 << 10);
+        let (upstream, upstream_end) = tokio::io::duplex(1 << 10);
+        let (expired, receiver) = oneshot::channel();
+        let expiry = async move { drop(receiver.await) };
+        let task = tokio::spawn(relay((client_end, upstream_end), protocol, expiry));
+        Ends {
+            client,
+            upstream,
+            expired,
+            task,
+        }
+    }
+
+    async fn read<const N: usize>(from: &mut DuplexStream) -> [u8; N] {
+        let mut bytes = [0; N];
+        let read = from.read_exact(&mut bytes);
+        tokio::time::timeout(Duration::from_secs(20), read)
+            .await
+            .unwrap()
+            .unwrap();
+        bytes
+    }
+
+    #[tokio::test]
+    async fn a_client_that_ignores_the_end_of_its_websocket_is_left() {
+        let ends = tunnel(Protocol::WebSocket);
+        drop(ends.upstream);
+        let ended = tokio::time::timeout(Duration::from_secs(20), ends.task).await;
+        let ended = ended.expect("it goes on for ever").unwrap();
+        assert_eq!(ended.unwrap_err().kind(), io::ErrorKind::TimedOut);
+        drop((ends.client, ends.expired));
+    }
+
+    #[tokio::test]
+    async fn a_frame_under_way_is_not_cut_in_two() {
+        let Ends {
+            mut client,
+            mut upstream,
+            expired,
+            task,
+        } = tunnel(Protocol::WebSocket);
+        upstream.write_all(&[0x82, 5, 1, 2]).await.unwrap();
+        assert_eq!(read(&mut client).await, [0x82, 5, 1, 2]);
+        expired.send(()).unwrap();
+        // In the other direction nothing is under way: the frontend is told at once.
+        assert_eq!(read::<8>(&mut upstream).await[..2], [0x88, 0x82]);
+        // The rest of the frame passes, what follows it does not.
+        upstream.write_all(&[3, 4, 5, 0x81, 1, 9]).await.unwrap();
+        assert_eq!(read(&mut client).await, [3, 4, 5, 0x88, 2, 3, 0xe9]);
+        drop((client, upstream));
+        task.await.unwrap().unwrap();
+    }
+
+    #[tokio::test]
+    async fn sides_that_have_taken_leave_are_told_nothing_more() {
+        let Ends {
+            mut client,
+            mut upstream,
+            expired,
+            task,
+        } = tunnel(Protocol::WebSocket);
+        let closing = [0x88, 0x80, 0, 0, 0, 0];
+        client.write_all(&closing).await.unwrap();
+        assert_eq!(read(&mut upstream).await, closing);
+        expired.send(()).unwrap();
+        let mut rest = Vec::new();
+        upstream.read_to_end(&mut rest).await.unwrap();
+        assert!(rest.is_empty(), "{rest:?}");
+        drop((client, upstream));
+        task.await.unwrap().unwrap();
+    }
+
+    #[tokio::test]
+    async fn who_does_not_listen_is_not_waited_for() {
+        let Ends {
+            client,
+            mut upstream,
+            expired,
+            task,
+        } = tunnel(Protocol::WebSocket);
+        expired.send(()).unwrap();
+        assert_eq!(read::<8>(&mut upstream).await[..2], [0x88, 0x82]);
+        // The client says nothing and does not leave.
+        let error = task.await.unwrap().unwrap_err();
+        assert_eq!(error.kind(), io::ErrorKind::TimedOut);
+        drop(client);
+    }
+}

@@ -1,0 +1,393 @@
+//! Connections to frontends: made, lent for one exchange, kept when they come back clean.
+//!
+//! A connection of HTTP/1.1 comes back only after a whole response to a wholly sent request.
+//! Everything else (an early response, a broken body, an upgrade, a request given up) leaves bytes
+//! on the wire that the next request would meet, so there the connection is cut. That the other
+//! side wants to close, or sent more than its response, is found when the connection is taken again.
+//! One of HTTP/2 is shared instead; see `multiplexed`.
+
+mod client_conn;
+pub(crate) mod error;
+pub(crate) mod handoff;
+mod http2_conn;
+mod http2_upload;
+pub(crate) mod request;
+mod tcp_connect;
+
+use std::future::poll_fn;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::task::{Context, Poll};
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use fleet_proto::internal::backend::Protocol;
+use http::response::Parts;
+use http_body::{Frame, SizeHint};
+
+use self::client_conn::ClientConn;
+use self::error::{ConnectError, SendError, UpstreamError};
+use self::handoff::Handoff;
+use self::http2_conn::{Http2Pool, Http2Stream};
+use self::request::UpstreamRequest;
+use crate::body::RequestBody;
+use crate::clock;
+use crate::limit;
+use crate::limit::env_limits::Permit;
+use crate::net::lazy_timer::LazyTimer;
+use crate::protocol::interim::InterimQueue;
+use crate::route::request_guard;
+use crate::route::upstream::{Connections, Upstream};
+
+/// A request's hold on a frontend, with this engine's connections behind it.
+pub(crate) type RequestGuard = request_guard::RequestGuard<ConnectionPool>;
+
+/// Connections to one frontend.
+#[derive(Debug, Default)]
+pub(crate) struct ConnectionPool {
+    idle: Mutex<IdleList>,
+    http2: Http2Pool,
+}
+
+/// Idle connections.
+#[derive(Debug)]
+struct IdleList {
+    /// Longest unused first.
+    connections: Vec<Idle>,
+    /// How long they are reused. It only shrinks, to stay below the upstream's own timeout: a request that
+    /// meets the upstream's close is lost unless it is idempotent.
+    timeout: Duration,
+}
+
+impl Default for IdleList {
+    fn default() -> Self {
+        Self {
+            connections: Vec::new(),
+            timeout: limit::UPSTREAM_IDLE_TIMEOUT,
+        }
+    }
+}
+
+impl IdleList {
+    fn shorten(&mut self, timeout: Duration) {
+        self.timeout = self
+            .timeout
+            .min(timeout.max(limit::MIN_UPSTREAM_IDLE_TIMEOUT));
+    }
+
+    /// Whether a connection can carry a request; with `surely`, as far as the kernel knows.
+    fn is_usable(&mut self, idle: &Idle, ask_kernel: bool, now: Instant) -> bool {
+        let age = now.duration_since(idle.since);
+        let open = idle.conn.is_idle(ask_kernel);
+        if !open {
+            // The upstream closed it up to one sweep earlier, hence the wide margin.
+            self.shorten(age / 2);
+        }
+        open && age < self.timeout
+    }
+}
+
+#[derive(Debug)]
+struct Idle {
+    conn: Box<ClientConn>,
+    timer: LazyTimer,
+    since: Instant,
+}
+
+/// A connection to a frontend, or a request's part of one. Dropping it cuts it.
+#[derive(Debug)]
+pub(crate) struct Connection {
+    inner: Inner,
+    timer: LazyTimer,
+    /// Has carried a request before: its end says little about the frontend's health.
+    pub(crate) reused: bool,
+}
+
+#[derive(Debug)]
+enum Inner {
+    Http1(Box<ClientConn>),
+    Http2(Http2Stream),
+}
+
+/// How a connection has to be.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ConnectionRequirements {
+    /// New, for one that had rested failed.
+    pub(crate) fresh: bool,
+    /// What is sent over it may be sent again, so that it need not be quite sure that it still stands.
+    pub(crate) retryable: bool,
+    pub(crate) now: Instant,
+}
+
+impl Connection {
+    /// One that rests, else a new one. What is rare is boxed here and elsewhere, for all of it would
+    /// be room that every request takes.
+    pub(crate) async fn get(
+        upstream: &Upstream<ConnectionPool>,
+        requirements: ConnectionRequirements,
+        handoff: &Handoff,
+    ) -> Result<Self, ConnectError> {
+        if upstream.protocol == Protocol::Http2 {
+            let stream = Box::pin(
+                upstream
+                    .connections
+                    .http2
+                    .open_stream(&upstream.address, handoff),
+            )
+            .await?;
+            return Ok(Self {
+                reused: stream.reused,
+                inner: Inner::Http2(stream),
+                timer: LazyTimer::default(),
+            });
+        }
+        let idle = match requirements.fresh {
+            true => None,
+            false => upstream
+                .connections
+                .take(!requirements.retryable, requirements.now),
+        };
+        let reused = idle.is_some();
+        let (conn, timer) = match idle {
+            Some(idle) => (idle.conn, idle.timer),
+            None => {
+                let conn = ClientConn::new(
+                    Box::pin(tcp_connect::connect(&upstream.address, handoff)).await?,
+                );
+                (Box::new(conn), LazyTimer::default())
+            }
+        };
+        Ok(Self {
+            inner: Inner::Http1(conn),
+            timer,
+            reused,
+        })
+    }
+
+    /// Whether its end may mean only that it had rested for too long. A shared one says that before it takes
+    /// a request; a stream that ends is the frontend's doing.
+    pub(crate) fn was_idle(&self) -> bool {
+        self.reused && matches!(self.inner, Inner::Http1(_))
+    }
+
+    /// Begins a request.
+    pub(crate) fn start_request(&mut self, outgoing: &UpstreamRequest<'_>, body: RequestBody) {
+        match &mut self.inner {
+            Inner::Http1(conn) => conn.start_request(outgoing, body),
+            Inner::Http2(stream) => stream.start_request(outgoing, body),
+        }
+    }
+
+    /// Sends it, and waits for the head of its response; no longer than `until`, when there is none yet.
+    pub(crate) async fn response_head(
+        &mut self,
+        until: Instant,
+        interim: Option<&InterimQueue>,
+    ) -> Option<Result<Parts, SendError>> {
+        let until = until.into();
+        poll_fn(|cx| {
+            let head = match &mut self.inner {
+                Inner::Http1(conn) => conn.poll_head(cx, interim).map_err(SendError::Failed),
+                Inner::Http2(stream) => stream.poll_head(cx),
+            };
+            match head {
+                Poll::Ready(head) => Poll::Ready(Some(head)),
+                Poll::Pending => self.timer.poll(until, cx).map(|()| None),
+            }
+        })
+        .await
+    }
+
+    /// How long silence of the machine over there is borne; `None`: as long as TCP likes. Not of a
+    /// connection that is shared, where others wait who may not be sent again.
+    pub(crate) fn set_tcp_user_timeout(&self, timeout: Option<Duration>) {
+        if let Inner::Http1(conn) = &self.inner {
+            conn.set_tcp_user_timeout(timeout);
+        }
+    }
+}
+
+impl ConnectionPool {
+    /// Closes what has not been used for long.
+    pub(crate) fn close_unused(&self, now: Instant) {
+        let mut idle = self.idle();
+        let mut connections = std::mem::take(&mut idle.connections);
+        connections.retain(|connection| idle.is_usable(connection, false, now));
+        idle.connections = connections;
+        drop(idle);
+        self.http2.close_unused(now, limit::UPSTREAM_IDLE_TIMEOUT);
+    }
+
+    /// The connection used last that can carry a request now; with `surely`, as far as the kernel knows.
+    fn take(&self, ask_kernel: bool, now: Instant) -> Option<Idle> {
+        let mut idle = self.idle();
+        while let Some(last) = idle.connections.pop() {
+            if idle.is_usable(&last, ask_kernel, now) {
+                return Some(last);
+            }
+        }
+        None
+    }
+
+    fn put(&self, conn: Box<ClientConn>, timer: LazyTimer) {
+        let mut idle = self.idle();
+        if let Some(announced) = conn.idle_timeout {
+            idle.shorten(announced * 4 / 5);
+        }
+        if idle.connections.len() >= limit::MAX_IDLE_CONNECTIONS {
+            idle.connections.remove(0);
+        }
+        idle.connections.push(Idle {
+            conn,
+            timer,
+            since: clock::now(),
+        });
+    }
+
+    fn idle(&self) -> MutexGuard<'_, IdleList> {
+        self.idle.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Connections for ConnectionPool {
+    fn close_idle(&self) {
+        self.idle().connections.clear();
+        self.http2.release();
+    }
+}
+
+/// One request and its response on one connection.
+#[derive(Debug)]
+pub(crate) struct Exchange {
+    // Before the pin: the connection is cut before the frontend counts as left alone.
+    connection: Connection,
+    guard: RequestGuard,
+    /// Counts the request within its environment's limits.
+    permit: Option<Permit>,
+}
+
+impl Exchange {
+    pub(crate) fn new(connection: Connection, guard: RequestGuard) -> Self {
+        Self {
+            connection,
+            guard,
+            permit: None,
+        }
+    }
+
+    /// Keeps a request counted for as long as it takes.
+    pub(crate) fn set_permit(&mut self, permit: Option<Permit>) {
+        self.permit = permit;
+    }
+
+    pub(crate) fn guard(&self) -> &RequestGuard {
+        &self.guard
+    }
+
+    /// See [`Pin::begins_to_last`].
+    pub(crate) fn mark_long_lived(&mut self) {
+        self.guard.mark_long_lived();
+    }
+
+    /// The next piece of the response's body.
+    pub(crate) fn poll_frame(
+        &mut self,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, UpstreamError>>> {
+        match &mut self.connection.inner {
+            Inner::Http1(conn) => conn.poll_frame(cx),
+            Inner::Http2(stream) => stream.poll_frame(cx),
+        }
+    }
+
+    /// Whether nothing more comes of the response.
+    pub(crate) fn is_end_stream(&self) -> bool {
+        match &self.connection.inner {
+            Inner::Http1(conn) => conn.is_end_stream(),
+            Inner::Http2(stream) => stream.is_end_stream(),
+        }
+    }
+
+    pub(crate) fn size_hint(&self) -> SizeHint {
+        match &self.connection.inner {
+            Inner::Http1(conn) => conn.size_hint(),
+            Inner::Http2(stream) => stream.size_hint(),
+        }
+    }
+
+    /// The connection itself, after a response by which it has switched to another protocol; to be given
+    /// up before the rest, which keeps the frontend busy.
+    pub(crate) fn upgraded(&mut self) -> Option<&mut ClientConn> {
+        match &mut self.connection.inner {
+            Inner::Http1(conn) => Some(conn),
+            Inner::Http2(_) => None,
+        }
+    }
+
+    /// The response has ended as it should: gives the connection back, if it is clean.
+    pub(crate) fn complete(self) {
+        let Self {
+            connection,
+            guard,
+            permit: _,
+        } = self;
+        let Inner::Http1(conn) = connection.inner else {
+            return;
+        };
+        if conn.is_reusable() {
+            guard.upstream.connections.put(conn, connection.timer);
+            // The frontend may have been withdrawn between its last look at the pool and `put`.
+            if guard.upstream.is_withdrawn() {
+                guard.upstream.connections.close_idle();
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::net::{TcpListener, TcpStream};
+
+    use super::*;
+
+    /// Puts a connection into the pool, and returns the upstream's end of it.
+    async fn put(pool: &ConnectionPool, announced: Option<Duration>) -> TcpStream {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let local = TcpStream::connect(listener.local_addr().unwrap()).await;
+        let mut conn = ClientConn::new(local.unwrap());
+        conn.idle_timeout = announced;
+        pool.put(Box::new(conn), LazyTimer::default());
+        listener.accept().await.unwrap().0
+    }
+
+    /// Whether the newest connection would be reused at this age.
+    fn reuses(pool: &ConnectionPool, age_ms: u64) -> bool {
+        let since = pool.idle().connections.last().unwrap().since;
+        let now = since + Duration::from_millis(age_ms);
+        pool.take(true, now).is_some()
+    }
+
+    #[tokio::test]
+    async fn the_idle_timeout_is_learned_from_a_closed_connection() {
+        let pool = ConnectionPool::default();
+        let _open = put(&pool, None).await;
+        assert!(reuses(&pool, 3_900));
+        drop(put(&pool, None).await);
+        while pool.idle().connections[0].conn.is_idle(true) {
+            tokio::task::yield_now().await;
+        }
+        assert!(!reuses(&pool, 2_900));
+        for (age_ms, reused) in [(1_400, true), (1_500, false)] {
+            let _open = put(&pool, None).await;
+            assert_eq!(reuses(&pool, age_ms), reused);
+        }
+    }
+
+    #[tokio::test]
+    async fn an_announced_idle_timeout_is_respected() {
+        for (seconds, age_ms, reused) in [(2, 1_500, true), (2, 1_700, false), (60, 4_000, false)] {
+            let pool = ConnectionPool::default();
+            let _open = put(&pool, Some(Duration::from_secs(seconds))).await;
+            assert_eq!(reuses(&pool, age_ms), reused, "{seconds} s");
+        }
+    }
+}

@@ -1,0 +1,432 @@
+//! A connection to a frontend, and the exchange that is under way on it.
+//!
+//! Nobody watches a connection that rests: the runtime notes that something came over it, or that it
+//! ended, and [`Link::is_silent`] asks for that before the next request. Only what may not be sent
+//! twice asks the kernel itself.
+
+use std::io;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use http::header::{CONTENT_LENGTH, HOST, TRAILER, TRANSFER_ENCODING};
+use http::response::Parts;
+use http::{HeaderMap, HeaderName, Method, StatusCode};
+use http_body::{Frame, SizeHint};
+use rustix::net::{RecvFlags, sockopt};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::net::TcpStream;
+use tokio_util::io::poll_read_buf;
+
+use super::error::UpstreamError;
+use super::request::UpstreamRequest;
+use crate::body::{BodyError, RequestBody};
+use crate::limit;
+use crate::protocol::headers::{is_allowed_trailer, parse_length};
+use crate::protocol::http1::chunked::{ChunkedDecoder, Decoded};
+use crate::protocol::http1::head::{self, Head, Length, MalformedResponse, write_field};
+use crate::protocol::http1::message_writer::{MessageWriter, WriteError};
+use crate::protocol::interim::InterimQueue;
+
+/// A connection to a frontend that speaks HTTP/1.1.
+#[derive(Debug)]
+pub(crate) struct ClientConn {
+    tcp: TcpStream,
+    unread: BytesMut,
+    /// Of `unread`, what holds no end of a head.
+    searched: usize,
+    /// What is read at once.
+    read_size: usize,
+    method: Method,
+    upload: MessageWriter<RequestBody>,
+    /// The request could not be sent to its end. There may be an answer all the same.
+    write_error: Option<io::Error>,
+    download: Download,
+    /// Heads that only said that there will be a response.
+    interim: u8,
+    /// Another request may follow this one.
+    keep_alive: bool,
+    /// As announced with the last response.
+    pub(crate) idle_timeout: Option<Duration>,
+}
+
+/// Where a response stands.
+#[derive(Debug)]
+enum Download {
+    Head,
+    Bytes(u64),
+    Chunked(ChunkedDecoder),
+    /// To the end of the connection.
+    UntilClose,
+    Done,
+}
+
+/// What one read may take, to begin with; grows with what there is to read.
+const INITIAL_READ_SIZE: usize = 8 << 10;
+
+impl ClientConn {
+    pub(crate) fn new(tcp: TcpStream) -> Self {
+        Self {
+            tcp,
+            unread: BytesMut::new(),
+            searched: 0,
+            read_size: INITIAL_READ_SIZE,
+            method: Method::GET,
+            upload: MessageWriter::idle(),
+            write_error: None,
+            download: Download::Done,
+            interim: 0,
+            keep_alive: true,
+            idle_timeout: None,
+        }
+    }
+
+    /// Whether nothing came since the last response, the end included. With `surely` the kernel is asked,
+    /// and not what the runtime has heard of it.
+    pub(crate) fn is_idle(&self, ask_kernel: bool) -> bool {
+        let mut byte = [0];
+        let read = match ask_kernel {
+            true => {
+                let flags = RecvFlags::PEEK | RecvFlags::DONTWAIT;
+                let read = rustix::net::recv(&self.tcp, &mut byte[..], flags);
+                read.map(|(count, _)| count).map_err(io::Error::from)
+            }
+            false => self.tcp.try_read(&mut byte),
+        };
+        matches!(read, Err(error) if error.kind() == io::ErrorKind::WouldBlock)
+    }
+
+    /// Begins a request. [`Link::poll_head`] sends it.
+    pub(crate) fn start_request(&mut self, outgoing: &UpstreamRequest<'_>, body: RequestBody) {
+        self.method.clone_from(&outgoing.method);
+        let length = match &outgoing.progress {
+            None => Length::Bytes(0),
+            Some(_) => match outgoing.headers.get(CONTENT_LENGTH) {
+                Some(length) => Length::Bytes(parse_length(length).unwrap_or(0)),
+                None => Length::Chunked,
+            },
+        };
+        let chunked = length == Length::Chunked;
+        let trailers = match chunked {
+            true => announced_trailers(&outgoing.headers),
+            false => Vec::new(),
+        };
+        let write = |into: &mut BytesMut| write_head(into, outgoing, chunked);
+        self.upload.start(body, length, trailers, write);
+        self.download = Download::Head;
+        self.interim = 0;
+    }
+
+    /// Sends, and waits for the head of the response. Interim responses are added to `interim`.
+    pub(crate) fn poll_head(
+        &mut self,
+        cx: &mut Context<'_>,
+        interim: Option<&InterimQueue>,
+    ) -> Poll<Result<Parts, UpstreamError>> {
+        if !self.upload.is_done() {
+            self.poll_upload(cx)?;
+        }
+        loop {
+            let head = head::parse_response(&mut self.unread, &mut self.searched, &self.method)?;
+            if let Some(head) = head {
+                if self.on_head(&head)? {
+                    return Poll::Ready(Ok(head.parts));
+                }
+                // The ingress answers `Expect` itself.
+                if let Some(interim) = interim.filter(|_| head.parts.status != StatusCode::CONTINUE)
+                {
+                    interim.push(head.parts);
+                }
+                continue;
+            }
+            if self.unread.len() > limit::UPSTREAM_BUFFER {
+                return Poll::Ready(Err(MalformedResponse::TooLong.into()));
+            }
+            if ready!(self.read(cx))? == 0 {
+                return Poll::Ready(Err(self.eof_error()));
+            }
+        }
+    }
+
+    /// The next piece of the response's body; sends what is left of the request meanwhile.
+    pub(crate) fn poll_frame(
+        &mut self,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, UpstreamError>>> {
+        if !self.upload.is_done() {
+            self.poll_upload(cx)?;
+        }
+        loop {
+            let data = match &mut self.download {
+                Download::Head | Download::Done => return Poll::Ready(None),
+                Download::Chunked(chunks) => match chunks.next(&mut self.unread)? {
+                    Decoded::Data(data) => data,
+                    Decoded::Trailers(trailers) => {
+                        self.download = Download::Done;
+                        return Poll::Ready(Some(Ok(Frame::trailers(trailers))));
+                    }
+                    Decoded::Done => {
+                        self.download = Download::Done;
+                        return Poll::Ready(None);
+                    }
+                    Decoded::NeedMore if self.unread.len() > limit::UPSTREAM_BUFFER => {
+                        return Poll::Ready(Some(Err(MalformedResponse::TooLong.into())));
+                    }
+                    Decoded::NeedMore => Bytes::new(),
+                },
+                Download::Bytes(remaining) => head::take(&mut self.unread, remaining),
+                Download::UntilClose => self.unread.split().freeze(),
+            };
+            if let Download::Bytes(0) = self.download {
+                self.download = Download::Done;
+            }
+            if !data.is_empty() {
+                return Poll::Ready(Some(Ok(Frame::data(data))));
+            }
+            if ready!(self.read(cx))? == 0 {
+                if !matches!(self.download, Download::UntilClose) {
+                    return Poll::Ready(Some(Err(self.eof_error())));
+                }
+                self.download = Download::Done;
+            }
+        }
+    }
+
+    pub(crate) fn is_end_stream(&self) -> bool {
+        matches!(self.download, Download::Done)
+    }
+
+    pub(crate) fn size_hint(&self) -> SizeHint {
+        match self.download {
+            Download::Done => SizeHint::with_exact(0),
+            Download::Bytes(remaining) => SizeHint::with_exact(remaining),
+            _ => SizeHint::default(),
+        }
+    }
+
+    /// Whether another request may follow. After an early response, or one that is not whole, there are
+    /// bytes on their way that it would meet.
+    pub(crate) fn is_reusable(&self) -> bool {
+        let complete = self.is_end_stream() && self.upload.is_done() && self.write_error.is_none();
+        complete && self.keep_alive && self.unread.is_empty()
+    }
+
+    /// Nothing acknowledged for so long is the connection's end, with `TimedOut`; `None` leaves it to TCP.
+    pub(crate) fn set_tcp_user_timeout(&self, timeout: Option<Duration>) {
+        let millis = timeout.map_or(0, |timeout| timeout.as_millis());
+        let millis = u32::try_from(millis).unwrap_or(u32::MAX);
+        if let Err(error) = sockopt::set_tcp_user_timeout(&self.tcp, millis) {
+            tracing::debug!(%error, "could not limit the silence of a connection");
+        }
+    }
+
+    /// Sends what can be sent now.
+    fn poll_upload(&mut self, cx: &mut Context<'_>) -> Result<(), UpstreamError> {
+        if self.write_error.is_some() {
+            return Ok(());
+        }
+        match self.upload.poll(&mut self.tcp, cx) {
+            // Who answers early may not read the rest. What he said is there to be read.
+            Poll::Ready(Err(WriteError::Io(error))) => self.write_error = Some(error),
+            Poll::Ready(Err(WriteError::Body(error))) => return Err(UpstreamError::Client(error)),
+            Poll::Ready(Err(WriteError::Length)) => {
+                return Err(UpstreamError::Client(BodyError::Length));
+            }
+            Poll::Ready(Ok(())) | Poll::Pending => {}
+        }
+        Ok(())
+    }
+
+    /// Whether this head is that of the response.
+    fn on_head(&mut self, head: &Head) -> Result<bool, MalformedResponse> {
+        if head.parts.status == StatusCode::SWITCHING_PROTOCOLS {
+            self.keep_alive = false;
+        } else if head.parts.status.is_informational() {
+            self.interim += 1;
+            return match self.interim < limit::MAX_INTERIM_RESPONSES {
+                true => Ok(false),
+                false => Err(MalformedResponse::TooManyInterim),
+            };
+        }
+        self.keep_alive &= head.keep_alive;
+        self.idle_timeout = head.idle_timeout;
+        if !head.keep_alive && self.method == Method::HEAD {
+            self.reset_when_dropped();
+        }
+        self.download = match head.body {
+            Length::Bytes(0) => Download::Done,
+            Length::Bytes(length) => Download::Bytes(length),
+            Length::Chunked => Download::Chunked(ChunkedDecoder::default()),
+            Length::UntilClose => Download::UntilClose,
+        };
+        Ok(true)
+    }
+
+    /// Nothing is left to be sent, and whoever closes first without this keeps the port for a minute: with an answer
+    /// to HEAD each time, a busy frontend's would run out.
+    fn reset_when_dropped(&self) {
+        if let Err(error) = sockopt::set_socket_linger(&self.tcp, Some(Duration::ZERO)) {
+            tracing::debug!(%error, "a connection to a frontend is closed the slow way");
+        }
+    }
+
+    fn read(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
+        let spare = self.unread.capacity() - self.unread.len();
+        // What is left over of a small response is enough for the next one.
+        if spare < self.read_size / 4 {
+            self.unread.reserve(self.read_size);
+        }
+        let spare = self.unread.capacity() - self.unread.len();
+        let read = ready!(poll_read_buf(Pin::new(&mut self.tcp), cx, &mut self.unread))?;
+        if read == spare {
+            self.read_size = (self.read_size * 2).min(limit::UPSTREAM_BUFFER);
+        }
+        Poll::Ready(Ok(read))
+    }
+
+    fn eof_error(&mut self) -> UpstreamError {
+        self.write_error
+            .take()
+            .map_or(UpstreamError::Ended, UpstreamError::Io)
+    }
+}
+
+fn write_head(into: &mut BytesMut, outgoing: &UpstreamRequest<'_>, chunked: bool) {
+    let path = outgoing.path.path_and_query();
+    let path = path.map_or("/", |path| path.as_str());
+    let fields = outgoing.headers.iter();
+    let fields = fields.map(|(name, value)| name.as_str().len() + value.len() + 4);
+    into.reserve(fields.sum::<usize>() + outgoing.forwarded.max_len() + path.len() + 64);
+    into.extend_from_slice(outgoing.method.as_str().as_bytes());
+    into.extend_from_slice(b" ");
+    into.extend_from_slice(path.as_bytes());
+    into.extend_from_slice(b" HTTP/1.1\r\n");
+    outgoing.forwarded.write(into);
+    for (name, value) in &outgoing.headers {
+        if name != HOST {
+            write_field(into, name, value.as_bytes());
+        }
+    }
+    if chunked {
+        write_field(into, &TRANSFER_ENCODING, b"chunked");
+    }
+    into.extend_from_slice(b"\r\n");
+}
+
+/// Trailers that are announced and may come. Clients of HTTP/1.1 are not let through with others; those of
+/// HTTP/2 are.
+fn announced_trailers(headers: &HeaderMap) -> Vec<HeaderName> {
+    let lists = headers.get_all(TRAILER).iter();
+    let names = lists.flat_map(|list| list.as_bytes().split(|byte| *byte == b','));
+    let names = names.filter_map(|name| HeaderName::from_bytes(name.trim_ascii()).ok());
+    names
+        .filter(|name| is_allowed_trailer(name.as_str()))
+        .collect()
+}
+
+/// What it carries after both sides have switched to another protocol.
+impl AsyncRead for ClientConn {
+    fn poll_read(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        into: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let this = self.get_mut();
+        if this.unread.is_empty() {
+            return Pin::new(&mut this.tcp).poll_read(cx, into);
+        }
+        let step = this.unread.len().min(into.remaining());
+        into.put_slice(&this.unread.split_to(step));
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl AsyncWrite for ClientConn {
+    fn poll_write(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.get_mut().tcp).poll_write(cx, bytes)
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.get_mut().tcp).poll_flush(cx)
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.get_mut().tcp).poll_shutdown(cx)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::poll_fn;
+
+    use tokio::io::AsyncWriteExt as _;
+    use tokio::net::TcpListener;
+    use tokio::task::JoinHandle;
+
+    use super::*;
+    use crate::protocol::forwarded_headers::{Client, Forwarded};
+
+    /// A connection whose frontend says `first`, and then the same again and again for as long as it is read.
+    async fn endless(
+        first: &'static [u8],
+        repeated: &'static [u8],
+    ) -> (ClientConn, JoinHandle<io::Result<()>>) {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let local = TcpStream::connect(listener.local_addr().unwrap());
+        let (local, accepted) = tokio::join!(local, listener.accept());
+        let (mut remote, _) = accepted.unwrap();
+        let writing = tokio::spawn(async move {
+            remote.write_all(first).await?;
+            loop {
+                remote.write_all(&repeated.repeat(100)).await?;
+            }
+        });
+        let local = local.unwrap();
+        let client = Client::new(local.local_addr().unwrap(), 80, "http");
+        let mut conn = ClientConn::new(local);
+        let (path, host) = ("/".parse().unwrap(), "a.test".parse().unwrap());
+        let outgoing = UpstreamRequest {
+            method: Method::GET,
+            path: &path,
+            headers: HeaderMap::new(),
+            forwarded: Forwarded::new(&client, &host, None),
+            progress: None,
+        };
+        conn.start_request(&outgoing, RequestBody::Absent);
+        (conn, writing)
+    }
+
+    #[tokio::test]
+    async fn trailers_without_an_end_are_not_kept() {
+        let head = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n";
+        let (mut conn, writing) = endless(head, b"x: y\r\n").await;
+        poll_fn(|cx| conn.poll_head(cx, None)).await.unwrap();
+        let frame = poll_fn(|cx| conn.poll_frame(cx)).await;
+        let rejected = matches!(
+            frame,
+            Some(Err(UpstreamError::Malformed(MalformedResponse::TooLong)))
+        );
+        assert!(rejected, "{frame:?}");
+        assert!(conn.unread.len() <= 2 * limit::UPSTREAM_BUFFER);
+        drop(conn);
+        writing.await.unwrap().unwrap_err();
+    }
+
+    #[tokio::test]
+    async fn who_only_says_that_there_will_be_a_response_is_not_heard_for_ever() {
+        let (mut conn, writing) = endless(b"", b"HTTP/1.1 100\r\n\r\n").await;
+        let head = poll_fn(|cx| conn.poll_head(cx, None)).await;
+        let rejected = matches!(
+            head,
+            Err(UpstreamError::Malformed(MalformedResponse::TooManyInterim))
+        );
+        assert!(rejected, "{head:?}");
+        drop(conn);
+        writing.await.unwrap().unwrap_err();
+    }
+}

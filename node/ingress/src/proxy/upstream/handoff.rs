@@ -1,0 +1,75 @@
+//! Direct connections to containers on this node.
+//!
+//! A container's port proxy listens on a unix socket named after the node port. It replies to each
+//! connection with a version byte and a TCP socket that is connected inside the container, so
+//! requests bypass the proxy. The server is `container/src/proxy/handoff.rs`.
+
+use std::io::{self, IoSliceMut};
+use std::mem::MaybeUninit;
+use std::net::IpAddr;
+use std::os::fd::{AsRawFd, OwnedFd};
+use std::path::{Path, PathBuf};
+
+use rustix::fs::{Mode, OFlags};
+use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, recvmsg};
+use tokio::io::Interest;
+use tokio::net::{TcpStream, UnixStream};
+
+use crate::net::address::Address;
+
+const VERSION: u8 = 1;
+
+/// The port proxies of this node.
+#[derive(Clone, Debug)]
+pub struct Handoff {
+    host: String,
+    ip: Option<IpAddr>,
+    directory: PathBuf,
+}
+
+impl Handoff {
+    /// `host` is the node's advertised host, and `directory` contains the unix sockets.
+    pub fn new(host: &str, directory: PathBuf) -> Self {
+        Self {
+            host: host.to_owned(),
+            ip: host.parse().ok(),
+            directory,
+        }
+    }
+
+    /// Returns `None` if the upstream must be reached over TCP.
+    pub(crate) async fn connect(&self, address: &Address) -> Option<TcpStream> {
+        // Other nodes use the same port numbers.
+        let port = match address {
+            Address::Ip(address) if Some(address.ip()) == self.ip => address.port(),
+            Address::Named(endpoint) if endpoint.host() == self.host => endpoint.port(),
+            _ => return None,
+        };
+        request(&self.directory.join(port.to_string())).await.ok()
+    }
+}
+
+async fn request(path: &Path) -> io::Result<TcpStream> {
+    // For a plain process this call fails, and is the only cost. The descriptor also provides a
+    // path that fits into the 108 bytes of a socket address.
+    let file = rustix::fs::open(path, OFlags::PATH | OFlags::CLOEXEC, Mode::empty())?;
+    let proxy = UnixStream::connect(format!("/proc/self/fd/{}", file.as_raw_fd())).await?;
+    let received = proxy.async_io(Interest::READABLE, || receive(&proxy));
+    let stream = std::net::TcpStream::from(received.await?);
+    stream.set_nonblocking(true)?;
+    TcpStream::from_std(stream)
+}
+
+fn receive(proxy: &UnixStream) -> io::Result<OwnedFd> {
+    let mut version = [0];
+    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
+    let mut control = RecvAncillaryBuffer::new(&mut space);
+    let mut data = [IoSliceMut::new(&mut version)];
+    recvmsg(proxy, &mut data, &mut control, RecvFlags::CMSG_CLOEXEC)?;
+    let socket = control.drain().find_map(|message| match message {
+        RecvAncillaryMessage::ScmRights(mut descriptors) => descriptors.next(),
+        _ => None,
+    });
+    let socket = socket.filter(|_| version == [VERSION]);
+    Ok(socket.ok_or(io::ErrorKind::InvalidData)?)
+}

@@ -1,0 +1,346 @@
+//! HTTP/2 connections to a frontend: each carries many requests at once.
+//!
+//! Unlike one of HTTP/1.1, such a connection is never dirty: a request given up is reset, and the
+//! others on it do not notice. So a connection is shared by all until it ends, and another is
+//! opened only when every one carries as many requests as it may.
+
+use std::fmt;
+use std::future::poll_fn;
+use std::io;
+use std::pin::Pin;
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::{Context, Poll, ready};
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use http::header::{CONNECTION, HOST, TE, TRANSFER_ENCODING, UPGRADE};
+use http::response::Parts;
+use http::uri::{Authority, Scheme};
+use http::{Request, Response, Uri};
+use http_body::{Body as _, Frame, SizeHint};
+use hyper::body::Incoming;
+use hyper::client::conn::TrySendError;
+use hyper::client::conn::http2::{self, SendRequest};
+use hyper_util::rt::TokioIo;
+use rustix::net::sockopt;
+use tokio::task::AbortHandle;
+
+use super::error::{ConnectError, SendError, UpstreamError};
+use super::handoff::Handoff;
+use super::http2_upload::{Upload, UploadExecutor};
+use super::request::UpstreamRequest;
+use super::tcp_connect;
+use crate::body::RequestBody;
+use crate::limit;
+use crate::net::address::Address;
+
+/// The connections to one frontend.
+#[derive(Debug, Default)]
+pub(crate) struct Http2Pool {
+    open: Mutex<Vec<Arc<Http2Conn>>>,
+    /// Held while a connection is made, so that a crowd does not make one each.
+    opening: tokio::sync::Mutex<()>,
+    failures: AtomicU64,
+}
+
+/// One of them. Dropping the last hold on it cuts it.
+#[derive(Debug)]
+struct Http2Conn {
+    sender: SendRequest<Upload>,
+    task: AbortHandle,
+    /// As the other side said last.
+    max_streams: Arc<AtomicUsize>,
+    requests: AtomicUsize,
+    used: AtomicBool,
+    /// The upstream has sent GOAWAY.
+    got_goaway: AtomicBool,
+    idle_since: Mutex<Instant>,
+}
+
+/// One request's place on a connection.
+#[derive(Debug)]
+pub(crate) struct Http2Stream {
+    connection: Arc<Http2Conn>,
+    /// The connection has carried a request before.
+    pub(crate) reused: bool,
+    stream: StreamState,
+    /// Of the request's body, which the engine sends on by itself.
+    upload: Upload,
+}
+
+/// Where a request stands.
+enum StreamState {
+    Unused,
+    Sent(Pin<Box<ResponseFuture>>),
+    Responded(Incoming),
+}
+
+type ResponseFuture =
+    dyn Future<Output = Result<Response<Incoming>, TrySendError<Request<Upload>>>> + Send;
+
+impl Http2Pool {
+    /// A place on a connection there is, else on a new one.
+    pub(crate) async fn open_stream(
+        &self,
+        address: &Address,
+        handoff: &Handoff,
+    ) -> Result<Http2Stream, ConnectError> {
+        if let Some(stream) = self.existing_stream() {
+            return Ok(stream);
+        }
+        let failures = self.failures.load(Ordering::Acquire);
+        let _guard = self.opening.lock().await;
+        // Whoever had the turn before has made a connection, or found that none can be made.
+        if let Some(stream) = self.existing_stream() {
+            return Ok(stream);
+        }
+        if self.failures.load(Ordering::Acquire) != failures {
+            return Err(ConnectError::RecentFailure);
+        }
+        match Http2Conn::open(address, handoff).await {
+            Ok(connection) => {
+                let stream = Http2Stream::new(&connection);
+                self.open().push(connection);
+                Ok(stream)
+            }
+            Err(error) => {
+                // What this process is short of says nothing of the frontend.
+                if !error.is_local() {
+                    self.failures.fetch_add(1, Ordering::Release);
+                }
+                Err(error)
+            }
+        }
+    }
+
+    /// Lets go of connections that carried nothing for so long, and of those that have ended.
+    pub(crate) fn close_unused(&self, now: Instant, unused: Duration) {
+        self.open()
+            .retain(|connection| connection.is_open() && !connection.is_idle_for(now, unused));
+    }
+
+    /// Lets go of all. What is under way on them goes on to its end.
+    pub(crate) fn release(&self) {
+        self.open().clear();
+    }
+
+    fn existing_stream(&self) -> Option<Http2Stream> {
+        let mut open = self.open();
+        open.retain(|connection| connection.is_open());
+        // The fullest that has room, so that connections that are not needed fall idle.
+        let available = open.iter().filter(|connection| connection.has_capacity());
+        let fullest = available.max_by_key(|c| c.requests.load(Ordering::Relaxed))?;
+        Some(Http2Stream::new(fullest))
+    }
+
+    fn open(&self) -> MutexGuard<'_, Vec<Arc<Http2Conn>>> {
+        self.open.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Http2Conn {
+    async fn open(address: &Address, handoff: &Handoff) -> Result<Arc<Self>, ConnectError> {
+        let stream = tcp_connect::connect(address, handoff).await?;
+        // Requests would be put on it, one after the other, for as long as TCP hopes.
+        let timeout = limit::HTTP2_TCP_USER_TIMEOUT.as_millis();
+        let timeout = u32::try_from(timeout).unwrap_or(u32::MAX);
+        sockopt::set_tcp_user_timeout(&stream, timeout).map_err(io::Error::from)?;
+        // No pings: servers of gRPC hang up on who sends more than a few. The kernel's probes tell
+        // when the machine is gone.
+        let (sender, connection) = http2::Builder::new(UploadExecutor)
+            .initial_stream_window_size(limit::STREAM_WINDOW)
+            .initial_connection_window_size(limit::UPSTREAM_WINDOW)
+            .max_header_list_size(limit::MAX_HEAD_BYTES as u32)
+            .handshake::<_, Upload>(TokioIo::new(stream))
+            .await?;
+        let max_streams = Arc::new(AtomicUsize::new(limit::MAX_STREAMS as usize));
+        let shared_max = Arc::clone(&max_streams);
+        let task = tokio::spawn(UploadExecutor::scope(async move {
+            let mut connection = std::pin::pin!(connection);
+            // Whoever waits for a response hears of an error.
+            poll_fn(|cx| {
+                let ended = connection.as_mut().poll(cx);
+                let announced = connection.current_max_send_streams();
+                shared_max.store(
+                    announced.min(limit::MAX_STREAMS as usize),
+                    Ordering::Relaxed,
+                );
+                ended.map(drop)
+            })
+            .await;
+        }));
+        Ok(Arc::new(Self {
+            sender,
+            task: task.abort_handle(),
+            max_streams,
+            requests: AtomicUsize::new(0),
+            used: AtomicBool::new(false),
+            got_goaway: AtomicBool::new(false),
+            idle_since: Mutex::new(Instant::now()),
+        }))
+    }
+
+    fn is_open(&self) -> bool {
+        !self.sender.is_closed() && !self.got_goaway.load(Ordering::Relaxed)
+    }
+
+    /// As many as we send at once, and as the other side said it takes.
+    fn has_capacity(&self) -> bool {
+        self.requests.load(Ordering::Relaxed) < self.max_streams.load(Ordering::Relaxed)
+    }
+
+    fn is_idle_for(&self, now: Instant, unused: Duration) -> bool {
+        let since = *self.idle_since();
+        self.requests.load(Ordering::Relaxed) == 0 && now.duration_since(since) >= unused
+    }
+
+    fn idle_since(&self) -> MutexGuard<'_, Instant> {
+        self.idle_since
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Drop for Http2Conn {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+impl Http2Stream {
+    fn new(connection: &Arc<Http2Conn>) -> Self {
+        connection.requests.fetch_add(1, Ordering::Relaxed);
+        Self {
+            connection: Arc::clone(connection),
+            reused: connection.used.swap(true, Ordering::Relaxed),
+            stream: StreamState::Unused,
+            upload: Upload::default(),
+        }
+    }
+
+    /// Begins a request.
+    pub(crate) fn start_request(&mut self, outgoing: &UpstreamRequest<'_>, body: RequestBody) {
+        let mut sender = self.connection.sender.clone();
+        self.upload = Upload::new(body);
+        let request = request(outgoing, self.upload.clone());
+        self.stream = StreamState::Sent(Box::pin(sender.try_send_request(request)));
+    }
+
+    /// Waits for the head of its response.
+    pub(crate) fn poll_head(&mut self, cx: &mut Context<'_>) -> Poll<Result<Parts, SendError>> {
+        let StreamState::Sent(future) = &mut self.stream else {
+            return Poll::Pending;
+        };
+        let result = ready!(future.as_mut().poll(cx));
+        self.stream = StreamState::Unused;
+        Poll::Ready(match result {
+            Ok(response) => {
+                let (head, body) = response.into_parts();
+                self.stream = StreamState::Responded(body);
+                self.upload.commit();
+                Ok(head)
+            }
+            Err(error) => Err(self.failed(error)),
+        })
+    }
+
+    fn failed(&self, mut error: TrySendError<Request<Upload>>) -> SendError {
+        let unsent = error.take_message().is_some();
+        let error = error.into_error();
+        let cause = std::error::Error::source(&error).and_then(|e| e.downcast_ref::<h2::Error>());
+        let cause = cause.filter(|cause| cause.is_remote());
+        // h2 reports GOAWAY only to streams above its last stream id. Neither those nor refused streams were
+        // processed (RFC 9113, 8.7).
+        let go_away = cause.is_some_and(h2::Error::is_go_away);
+        let refused = cause.and_then(h2::Error::reason) == Some(h2::Reason::REFUSED_STREAM);
+        self.connection
+            .got_goaway
+            .fetch_or(go_away, Ordering::Relaxed);
+        let body = (unsent || go_away || refused).then(|| self.upload.rewind());
+        match body.flatten() {
+            Some(body) if unsent => SendError::NotSent(body),
+            Some(body) => SendError::Refused(body),
+            None => SendError::Failed(UpstreamError::Http2(error)),
+        }
+    }
+
+    pub(crate) fn poll_frame(
+        &mut self,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, UpstreamError>>> {
+        match &mut self.stream {
+            StreamState::Responded(body) => {
+                let frame = ready!(Pin::new(&mut *body).poll_frame(cx));
+                Poll::Ready(match frame {
+                    // The engine takes a reset without an error for the end, and half a response for a whole one.
+                    None if !body.is_end_stream() => Some(Err(UpstreamError::Ended)),
+                    frame => frame.map(|frame| frame.map_err(UpstreamError::Http2)),
+                })
+            }
+            _ => Poll::Ready(None),
+        }
+    }
+
+    pub(crate) fn is_end_stream(&self) -> bool {
+        match &self.stream {
+            StreamState::Responded(body) => body.is_end_stream(),
+            _ => true,
+        }
+    }
+
+    pub(crate) fn size_hint(&self) -> SizeHint {
+        match &self.stream {
+            StreamState::Responded(body) => body.size_hint(),
+            _ => SizeHint::with_exact(0),
+        }
+    }
+}
+
+impl fmt::Debug for StreamState {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Unused => "unused",
+            Self::Sent(_) => "sent",
+            Self::Responded(_) => "responded",
+        })
+    }
+}
+
+impl Drop for Http2Stream {
+    fn drop(&mut self) {
+        // A body that was not sent, and may go to another frontend, has come back.
+        let started = matches!(
+            self.stream,
+            StreamState::Sent(_) | StreamState::Responded(_)
+        );
+        if started {
+            self.upload.cancel();
+        }
+        if self.connection.requests.fetch_sub(1, Ordering::Relaxed) == 1 {
+            *self.connection.idle_since() = Instant::now();
+        }
+    }
+}
+
+/// A request as HTTP/2 has it: the host is part of the target, and nothing speaks of one connection.
+fn request(outgoing: &UpstreamRequest<'_>, body: Upload) -> Request<Upload> {
+    let mut request = Request::new(body);
+    request.method_mut().clone_from(&outgoing.method);
+    let mut headers = outgoing.headers.clone();
+    outgoing.forwarded.add_to(&mut headers);
+    let host = headers.remove(HOST);
+    for name in [CONNECTION, UPGRADE, TRANSFER_ENCODING] {
+        headers.remove(name);
+    }
+    // The one value that HTTP/2 knows.
+    if headers.get(TE).is_some_and(|te| te != "trailers") {
+        headers.remove(TE);
+    }
+    *request.headers_mut() = headers;
+    let mut target = outgoing.path.clone().into_parts();
+    target.authority = host.and_then(|host| Authority::try_from(host.as_bytes()).ok());
+    target.scheme = target.authority.is_some().then_some(Scheme::HTTP);
+    *request.uri_mut() = Uri::from_parts(target).unwrap_or_else(|_| outgoing.path.clone());
+    request
+}

@@ -1,0 +1,121 @@
+//! Clients that keep their frontend: a cookie names it in a way that only the cluster can write.
+//!
+//! The cookie is a keyed digest of the frontend's id. Every ingress has the same key, and so knows
+//! the cookies of all frontends of the pool beforehand: a cookie that is none of them, because it
+//! was forged, is of another service, or its frontend is gone, is as good as none. Nobody learns
+//! from it how many frontends there are. Pure.
+
+use std::collections::HashMap;
+use std::fmt::Write as _;
+
+use http::HeaderValue;
+use ring::hmac;
+
+use super::upstream::UpstreamId;
+
+/// Name of the cookie.
+pub(crate) const COOKIE: &str = "fleet_frontend";
+/// Of the digest, in bytes: 128 bits cannot be guessed.
+const DIGEST_BYTES: usize = 16;
+
+/// The cookies of a pool's frontends, in their order.
+#[derive(Debug, Default)]
+pub(crate) struct AffinityCookies {
+    values: Vec<String>,
+    index: HashMap<String, usize>,
+}
+
+impl AffinityCookies {
+    pub(crate) fn new(key: &[u8], upstreams: impl Iterator<Item = UpstreamId>) -> Self {
+        let key = hmac::Key::new(hmac::HMAC_SHA256, key);
+        let values: Vec<String> = upstreams.map(|id| value(&key, id)).collect();
+        let index = values.iter().cloned().zip(0..).collect();
+        Self { values, index }
+    }
+
+    /// The frontend that a request's `Cookie` header names, if it is one of these.
+    pub(crate) fn find(&self, header: &HeaderValue) -> Option<usize> {
+        let text = header.to_str().ok()?;
+        let mut cookies = text.split(';').map(str::trim_ascii);
+        cookies.find_map(|cookie| {
+            let value = cookie.strip_prefix(COOKIE)?.strip_prefix('=')?;
+            self.index.get(value).copied()
+        })
+    }
+
+    /// The `Set-Cookie` header by which a client comes back to a frontend. It lasts as long as the
+    /// browser's session.
+    pub(crate) fn set(&self, upstream: usize, secure: bool) -> Option<HeaderValue> {
+        let value = self.values.get(upstream)?;
+        let secure = if secure { "; Secure" } else { "" };
+        let text = format!("{COOKIE}={value}; Path=/; HttpOnly; SameSite=Lax{secure}");
+        HeaderValue::try_from(text).ok()
+    }
+}
+
+fn value(key: &hmac::Key, id: UpstreamId) -> String {
+    let digest = hmac::sign(key, &id.to_be_bytes());
+    let mut text = String::with_capacity(2 * DIGEST_BYTES);
+    for byte in &digest.as_ref()[..DIGEST_BYTES] {
+        // Writing to a string cannot fail.
+        let _ = write!(text, "{byte:02x}");
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn cookies(key: u8, upstreams: &[UpstreamId]) -> AffinityCookies {
+        AffinityCookies::new(&[key; 32], upstreams.iter().copied())
+    }
+
+    fn sent(cookies: &AffinityCookies, upstream: usize) -> String {
+        let set = cookies.set(upstream, false).expect("a cookie");
+        let set = set.to_str().expect("ASCII").to_owned();
+        set.split(';').next().expect("a value").to_owned()
+    }
+
+    #[test]
+    fn a_cookie_leads_back_whatever_else_is_in_the_header() {
+        let (before, after) = (cookies(1, &[7, 8]), cookies(1, &[5, 6, 8]));
+        let sent = sent(&before, 1);
+        let headers = [
+            sent.clone(),
+            format!("a=b; {sent}"),
+            format!("{COOKIE}=stale; {sent};c=d"),
+        ];
+        for header in headers {
+            let header = HeaderValue::try_from(header).expect("a header");
+            assert_eq!(before.find(&header), Some(1));
+            // Another table has it elsewhere; it is the frontend that counts.
+            assert_eq!(after.find(&header), Some(2));
+        }
+    }
+
+    #[test]
+    fn what_the_cluster_did_not_write_names_nobody() {
+        let valid = cookies(1, &[7, 8]);
+        let foreign = sent(&cookies(2, &[7, 8]), 0);
+        let gone = sent(&cookies(1, &[9]), 0);
+        let truncated = sent(&valid, 0)[..30].to_owned();
+        for header in [
+            foreign,
+            gone,
+            truncated,
+            "7".to_owned(),
+            format!("{COOKIE}=7"),
+        ] {
+            let value = HeaderValue::try_from(&header).expect("a header");
+            assert_eq!(valid.find(&value), None, "{header}");
+        }
+    }
+
+    #[test]
+    fn over_tls_it_stays_on_tls() {
+        let set = |secure| cookies(1, &[7]).set(0, secure).expect("a cookie");
+        assert!(!set(false).to_str().expect("ASCII").contains("Secure"));
+        assert!(set(true).to_str().expect("ASCII").ends_with("; Secure"));
+    }
+}

@@ -1,0 +1,150 @@
+//! The TLS part of the route table: certificates, session ticket keys and ACME challenges.
+
+mod acme_challenge;
+mod self_signed;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use fleet_proto::internal as wire;
+use fleet_trust::{Identity, TicketKeys};
+
+use self::acme_challenge::AcmeChallenges;
+use self::self_signed::SelfSignedIssuer;
+
+#[derive(Debug)]
+pub(crate) struct Certificates {
+    /// Unchanged certificates are shared with the previous table.
+    by_name: BTreeMap<String, Arc<Certificate>>,
+    tickets: wire::TicketKeys,
+    /// Parsed from `tickets`.
+    pub(crate) ticket_keys: Arc<TicketKeys>,
+    pub(crate) challenges: AcmeChallenges,
+}
+
+#[derive(Debug)]
+struct Certificate {
+    message: wire::ServedCertificate,
+    parsed: Parsed,
+}
+
+#[derive(Debug)]
+enum Parsed {
+    /// Added by an operator or obtained with ACME.
+    Provided(Identity),
+    /// The cluster's CA. Boxed, because it is much larger than the other variants.
+    SelfSigned(Box<SelfSignedIssuer>),
+    /// Should not occur, because the control plane checks certificates before it accepts them.
+    Invalid,
+}
+
+impl Certificates {
+    pub(super) fn new(tls: wire::ServedTls) -> Self {
+        let tickets = tls.tickets.unwrap_or_default();
+        let keys = tickets.keys.iter().filter_map(|key| {
+            let secret = <[u8; 32]>::try_from(&*key.secret).ok()?;
+            Some((key.id, secret))
+        });
+        let keys = TicketKeys::new(keys, tickets.present, tickets.lifetime_seconds);
+        let certificates = tls.certificates.into_iter().map(Certificate::new);
+        Self {
+            by_name: certificates
+                .map(|new| (new.message.name.clone(), Arc::new(new)))
+                .collect(),
+            ticket_keys: Arc::new(keys),
+            tickets,
+            challenges: AcmeChallenges::new(tls.answers),
+        }
+    }
+
+    pub(super) fn with_change(&self, change: wire::TlsChange) -> Self {
+        let mut changed = Self::new(wire::ServedTls {
+            certificates: change.upsert,
+            tickets: change.tickets,
+            answers: change.answers,
+        });
+        let names: BTreeSet<_> = change.names.into_iter().collect();
+        let upserted = std::mem::replace(&mut changed.by_name, self.by_name.clone());
+        changed.by_name.extend(upserted);
+        changed.by_name.retain(|name, _| names.contains(name));
+        changed
+    }
+
+    pub(super) fn to_message(&self) -> wire::ServedTls {
+        let certificates = self.by_name.values();
+        wire::ServedTls {
+            certificates: certificates
+                .map(|certificate| certificate.message.clone())
+                .collect(),
+            tickets: Some(self.tickets.clone()),
+            answers: self.challenges.messages().to_vec(),
+        }
+    }
+
+    /// Returns the certificate `name` if it covers `host`, and otherwise a self-signed one.
+    pub(crate) fn identity(&self, name: &str, host: &str) -> Option<Identity> {
+        match self.parsed(name) {
+            Some(Parsed::Provided(identity)) if identity.names(host) => Some(identity.clone()),
+            Some(Parsed::Provided(identity)) => self
+                .self_signed(Some(host))
+                .or_else(|| Some(identity.clone())),
+            Some(Parsed::SelfSigned(issuer)) => issuer.identity(Some(host)),
+            Some(Parsed::Invalid) | None => self.self_signed(Some(host)),
+        }
+    }
+
+    /// Returns a certificate that the cluster's CA has signed, for `host` or the cluster's domain.
+    pub(crate) fn self_signed(&self, host: Option<&str>) -> Option<Identity> {
+        match &self.cluster_ca()?.parsed {
+            Parsed::SelfSigned(issuer) => issuer.identity(host),
+            Parsed::Provided(_) | Parsed::Invalid => None,
+        }
+    }
+
+    pub(super) fn cluster_domain(&self) -> Option<&str> {
+        Some(&self.cluster_ca()?.message.own_domain)
+    }
+
+    /// Returns whether the certificate `name` is valid for `host` and is not self-signed.
+    pub(crate) fn covers(&self, name: &str, host: &str) -> bool {
+        matches!(self.parsed(name), Some(Parsed::Provided(identity)) if identity.names(host))
+    }
+
+    /// Returns whether environments with the certificate `name` are served a self-signed one.
+    pub(crate) fn is_self_signed(&self, name: &str) -> bool {
+        !matches!(self.parsed(name), Some(Parsed::Provided(_)))
+    }
+
+    fn parsed(&self, name: &str) -> Option<&Parsed> {
+        Some(&self.by_name.get(name)?.parsed)
+    }
+
+    fn cluster_ca(&self) -> Option<&Arc<Certificate>> {
+        let mut certificates = self.by_name.values();
+        certificates.find(|certificate| !certificate.message.own_domain.is_empty())
+    }
+}
+
+impl Certificate {
+    /// An invalid certificate does not invalidate the table. Its environments get a self-signed
+    /// one, and the others are not affected.
+    fn new(message: wire::ServedCertificate) -> Self {
+        let parsed = match message.own_domain.as_str() {
+            "" => Identity::new(&message.chain, &message.key)
+                .map(Parsed::Provided)
+                .map_err(|e| e.to_string()),
+            domain => SelfSignedIssuer::new(domain, &message)
+                .map(|issuer| Parsed::SelfSigned(Box::new(issuer)))
+                .map_err(|e| e.to_string()),
+        };
+        let parsed = parsed.unwrap_or_else(|error| {
+            tracing::error!(
+                certificate = message.name,
+                error,
+                "cannot use a certificate"
+            );
+            Parsed::Invalid
+        });
+        Self { message, parsed }
+    }
+}

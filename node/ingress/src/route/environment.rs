@@ -1,0 +1,302 @@
+//! One revision of an environment's routes, built and validated from its message.
+
+use std::collections::HashMap;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
+
+use fleet_proto::internal::backend::Protocol;
+use fleet_proto::internal::{Admitted, Backend, EnvironmentRoutes, RouteLimit};
+use tokio_util::sync::CancellationToken;
+
+use super::affinity::AffinityCookies;
+use super::upstream::{Connections, Upstream, UpstreamId};
+use super::{EnvironmentKey, InvalidRoutes};
+use crate::config::Network;
+use crate::limit;
+use crate::limit::allowlist::Allowlist;
+use crate::limit::env_limits::EnvironmentUsage;
+use crate::limit::retry_budget::RetryBudget;
+use crate::net::address::Address;
+use crate::observe::{ReleaseLabels, RequestStats, StatsRegistry};
+use crate::protocol::host;
+use crate::shards::{self, Sharded};
+
+const DEFAULT_RESPONSE_TIMEOUT_MS: u32 = 60_000;
+const DEFAULT_HOLD_MS: u32 = 2_000;
+
+/// One revision of an environment's routes. Tables share it until the routes change.
+#[derive(Debug)]
+pub(crate) struct Environment<C> {
+    pub(crate) key: EnvironmentKey,
+    /// In canonical form, so that equivalent routes are equal and have the same digest.
+    pub(crate) routes: EnvironmentRoutes,
+    /// The runtime state of each of `routes.pools`.
+    pub(super) pools: Vec<Pool<C>>,
+    /// For each of `routes.hosts`, the index of its pool.
+    pub(super) host_pools: Vec<usize>,
+    /// The route version that introduced this revision.
+    pub(super) since: u64,
+    /// Shared by all revisions of the environment.
+    pub(crate) retry_budget: Arc<RetryBudget>,
+    /// Shared by all revisions of the environment.
+    pub(super) usage: Arc<EnvironmentUsage>,
+    superseded: AtomicBool,
+    /// Cancelled after `superseded` is set.
+    replaced: CancellationToken,
+    requests: Sharded<AtomicU64>,
+}
+
+/// The upstreams of one service of one release.
+#[derive(Debug)]
+pub(super) struct Pool<C> {
+    pub(super) upstreams: Vec<Arc<Upstream<C>>>,
+    /// `None` without session affinity.
+    pub(super) cookies: Option<AffinityCookies>,
+    allowlist: Allowlist,
+    /// Counts the requests that the ingress answers itself.
+    pub(super) stats: Arc<RequestStats>,
+}
+
+/// The upstreams that new routes can reuse, with their connections and counters.
+pub(super) type KnownUpstreams<'a, C> = HashMap<UpstreamId, Vec<&'a Arc<Upstream<C>>>>;
+
+impl<C: Connections> Environment<C> {
+    /// Validates `routes` and builds a revision for route version `since`. It changes nothing that
+    /// requests can see, so the caller may discard the result.
+    pub(super) fn new(
+        key: EnvironmentKey,
+        mut routes: EnvironmentRoutes,
+        since: u64,
+        previous: Option<&Self>,
+        known: &KnownUpstreams<'_, C>,
+        registry: &mut StatsRegistry,
+    ) -> Result<Self, InvalidRoutes> {
+        let allowlists = parse_allowlists(&key, &mut routes)?;
+        let mut stats = |release: &str| {
+            registry.get_or_create(ReleaseLabels::new(&key.app, &key.environment, release))
+        };
+        // During a promotion, an upstream is in two pools.
+        let mut created: HashMap<UpstreamId, Arc<Upstream<C>>> = HashMap::new();
+        let mut pools = Vec::with_capacity(routes.pools.len());
+        for (pool, allowlist) in routes.pools.iter().zip(allowlists) {
+            let mut upstreams = Vec::with_capacity(pool.backends.len());
+            for backend in &pool.backends {
+                let (id, (address, protocol)) =
+                    (backend.frontend_id, parse_backend(&key, backend)?);
+                let candidates = known.get(&id).into_iter().flatten().copied();
+                let existing = candidates
+                    .chain(created.get(&id))
+                    .find(|old| old.address == address && old.protocol == protocol);
+                upstreams.push(existing.cloned().unwrap_or_else(|| {
+                    let stats = stats(release_of(&routes, id));
+                    let upstream = Arc::new(Upstream::new(id, address, protocol, stats));
+                    created.insert(id, Arc::clone(&upstream));
+                    upstream
+                }));
+            }
+            let ids = upstreams.iter().map(|upstream| upstream.id);
+            let sticky = !pool.sticky_key.is_empty();
+            // The pool that both releases of a promotion share has no release. Its error pages
+            // count towards the active release.
+            let release = match pool.release.is_empty() {
+                true => &routes.active_release,
+                false => &pool.release,
+            };
+            pools.push(Pool {
+                cookies: sticky.then(|| AffinityCookies::new(&pool.sticky_key, ids)),
+                upstreams,
+                allowlist,
+                stats: stats(release),
+            });
+        }
+        let host_pools = parse_hosts(&key, &mut routes)?;
+        canonicalise(&mut routes, &pools);
+        let (retry_budget, usage) = match previous {
+            Some(old) => (Arc::clone(&old.retry_budget), Arc::clone(&old.usage)),
+            None => (RetryBudget::new().into(), EnvironmentUsage::new().into()),
+        };
+        Ok(Self {
+            key,
+            routes,
+            pools,
+            host_pools,
+            since,
+            retry_budget,
+            usage,
+            superseded: AtomicBool::new(false),
+            replaced: CancellationToken::new(),
+            requests: Sharded::new(),
+        })
+    }
+}
+
+impl<C> Environment<C> {
+    /// Returns whether a client with this address may reach a pool.
+    pub(crate) fn allows(&self, pool: usize, client: IpAddr) -> bool {
+        self.pools[pool].allowlist.allows(client)
+    }
+
+    /// Returns how long an upstream of `pool` may take to send the response head.
+    pub(super) fn response_timeout(&self, pool: usize) -> Duration {
+        let settings = self.routes.settings.unwrap_or_default();
+        let default = nonzero_or(settings.response_timeout_ms, DEFAULT_RESPONSE_TIMEOUT_MS);
+        millis(nonzero_or(
+            self.routes.pools[pool].response_timeout_ms,
+            default,
+        ))
+    }
+
+    /// Returns how long a request waits for a new table when no upstream is available.
+    pub(crate) fn hold_timeout(&self) -> Duration {
+        let settings = self.routes.settings.unwrap_or_default();
+        millis(nonzero_or(settings.hold_ms, DEFAULT_HOLD_MS))
+    }
+
+    /// Returns how long a tunnel to `pool` stays open after its host is routed elsewhere.
+    pub(super) fn drain_timeout(&self, pool: usize) -> Duration {
+        self.routes.pools[pool]
+            .drain_ms
+            .map_or(limit::DRAIN_TIMEOUT, millis)
+    }
+
+    /// Counts a request as in flight. The returned shard must be passed to `end_request`. Then no
+    /// shard ever counts fewer requests than it has, and `is_idle` can read the shards one by one.
+    pub(super) fn start_request(&self) -> usize {
+        let shard = shards::current_shard();
+        self.requests.at(shard).fetch_add(1, Ordering::SeqCst);
+        shard
+    }
+
+    /// Returns true if this was the last request of a superseded revision.
+    pub(super) fn end_request(&self, shard: usize) -> bool {
+        let last = self.requests.at(shard).fetch_sub(1, Ordering::SeqCst) == 1;
+        last && self.superseded.load(Ordering::SeqCst) && self.is_idle()
+    }
+
+    pub(super) fn is_idle(&self) -> bool {
+        let mut shards = self.requests.iter();
+        shards.all(|requests| requests.load(Ordering::SeqCst) == 0)
+    }
+
+    /// Marks this revision as replaced or removed.
+    pub(super) fn supersede(&self) {
+        self.superseded.store(true, Ordering::SeqCst);
+        self.replaced.cancel();
+    }
+
+    /// Waits until this revision is superseded.
+    pub(crate) async fn replaced(&self) {
+        self.replaced.cancelled().await;
+    }
+}
+
+fn parse_backend(
+    key: &EnvironmentKey,
+    backend: &Backend,
+) -> Result<(Address, Protocol), InvalidRoutes> {
+    let id = backend.frontend_id;
+    let Ok(protocol) = Protocol::try_from(backend.protocol) else {
+        return Err(InvalidRoutes::Protocol(key.clone(), id));
+    };
+    let Ok(address) = backend.address.parse() else {
+        return Err(InvalidRoutes::Address(
+            key.clone(),
+            id,
+            backend.address.clone(),
+        ));
+    };
+    Ok((address, protocol))
+}
+
+/// Returns the allowlist of each pool, and rewrites the networks in canonical form.
+fn parse_allowlists(
+    key: &EnvironmentKey,
+    routes: &mut EnvironmentRoutes,
+) -> Result<Vec<Allowlist>, InvalidRoutes> {
+    let parse_network = |text: &mut String| {
+        let invalid = |_| InvalidRoutes::Network(key.clone(), text.clone());
+        let network: Network = text.parse().map_err(invalid)?;
+        *text = network.to_string();
+        Ok(network)
+    };
+    let parse = |list: &mut Admitted| -> Result<Vec<Network>, InvalidRoutes> {
+        list.networks.iter_mut().map(parse_network).collect()
+    };
+    let common = routes.admitted.as_mut().map(parse).transpose()?;
+    let allowlists = routes.pools.iter_mut().map(|pool| {
+        let own: Result<Vec<_>, _> = pool.admitted.iter_mut().map(parse).collect();
+        own.map(|own| Allowlist::new(common.iter().chain(&own)))
+    });
+    allowlists.collect()
+}
+
+/// Returns the pool index of each host, and rewrites the hosts in canonical form.
+fn parse_hosts(
+    key: &EnvironmentKey,
+    routes: &mut EnvironmentRoutes,
+) -> Result<Vec<usize>, InvalidRoutes> {
+    let names = routes
+        .pools
+        .iter()
+        .map(|pool| (&pool.release, &pool.service));
+    let index: HashMap<_, usize> = names.zip(0..).collect();
+    let mut pools = Vec::with_capacity(routes.hosts.len());
+    for route in &mut routes.hosts {
+        let Some(pattern) = host::pattern(&route.host) else {
+            return Err(InvalidRoutes::Host(key.clone(), route.host.clone()));
+        };
+        let Some(&pool) = index.get(&(&route.release, &route.service)) else {
+            return Err(InvalidRoutes::UnknownPool(key.clone(), route.host.clone()));
+        };
+        route.host = pattern;
+        pools.push(pool);
+    }
+    Ok(pools)
+}
+
+/// Rewrites addresses, settings and limits in canonical form: default values are 0 or absent.
+fn canonicalise<C>(routes: &mut EnvironmentRoutes, pools: &[Pool<C>]) {
+    let backends = routes.pools.iter_mut().flat_map(|pool| &mut pool.backends);
+    for (backend, upstream) in backends.zip(pools.iter().flat_map(|pool| &pool.upstreams)) {
+        backend.address = upstream.address.to_string();
+    }
+    let settings = routes.settings.get_or_insert_default();
+    if settings.response_timeout_ms == DEFAULT_RESPONSE_TIMEOUT_MS {
+        settings.response_timeout_ms = 0;
+    }
+    if settings.hold_ms == DEFAULT_HOLD_MS {
+        settings.hold_ms = 0;
+    }
+    for limit in [&mut routes.requests, &mut routes.address_requests] {
+        if let Some(RouteLimit {
+            per_second: 0,
+            burst,
+            ..
+        }) = limit
+        {
+            *burst = 0;
+        }
+        limit.take_if(|limit| *limit == RouteLimit::default());
+    }
+}
+
+/// Returns the release of an upstream, or "" if it is only in the shared pool of a promotion.
+fn release_of(routes: &EnvironmentRoutes, id: UpstreamId) -> &str {
+    let mut pools = routes.pools.iter().filter(|pool| !pool.release.is_empty());
+    let pool = pools.find(|pool| {
+        pool.backends
+            .iter()
+            .any(|backend| backend.frontend_id == id)
+    });
+    pool.map_or("", |pool| &pool.release)
+}
+
+fn nonzero_or(value: u32, default: u32) -> u32 {
+    if value == 0 { default } else { value }
+}
+
+fn millis(ms: u32) -> Duration {
+    Duration::from_millis(ms.into())
+}

@@ -1,0 +1,360 @@
+//! Holds the current route table, replaces it, and tracks the requests that still use older ones.
+//!
+//! # Why a report never misses a request
+//!
+//! The control plane stops a withdrawn upstream when a report shows that route version N is
+//! applied and the upstream is not busy. Every request that was routed by an older table must
+//! therefore be visible in the counters that this report reads. Routing and replacement run
+//! concurrently without a lock, so each writes before it reads what the other writes:
+//!
+//! ```text
+//! request                                   replacement
+//! 1. load the table                         a. store the new table
+//! 2. select an upstream, increment          b. store its epoch
+//! 3. load the epoch; if it is newer than    c. read the counters, report
+//!    the table, decrement and start over
+//! ```
+//!
+//! Steps 2, 3, b and c are sequentially consistent, so all threads see them in the same order. If
+//! 2 comes before c, the report counts the request. Otherwise b comes before 3, so the request
+//! sees the new epoch and starts over with a table that is at least as new. A request that has
+//! passed 3 stays counted until its response is sent or dropped. An increment that is undone in 3
+//! can show an upstream as busy in one report, which only delays stopping it.
+//!
+//! The same argument applies to `outdated`, which is counted per revision of an environment.
+
+mod metrics;
+
+use std::collections::{BTreeMap, HashMap, HashSet};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Instant;
+
+use arc_swap::ArcSwap;
+use fleet_proto::internal as wire;
+use tokio::sync::{Notify, watch};
+
+use super::certificates::Certificates;
+use super::environment::{Environment, KnownUpstreams};
+use super::request_guard::{RouteRequest, Selection};
+use super::table::Table;
+use super::upstream::{Connections, Upstream, UpstreamId};
+use super::{EnvironmentKey, InvalidRoutes};
+use crate::observe::StatsRegistry;
+
+#[derive(Debug)]
+pub(crate) struct Router<C> {
+    pub(crate) current: ArcSwap<Table<C>>,
+    epoch: AtomicU64,
+    /// Wakes requests that wait for a new table.
+    changed: watch::Sender<u64>,
+    /// Notified when a withdrawn upstream or a superseded revision becomes idle.
+    drained: Arc<Notify>,
+    state: Mutex<State<C>>,
+}
+
+type Environments<C> = BTreeMap<EnvironmentKey, Arc<Environment<C>>>;
+type Upstreams<C> = HashMap<UpstreamId, Arc<Upstream<C>>>;
+
+/// The state that updates and reports use. Routing a request does not need it.
+#[derive(Debug)]
+struct State<C> {
+    /// The route version of the current table.
+    version: u64,
+    /// When the current table was applied. `None` before the first one.
+    applied_at: Option<Instant>,
+    environments: Environments<C>,
+    upstreams: Upstreams<C>,
+    /// Upstreams that left the table but have requests in flight or unreported counters.
+    withdrawn: Vec<Arc<Upstream<C>>>,
+    /// Replaced revisions that may have requests in flight.
+    superseded: Vec<Arc<Environment<C>>>,
+    registry: StatsRegistry,
+}
+
+/// How a host is routed at one moment.
+#[derive(Debug)]
+pub(crate) struct Resolution<C> {
+    /// Whether the host's pool contains the given upstream.
+    pub(crate) includes_upstream: bool,
+    /// `None` if no environment has the host.
+    pub(crate) revision: Option<Arc<Environment<C>>>,
+    /// False for a wildcard match, which any other environment can override.
+    pub(crate) exact_match: bool,
+}
+
+impl<C: Connections> Router<C> {
+    pub(crate) fn new() -> Self {
+        let state = State {
+            version: 0,
+            applied_at: None,
+            environments: BTreeMap::new(),
+            upstreams: HashMap::new(),
+            withdrawn: Vec::new(),
+            superseded: Vec::new(),
+            registry: StatsRegistry::default(),
+        };
+        let tls = Certificates::new(wire::ServedTls::default());
+        Self {
+            current: ArcSwap::from_pointee(Table::new(0, [], Arc::new(tls))),
+            epoch: AtomicU64::new(0),
+            changed: watch::Sender::new(0),
+            drained: Arc::new(Notify::new()),
+            state: Mutex::new(state),
+        }
+    }
+
+    /// Replaces all routes. After an error, the current table stays in use.
+    pub(crate) fn apply(&self, table: wire::RouteTable) -> Result<(), InvalidRoutes> {
+        let tls = Arc::new(Certificates::new(table.tls.unwrap_or_default()));
+        let mut state = self.state();
+        let environments = state.build(table.environments, table.generation)?;
+        self.install(state, table.generation, environments, tls)
+    }
+
+    /// Applies a change to the current table. After an error, the current table stays in use.
+    pub(crate) fn apply_delta(&self, delta: wire::RouteDelta) -> Result<(), InvalidRoutes> {
+        let mut tls = Arc::clone(&self.current.load().tls);
+        if let Some(change) = delta.tls {
+            tls = Arc::new(tls.with_change(change));
+        }
+        let mut state = self.state();
+        let (base, applied) = (delta.base_generation, state.version);
+        if base != applied {
+            return Err(InvalidRoutes::WrongBase { base, applied });
+        }
+        let mut environments = state.environments.clone();
+        for wire::EnvironmentName { app, environment } in delta.remove {
+            environments.remove(&EnvironmentKey { app, environment });
+        }
+        environments.extend(state.build(delta.upsert, delta.generation)?);
+        self.install(state, delta.generation, environments, tls)
+    }
+
+    fn install(
+        &self,
+        mut state: MutexGuard<'_, State<C>>,
+        version: u64,
+        environments: Environments<C>,
+        tls: Arc<Certificates>,
+    ) -> Result<(), InvalidRoutes> {
+        let upstreams = index_upstreams(&environments)?;
+        for upstream in upstreams.values() {
+            upstream.set_withdrawn(false);
+        }
+        let epoch = self.epoch.load(Ordering::SeqCst) + 1;
+        let table = Table::new(epoch, environments.values(), tls);
+        self.current.store(Arc::new(table));
+        self.epoch.store(epoch, Ordering::SeqCst);
+        // Only now can the replaced parts be considered idle, because no new request enters them.
+        state.replace(environments, upstreams);
+        state.version = version;
+        state.applied_at = Some(Instant::now());
+        state.registry.sweep();
+        drop(state);
+        self.changed.send_replace(epoch);
+        Ok(())
+    }
+
+    /// Returns the current table in the canonical form that is stored and hashed, if there is one.
+    pub(crate) fn to_message(&self) -> Option<wire::RouteTable> {
+        let state = self.state();
+        let environments = state.environments.values();
+        state.applied_at.map(|_| wire::RouteTable {
+            generation: state.version,
+            environments: environments
+                .map(|environment| environment.routes.clone())
+                .collect(),
+            tls: Some(self.current.load().tls.to_message()),
+        })
+    }
+
+    /// Selects an upstream for a request, and counts the request as in flight there.
+    pub(crate) fn acquire(&self, request: &RouteRequest<'_>) -> Selection<C> {
+        loop {
+            let table = self.current.load();
+            let selection = Selection::new(&table, request, &self.drained);
+            if let Selection::Upstream(guard) = &selection
+                && self.epoch.load(Ordering::SeqCst) > table.epoch
+            {
+                tracing::trace!(
+                    frontend = guard.upstream.id,
+                    "table replaced during selection"
+                );
+                continue;
+            }
+            return selection;
+        }
+    }
+
+    /// Returns how `host` is routed now, and whether it can reach the upstream `id`.
+    pub(crate) fn resolve(&self, host: &str, id: UpstreamId) -> Resolution<C> {
+        let table = self.current.load();
+        let route = table.lookup(host);
+        let includes_upstream = route.is_some_and(|route| {
+            let pool = &route.environment.pools[route.pool];
+            pool.upstreams.iter().any(|upstream| upstream.id == id)
+        });
+        Resolution {
+            includes_upstream,
+            revision: route.map(|route| Arc::clone(&route.environment)),
+            exact_match: table.has_exact(host),
+        }
+    }
+
+    /// Returns whether a table has been applied. Until then, a missing host is not an unknown one.
+    pub(crate) fn has_table(&self) -> bool {
+        self.state().applied_at.is_some()
+    }
+
+    /// Subscribes to table replacements after this call.
+    pub(crate) fn changes(&self) -> watch::Receiver<u64> {
+        self.changed.subscribe()
+    }
+
+    /// Waits until a withdrawn upstream or a superseded revision has become idle.
+    pub(crate) async fn drained(&self) {
+        self.drained.notified().await;
+    }
+
+    /// Returns the routing fields of a status report, and resets the load counters.
+    pub(crate) fn take_status(&self, now_ms: u64) -> wire::IngressStatus {
+        let mut state = self.state();
+        let mut status = state.in_flight();
+        let loads = state
+            .all_upstreams()
+            .filter_map(|upstream| upstream.take_load(now_ms));
+        status.load.extend(loads);
+        status.load.sort_unstable_by_key(|load| load.frontend_id);
+        // A request records its outcome before it ends. So if a withdrawn upstream was idle above,
+        // its final counters have just been taken.
+        let is_busy = |id| status.busy.binary_search(&id).is_ok();
+        state.withdrawn.retain(|upstream| is_busy(upstream.id));
+        state.superseded.retain(|revision| !revision.is_idle());
+        status
+    }
+
+    /// Like `take_status`, but without the load, and resets nothing.
+    pub(crate) fn in_flight(&self) -> wire::IngressStatus {
+        self.state().in_flight()
+    }
+
+    /// Returns all upstreams that may have open connections.
+    pub(crate) fn upstreams(&self) -> Vec<Arc<Upstream<C>>> {
+        self.state().all_upstreams().cloned().collect()
+    }
+
+    fn state(&self) -> MutexGuard<'_, State<C>> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl<C: Connections> State<C> {
+    fn all_upstreams(&self) -> impl Iterator<Item = &Arc<Upstream<C>>> {
+        self.upstreams.values().chain(&self.withdrawn)
+    }
+
+    /// Builds environments from their messages. An unchanged one keeps its current revision.
+    fn build(
+        &mut self,
+        messages: Vec<wire::EnvironmentRoutes>,
+        version: u64,
+    ) -> Result<Environments<C>, InvalidRoutes> {
+        let mut known = KnownUpstreams::new();
+        for upstream in self.upstreams.values().chain(&self.withdrawn) {
+            known.entry(upstream.id).or_default().push(upstream);
+        }
+        let mut environments = BTreeMap::new();
+        for routes in messages {
+            let key = EnvironmentKey {
+                app: routes.app.clone(),
+                environment: routes.environment.clone(),
+            };
+            if environments.contains_key(&key) {
+                return Err(InvalidRoutes::DuplicateEnvironment(key));
+            }
+            let old = self.environments.get(&key);
+            let (previous, registry) = (old.map(Arc::as_ref), &mut self.registry);
+            let new = Environment::new(key.clone(), routes, version, previous, &known, registry)?;
+            let unchanged = old.filter(|old| old.routes == new.routes).cloned();
+            environments.insert(key, unchanged.unwrap_or_else(|| Arc::new(new)));
+        }
+        Ok(environments)
+    }
+
+    /// Stores the contents of the new table, and marks everything that it no longer contains, so
+    /// that the end of the last request there triggers a report.
+    fn replace(&mut self, environments: Environments<C>, upstreams: Upstreams<C>) {
+        let is_routed = |old: &Arc<Upstream<C>>| {
+            upstreams
+                .get(&old.id)
+                .is_some_and(|new| Arc::ptr_eq(old, new))
+        };
+        self.withdrawn.retain(|old| !is_routed(old));
+        for old in self.upstreams.values().filter(|old| !is_routed(old)) {
+            old.set_withdrawn(true);
+            self.withdrawn.push(Arc::clone(old));
+        }
+        for (key, old) in &self.environments {
+            if !environments
+                .get(key)
+                .is_some_and(|new| Arc::ptr_eq(old, new))
+            {
+                old.supersede();
+                self.superseded.push(Arc::clone(old));
+            }
+        }
+        self.superseded.retain(|revision| !revision.is_idle());
+        (self.environments, self.upstreams) = (environments, upstreams);
+    }
+
+    /// Returns the route version, the busy upstreams and the outdated revisions.
+    fn in_flight(&self) -> wire::IngressStatus {
+        let busy = self
+            .all_upstreams()
+            .filter(|upstream| upstream.in_flight() > 0);
+        let mut busy: Vec<_> = busy.map(|upstream| upstream.id).collect();
+        busy.sort_unstable();
+        busy.dedup();
+        let mut oldest = BTreeMap::new();
+        for revision in self.superseded.iter().filter(|old| !old.is_idle()) {
+            let since = oldest.entry(&revision.key).or_insert(revision.since);
+            *since = revision.since.min(*since);
+        }
+        let outdated = oldest.into_iter().map(|(key, since)| wire::OldestRoutes {
+            app: key.app.clone(),
+            environment: key.environment.clone(),
+            oldest_generation: since,
+        });
+        wire::IngressStatus {
+            applied_generation: self.version,
+            busy,
+            outdated: outdated.collect(),
+            ..wire::IngressStatus::default()
+        }
+    }
+}
+
+/// Indexes upstreams by id. An upstream may be in several pools of one environment, as it is
+/// during a promotion, but only once in each and always with the same address and protocol.
+fn index_upstreams<C>(environments: &Environments<C>) -> Result<Upstreams<C>, InvalidRoutes> {
+    let mut seen = HashMap::new();
+    for (key, environment) in environments {
+        for pool in &environment.pools {
+            let mut members = HashSet::new();
+            for upstream in &pool.upstreams {
+                let (owner, first) = *seen.entry(upstream.id).or_insert((key, upstream));
+                if owner != key || !Arc::ptr_eq(first, upstream) || !members.insert(upstream.id) {
+                    return Err(InvalidRoutes::DuplicateUpstream(upstream.id));
+                }
+            }
+        }
+    }
+    let upstreams = seen
+        .into_iter()
+        .map(|(id, (_, upstream))| (id, Arc::clone(upstream)));
+    Ok(upstreams.collect())
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,39 @@
+//! What metrics tell of table, frontends and releases.
+
+use std::collections::BTreeMap;
+
+use super::Router;
+use crate::observe::{ReleaseMetrics, RouteMetrics};
+use crate::route::upstream::Connections;
+
+impl<C: Connections> Router<C> {
+    /// Reads what metrics tell; takes nothing from reports.
+    pub(crate) fn metrics(&self, now_ms: u64) -> RouteMetrics {
+        let mut state = self.state();
+        state.registry.sweep();
+        let (mut in_flight, mut ejected) = (BTreeMap::new(), 0);
+        for upstream in state.upstreams.values().chain(&state.withdrawn) {
+            *in_flight.entry(&upstream.stats.labels).or_insert(0) += upstream.in_flight();
+            ejected += u64::from(upstream.is_ejected(now_ms));
+        }
+        let releases = state
+            .registry
+            .releases()
+            .map(|(labels, totals)| ReleaseMetrics {
+                labels: labels.clone(),
+                totals,
+                in_flight: in_flight.get(labels).copied().unwrap_or_default(),
+            });
+        RouteMetrics {
+            route_version: state.version,
+            table_age: state.applied_at.map(|applied| applied.elapsed()),
+            upstreams: state.upstreams.len() as u64,
+            ejected,
+            in_flight: in_flight.values().sum(),
+            // Whoever listens for a table waits for it on behalf of a request.
+            held: self.changed.receiver_count() as u64,
+            releases: releases.collect(),
+            retired: state.registry.retired().clone(),
+        }
+    }
+}

@@ -1,0 +1,137 @@
+//! The immutable route table, which maps a host to an environment and a pool.
+//!
+//! A new table is built while the current one is in use. Unchanged environments and upstreams are
+//! shared between the two.
+
+use std::collections::HashMap;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use super::certificates::Certificates;
+use super::environment::Environment;
+use crate::limit::env_limits::{Permit, has_limits};
+use crate::limit::per_ip::PerIpTable;
+use crate::limit::rate_limit::RetryAfter;
+use crate::observe::RequestStats;
+
+#[derive(Debug)]
+pub(crate) struct Table<C> {
+    /// The number of tables that this process has applied. Unlike the route version, which the
+    /// control plane chooses, it is guaranteed to increase.
+    pub(crate) epoch: u64,
+    exact: HashMap<Box<str>, Route<C>>,
+    /// Keyed by the part after "*.".
+    wildcard: HashMap<Box<str>, Route<C>>,
+    /// The cluster's domain, below which fleet assigns the host names.
+    domain: Option<Box<str>>,
+    pub(crate) tls: Arc<Certificates>,
+    /// Whether any environment redirects HTTP to HTTPS.
+    pub(crate) redirects: bool,
+    /// Whether any environment has limits.
+    limits: bool,
+}
+
+/// The destination of a host.
+#[derive(Debug)]
+pub(crate) struct Route<C> {
+    pub(crate) environment: Arc<Environment<C>>,
+    pub(crate) pool: usize,
+}
+
+impl<C> Table<C> {
+    /// Indexes the hosts of `environments`, which must be in order of precedence.
+    pub(super) fn new<'a>(
+        epoch: u64,
+        environments: impl IntoIterator<Item = &'a Arc<Environment<C>>>,
+        tls: Arc<Certificates>,
+    ) -> Self
+    where
+        C: 'a,
+    {
+        let (mut exact, mut wildcard) = (HashMap::new(), HashMap::new());
+        let (mut redirects, mut limits) = (false, false);
+        for environment in environments {
+            let routes = &environment.routes;
+            redirects |= routes.redirect;
+            limits |= has_limits(routes);
+            for (route, &pool) in routes.hosts.iter().zip(&environment.host_pools) {
+                let (map, name) = match route.host.strip_prefix("*.") {
+                    Some(suffix) => (&mut wildcard, suffix),
+                    None => (&mut exact, route.host.as_str()),
+                };
+                map.entry(name.into()).or_insert_with(|| Route {
+                    environment: Arc::clone(environment),
+                    pool,
+                });
+            }
+        }
+        Self {
+            epoch,
+            exact,
+            wildcard,
+            domain: tls.cluster_domain().map(Into::into),
+            tls,
+            redirects,
+            limits,
+        }
+    }
+
+    /// Returns whether `host` has a route that is not a wildcard.
+    pub(super) fn has_exact(&self, host: &str) -> bool {
+        self.exact.contains_key(host)
+    }
+
+    /// Returns the route of a normalised host: an exact match, or else the longest wildcard.
+    pub(crate) fn lookup(&self, host: &str) -> Option<&Route<C>> {
+        if let Some(route) = self.exact.get(host) {
+            return Some(route);
+        }
+        if self.wildcard.is_empty() {
+            return None;
+        }
+        let mut rest = host;
+        while let Some((_, suffix)) = rest.split_once('.') {
+            // A wildcard above the cluster's domain must not match names below that domain.
+            if self.domain.as_deref() == Some(rest) && rest.len() < host.len() {
+                return None;
+            }
+            if let Some(route) = self.wildcard.get(suffix) {
+                return Some(route);
+            }
+            rest = suffix;
+        }
+        None
+    }
+
+    /// Counts a request against the limits of its environment. Returns `None` if no limit applies.
+    ///
+    /// Requests that get 403 or the maintenance page are not counted, so that they cannot use up
+    /// the allowance of other clients.
+    pub(crate) fn acquire_permit(
+        &self,
+        per_ip: &Arc<PerIpTable>,
+        host: &str,
+        client: IpAddr,
+        now_ns: impl FnOnce() -> u64,
+    ) -> Result<Option<Permit>, RetryAfter> {
+        if !self.limits {
+            return Ok(None);
+        }
+        let Some(Route { environment, pool }) = self.lookup(host) else {
+            return Ok(None);
+        };
+        let routes = &environment.routes;
+        if !has_limits(routes) || routes.maintenance || !environment.allows(*pool, client) {
+            return Ok(None);
+        }
+        let permit = environment.usage.acquire(routes, per_ip, client, now_ns());
+        permit.map(Some)
+    }
+}
+
+impl<C> Route<C> {
+    /// Returns the counters for requests to this route that reach no upstream.
+    pub(crate) fn stats(&self) -> &Arc<RequestStats> {
+        &self.environment.pools[self.pool].stats
+    }
+}

@@ -1,0 +1,9 @@
+//! Accepts client connections, reads their requests and writes the responses.
+
+mod connection_driver;
+mod context;
+mod http1;
+mod http2;
+pub(crate) mod listen;
+pub(crate) mod tls;
+mod validating_stream;

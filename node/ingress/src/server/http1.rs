@@ -1,0 +1,10 @@
+//! HTTP/1.1 client connections.
+//!
+//! hyper runs each connection as a separate task, and passes requests, heads and body chunks
+//! between tasks. To avoid that cost, `server_conn` handles the requests that `fast_path` accepts
+//! in a single task, which also polls the upstream connection (docs/adr/0012). The first other
+//! request hands the connection over to `hyper_conn`.
+
+mod fast_path;
+pub(super) mod hyper_conn;
+pub(super) mod server_conn;

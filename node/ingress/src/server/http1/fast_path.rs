@@ -1,0 +1,118 @@
+//! Requests like nearly all, read without the engine.
+//!
+//! A request is usual when all of its head came at once, it is HTTP/1.1 for a path of ours, its body has
+//! a length or there is none, and it wants nothing of the connection but that it may last. The scanner
+//! judges it first, as it does for the engine: so there is one opinion about where a request ends. Of
+//! whatever is not usual nothing is taken: the engine reads it, answers it, and keeps the connection.
+//! Pure: bytes in, a request out.
+
+use std::mem::MaybeUninit;
+
+use bytes::{Bytes, BytesMut};
+use http::{Method, Request, Uri};
+use httparse::Status;
+
+use crate::limit::MAX_HEADERS;
+use crate::protocol::http1::head::{connection_has, headers};
+use crate::protocol::http1::request_framing;
+
+/// What is wanted of the connection.
+const CONNECTION_HEADERS: [&str; 4] = ["connection", "upgrade", "expect", "te"];
+
+/// A request without its body.
+#[derive(Debug)]
+pub(super) struct SimpleRequest {
+    pub(super) head: Request<()>,
+    /// Of its body, in bytes.
+    pub(super) length: u64,
+    /// Its client wants no other after it.
+    pub(super) close: bool,
+}
+
+/// Takes a usual request's head out of what was read. None when it is not usual, or not whole.
+pub(super) fn parse(bytes: &mut BytesMut) -> Option<SimpleRequest> {
+    let (end, length) = request_framing::complete_head(bytes)?;
+    let taken = bytes.split_to(end).freeze();
+    let Some((head, close)) = parse_head(&taken) else {
+        let mut whole = BytesMut::from(taken);
+        whole.unsplit(std::mem::take(bytes));
+        *bytes = whole;
+        return None;
+    };
+    Some(SimpleRequest {
+        head,
+        length,
+        close,
+    })
+}
+
+/// The head, and whether its client wants no other after it.
+fn parse_head(bytes: &Bytes) -> Option<(Request<()>, bool)> {
+    let mut buffer = [const { MaybeUninit::uninit() }; MAX_HEADERS];
+    let mut parsed = httparse::Request::new(&mut []);
+    let status = parsed.parse_with_uninit_headers(bytes, &mut buffer).ok()?;
+    let (Status::Complete(_), Some(1)) = (status, parsed.version) else {
+        return None;
+    };
+    let target = parsed.path.filter(|path| path.starts_with('/'))?;
+    let mut request = Request::new(());
+    *request.method_mut() = Method::from_bytes(parsed.method?.as_bytes()).ok()?;
+    *request.uri_mut() = Uri::from_maybe_shared(bytes.slice_ref(target.as_bytes())).ok()?;
+    let (headers, [connection, upgrade, expect, te]) =
+        headers(bytes, parsed.headers, &CONNECTION_HEADERS).ok()?;
+    let close = connection && connection_has(&headers, "close");
+    *request.headers_mut() = headers;
+    let methods = [Method::CONNECT, Method::TRACE];
+    let simple = !(upgrade || expect || te || methods.contains(request.method()));
+    simple.then_some((request, close))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn read(text: &str) -> Option<(SimpleRequest, usize)> {
+        let mut bytes = BytesMut::from(text);
+        let read = parse(&mut bytes);
+        if read.is_none() {
+            assert_eq!(bytes, text, "something was taken");
+        }
+        read.map(|simple| (simple, bytes.len()))
+    }
+
+    #[test]
+    fn the_usual_is_read() {
+        let (simple, rest) = read("GET /a?b HTTP/1.1\r\nHost: x\r\nX: y\r\n\r\nGET").unwrap();
+        assert_eq!((simple.length, simple.close, rest), (0, false, 3));
+        assert_eq!(simple.head.method(), Method::GET);
+        assert_eq!(simple.head.uri(), "/a?b");
+        assert_eq!(simple.head.headers()["x"], "y");
+        let (simple, rest) =
+            read("POST / HTTP/1.1\r\nHost: x\r\nConnection: Close\r\nContent-Length: 5\r\n\r\nhel")
+                .unwrap();
+        assert_eq!((simple.length, simple.close, rest), (5, true, 3));
+    }
+
+    #[test]
+    fn the_rest_is_left_to_the_engine() {
+        for text in [
+            "",
+            "GET / HTTP/1.1\r\nHost: x\r\n",
+            "GET / HTTP/1.0\r\nHost: x\r\n\r\n",
+            "GET http://x/ HTTP/1.1\r\nHost: x\r\n\r\n",
+            "OPTIONS * HTTP/1.1\r\nHost: x\r\n\r\n",
+            "CONNECT x:80 HTTP/1.1\r\nHost: x\r\n\r\n",
+            "TRACE / HTTP/1.1\r\nHost: x\r\n\r\n",
+            "GET / HTTP/1.1\r\nHost: x\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\r\n",
+            "GET / HTTP/1.1\r\nHost: x\r\nTE: trailers\r\n\r\n",
+            "POST / HTTP/1.1\r\nHost: x\r\nExpect: 100-continue\r\nContent-Length: 5\r\n\r\n",
+            "POST / HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\n",
+            // What the scanner objects to.
+            "GET / HTTP/1.1\r\n\r\n",
+            "GET / HTTP/1.1\nHost: x\n\n",
+            "POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 5\r\nContent-Length: 5\r\n\r\n",
+        ] {
+            assert!(read(text).is_none(), "{text:?}");
+        }
+    }
+}

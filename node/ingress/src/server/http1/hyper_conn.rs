@@ -1,0 +1,82 @@
+//! HTTP/1.1 connections whose requests are not usual, served by hyper.
+
+use std::convert::Infallible;
+use std::future::poll_fn;
+use std::io;
+use std::sync::Arc;
+use std::task::Poll;
+
+use bytes::BytesMut;
+use http::Request;
+use hyper::body::Incoming;
+use hyper::server::conn::http1;
+use hyper::service::{HttpService, service_fn};
+use hyper_util::rt::TokioIo;
+use tokio::sync::watch;
+
+use crate::body::RequestBody;
+use crate::lifecycle::Phase;
+use crate::limit;
+use crate::net::client_stream::ClientStream;
+use crate::net::write_timeout::WriteTimeout;
+use crate::protocol::interim::InterimQueue;
+use crate::proxy::forward::close;
+use crate::proxy::response_body::TrackedBody;
+use crate::server::connection_driver::ConnectionDriver;
+use crate::server::context::{ActiveRequest, ConnectionContext};
+use crate::server::validating_stream::ValidatingStream;
+
+/// Serves a connection of HTTP/1.1 that went on with `first`, to its end.
+pub(crate) async fn serve(
+    stream: WriteTimeout<ClientStream>,
+    first: BytesMut,
+    context: &Arc<ConnectionContext>,
+    phase: watch::Receiver<Phase>,
+) -> io::Result<()> {
+    let interim = Arc::new(InterimQueue::default());
+    let io = TokioIo::new(ValidatingStream::http1(stream, first, Arc::clone(&interim)));
+    let mut builder = http1::Builder::new();
+    // Idle and slow clients are timed by us: a slow head is not the same as a silent connection.
+    builder
+        .header_read_timeout(None)
+        .max_buf_size(limit::MAX_HEAD_BYTES);
+    let connection = builder.serve_connection(io, service(context, interim));
+    let connection = std::pin::pin!(connection.with_upgrades());
+    let driver = ConnectionDriver::new(connection, |c| c.graceful_shutdown());
+    let ended = driver.drive(Phase::ClosingIdle, &context.activity, phase);
+    ended.await.unwrap_or(Ok(())).map_err(io::Error::other)
+}
+
+fn service(
+    context: &Arc<ConnectionContext>,
+    interim: Arc<InterimQueue>,
+) -> impl HttpService<
+    Incoming,
+    ResBody = TrackedBody<ActiveRequest>,
+    Error = Infallible,
+    Future: Send + 'static,
+> + use<> {
+    let context = Arc::clone(context);
+    service_fn(move |request: Request<Incoming>| {
+        let (context, interim) = (Arc::clone(&context), Arc::clone(&interim));
+        // Boxed: the engine keeps the room of a request for as long as a connection lives, and
+        // most connections are idle.
+        Box::pin(async move {
+            let mut request = request.map(RequestBody::new);
+            let upload = request.body().progress();
+            let mut response = context.handle(&mut request, &interim).await;
+            // hyper cannot send interim responses. `Guarded` takes them at the next flush and wakes this task.
+            poll_fn(|_| match interim.is_empty() {
+                true => Poll::Ready(()),
+                false => Poll::Pending,
+            })
+            .await;
+            // The engine closes the connection behind an answer that comes before its request has ended, and
+            // leaves it to us to say so.
+            if upload.is_some_and(|upload| !upload.is_done()) {
+                close(&mut response);
+            }
+            Ok(response)
+        })
+    })
+}

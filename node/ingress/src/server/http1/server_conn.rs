@@ -1,0 +1,193 @@
+//! Clients of HTTP/1.1, for as long as their requests are usual.
+//!
+//! One task carries a request from its first byte to the last of its response: it reads from the client,
+//! writes to the frontend, and back. Nothing is handed over in between, and a client that does nothing
+//! holds no buffer.
+
+use std::future::poll_fn;
+use std::io;
+use std::sync::Arc;
+use std::task::Poll;
+
+use bytes::BytesMut;
+use http::header::{CONNECTION, CONTENT_LENGTH, DATE, TRANSFER_ENCODING};
+use http::{Method, Request, StatusCode};
+use http_body::Body as _;
+
+use super::fast_path;
+use crate::body::RequestBody;
+use crate::net::client_stream::ClientStream;
+use crate::net::shared_conn::{Handover, ResponseWriter, SharedConn};
+use crate::net::write_timeout::WriteTimeout;
+use crate::protocol::date;
+use crate::protocol::headers::parse_length;
+use crate::protocol::http1::head::{Length, connection_has, write_field, write_status};
+use crate::protocol::http1::message_writer::{MAX_COPIED, MessageWriter, WriteError};
+use crate::protocol::interim::{InterimQueue, InterimWriter};
+use crate::proxy::response_body::TrackedBody;
+use crate::proxy::upstream::error::UpstreamError;
+use crate::server::context::{ActiveRequest, ConnectionContext, TrackedResponse};
+
+/// Serves requests until the client leaves, or sends one that is not usual.
+pub(crate) async fn serve(
+    stream: WriteTimeout<ClientStream>,
+    first: BytesMut,
+    context: &ConnectionContext,
+) -> io::Result<Option<Handover>> {
+    let conn = SharedConn::new(stream, first);
+    loop {
+        // Boxed: a connection that waits for its next request, as most do, has no room for the last one.
+        match Box::pin(exchange(&conn, context)).await? {
+            Next::KeepAlive => {}
+            Next::Closed => return Ok(None),
+            Next::Fallback => return Ok(conn.state().take_stream()),
+        }
+        if !poll_fn(|cx| {
+            conn.state()
+                .poll_next_request(context.activity.is_closing(), cx)
+        })
+        .await?
+        {
+            if context.activity.is_closing() {
+                Box::pin(conn.close()).await;
+            }
+            return Ok(None);
+        }
+    }
+}
+
+/// What may follow an exchange.
+enum Next {
+    KeepAlive,
+    /// Nothing: the connection has ended.
+    Closed,
+    /// There was none, for the request is not usual.
+    Fallback,
+}
+
+/// Answers the request that was read.
+async fn exchange(conn: &Arc<SharedConn>, context: &ConnectionContext) -> io::Result<Next> {
+    let Some((mut request, close)) = read_request(conn) else {
+        return Ok(Next::Fallback);
+    };
+    let (method, bodiless) = (request.method().clone(), request.body().is_end_stream());
+    let (mut message, close) = {
+        let (interim, mut writer) = (InterimQueue::default(), InterimWriter::default());
+        let mut responding = std::pin::pin!(context.handle(&mut request, &interim));
+        let response = poll_fn(|cx| {
+            let response = responding.as_mut().poll(cx);
+            writer.load(&interim);
+            if response.is_pending() && writer.poll(&mut ResponseWriter(conn), cx)?.is_ready() {
+                return conn.state().poll_disconnected(cx).map(Err);
+            }
+            response.map(Ok)
+        });
+        let response = response.await?;
+        poll_fn(|cx| writer.poll(&mut ResponseWriter(conn), cx)).await?;
+        // Who is answered before his request is whole is not waited for.
+        start_response(
+            response,
+            &method,
+            close || !(bodiless || conn.state().body_received()),
+        )
+    };
+    let sent = poll_fn(|cx| match message.poll(&mut ResponseWriter(conn), cx) {
+        Poll::Ready(sent) => Poll::Ready(sent.map_err(into_io_error)),
+        Poll::Pending => conn.state().poll_disconnected(cx).map(Err),
+    });
+    sent.await?;
+    if close || !(bodiless || conn.state().skip_body()) {
+        Box::pin(conn.lingering_close()).await;
+        return Ok(Next::Closed);
+    }
+    Ok(Next::KeepAlive)
+}
+
+/// Takes a usual request, and says whether its client wants no other after it.
+fn read_request(conn: &Arc<SharedConn>) -> Option<(Request<RequestBody>, bool)> {
+    let mut state = conn.state();
+    let parsed = fast_path::parse(&mut state.unread)?;
+    let body = state.start_request(conn, parsed.length);
+    let body = body.map_or(RequestBody::Absent, RequestBody::http1);
+    Some((parsed.head.map(|()| body), parsed.close))
+}
+
+/// Writes the head of a response, which its body will follow; and says whether the connection ends with it,
+/// as `last` demands or the answer itself.
+fn start_response(
+    response: TrackedResponse,
+    method: &Method,
+    close: bool,
+) -> (MessageWriter<TrackedBody<ActiveRequest>>, bool) {
+    let (head, body) = response.into_parts();
+    let connection = head.headers.contains_key(CONNECTION);
+    let closes = close || (connection && connection_has(&head.headers, "close"));
+    let declared = head.headers.get(CONTENT_LENGTH).and_then(parse_length);
+    let length = declared.or_else(|| body.size_hint().exact());
+    let length = length.map_or(Length::Chunked, Length::Bytes);
+    let no_body = [StatusCode::NO_CONTENT, StatusCode::NOT_MODIFIED].contains(&head.status);
+    let body_length = match no_body || method == Method::HEAD {
+        true => Length::Bytes(0),
+        false => length,
+    };
+    let write = |into: &mut BytesMut| {
+        // What follows of a small body is written with it.
+        let small = match body_length {
+            Length::Bytes(length) if length <= MAX_COPIED as u64 => length as usize,
+            _ => 0,
+        };
+        into.reserve(64 * (head.headers.len() + 3) + small);
+        write_status(into, &head);
+        let mut has_date = false;
+        for (name, value) in &head.headers {
+            write_field(into, name, value.as_bytes());
+            has_date |= name == DATE;
+        }
+        match length {
+            _ if no_body || declared.is_some() => {}
+            // What the body would be is not known.
+            Length::Bytes(0) if method == Method::HEAD => {}
+            Length::Bytes(length) => {
+                write_field(into, &CONTENT_LENGTH, length.to_string().as_bytes());
+            }
+            _ => write_field(into, &TRANSFER_ENCODING, b"chunked"),
+        }
+        if close && !connection {
+            write_field(into, &CONNECTION, b"close");
+        }
+        // A response without a date gets one from whoever passes it on (RFC 9110, 6.6.1).
+        if !has_date {
+            date::now(|now| write_field(into, &DATE, now));
+        }
+        into.extend_from_slice(b"\r\n");
+    };
+    let mut message = MessageWriter::idle();
+    // Trailers are for those who asked for them, and such requests are not usual.
+    message.start(body, body_length, Vec::new(), write);
+    (message, closes)
+}
+
+fn into_io_error(error: WriteError<UpstreamError>) -> io::Error {
+    match error {
+        WriteError::Io(error) => error,
+        WriteError::Body(error) => io::Error::other(error),
+        WriteError::Length => io::Error::other("a response is not as long as it said"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Thousands of connections wait for their next request.
+    #[test]
+    fn a_connection_takes_little_room() {
+        fn size<T>(
+            _: impl FnOnce(WriteTimeout<ClientStream>, BytesMut, &'static ConnectionContext) -> T,
+        ) -> usize {
+            size_of::<T>()
+        }
+        let size = size(serve);
+        assert!(size <= 4 << 10, "{size} bytes");
+    }
+}

@@ -1,0 +1,136 @@
+//! HTTP/2 connections of clients, served with h2 directly (docs/adr/0015).
+
+mod stream;
+mod window;
+mod write_coalescer;
+
+use std::future::poll_fn;
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::task::{Context, Poll, ready};
+
+use bytes::{Bytes, BytesMut};
+use h2::server::Builder;
+use h2::{Ping, PingPong, Reason};
+use tokio::sync::watch;
+use tokio::time::{Instant, MissedTickBehavior, interval_at};
+
+use self::window::Window;
+use self::write_coalescer::{CoalescingConnection, WriteCoalescer, coalesce};
+use super::connection_driver::ConnectionDriver;
+use super::context::ConnectionContext;
+use super::validating_stream::ValidatingStream;
+use crate::body::http2_reader::Http2Counters;
+use crate::clock;
+use crate::lifecycle::Phase;
+use crate::limit;
+use crate::net::client_stream::ClientStream;
+use crate::net::write_timeout::WriteTimeout;
+
+type Io = WriteCoalescer<ValidatingStream<ClientStream>>;
+type Connection = h2::server::Connection<Io, Bytes>;
+
+/// Serves a connection that has begun with `first`, to its end.
+pub(crate) async fn serve(
+    stream: WriteTimeout<ClientStream>,
+    first: BytesMut,
+    context: &Arc<ConnectionContext>,
+    phase: watch::Receiver<Phase>,
+) -> io::Result<()> {
+    let counters = Arc::new(Http2Counters::default());
+    let (io, flush_handle) = coalesce(ValidatingStream::http2(
+        stream,
+        first,
+        Arc::clone(&counters),
+    ));
+    let connection = std::pin::pin!(accept_streams(io, context, &counters));
+    let coalescing = std::pin::pin!(CoalescingConnection::new(
+        connection,
+        flush_handle,
+        &context.activity
+    ));
+    let driver = ConnectionDriver::new(coalescing, |_| context.activity.close());
+    let ended = driver.drive(Phase::Draining, &context.activity, phase);
+    ended.await.unwrap_or(Ok(())).map_err(io::Error::other)
+}
+
+async fn accept_streams(
+    io: Io,
+    context: &Arc<ConnectionContext>,
+    counters: &Arc<Http2Counters>,
+) -> Result<(), h2::Error> {
+    let mut connection: Connection = builder().handshake(io).await?;
+    let mut window = Window::new(context.proxy.windows.share(), clock::now());
+    let mut keepalive = Keepalive {
+        pings: connection.ping_pong(),
+        outstanding: false,
+        received: 0,
+    };
+    let mut ticks = interval_at(Instant::now() + limit::PING_INTERVAL, limit::PING_INTERVAL);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut closing = false;
+    poll_fn(|cx| {
+        let uploaded = counters.uploaded.load(Ordering::Relaxed);
+        let mut close = context.activity.is_closing();
+        while ticks.poll_tick(cx).is_ready() {
+            if !keepalive.tick(counters.received.load(Ordering::Relaxed), cx) {
+                connection.abrupt_shutdown(Reason::NO_ERROR);
+            }
+            close |= window.is_unused(uploaded);
+        }
+        if close && !std::mem::replace(&mut closing, true) {
+            connection.graceful_shutdown();
+        }
+        // This fails while the client has not acknowledged the previous SETTINGS frame.
+        if let Some(size) = window.next_size(uploaded, clock::now())
+            && connection.set_initial_window_size(size).is_ok()
+        {
+            connection.set_target_window_size(window.grow());
+        }
+        while let Some(accepted) = ready!(connection.poll_accept(cx)) {
+            let (request, respond) = accepted?;
+            counters.received.fetch_add(1, Ordering::Relaxed);
+            let (context, counters) = (Arc::clone(context), Arc::clone(counters));
+            // Boxed, because the runtime copies a task's future several times.
+            tokio::spawn(Box::pin(stream::serve(request, respond, context, counters)));
+        }
+        Poll::Ready(Ok(()))
+    })
+    .await
+}
+
+fn builder() -> Builder {
+    let mut builder = Builder::new();
+    builder
+        .max_concurrent_streams(limit::MAX_STREAMS)
+        .initial_window_size(limit::STREAM_WINDOW)
+        .initial_connection_window_size(limit::CONNECTION_WINDOW)
+        .max_send_buffer_size(limit::STREAM_WINDOW as usize)
+        .max_header_list_size(limit::MAX_HEAD_BYTES as u32)
+        .max_pending_accept_reset_streams(limit::MAX_PENDING_RESETS)
+        .max_local_error_reset_streams(Some(limit::MAX_LOCAL_RESETS));
+    builder
+}
+
+/// Pings a client that sends nothing.
+struct Keepalive {
+    pings: Option<PingPong>,
+    outstanding: bool,
+    /// [`Traffic::received`] at the previous tick.
+    received: u64,
+}
+
+impl Keepalive {
+    /// Returns false if the client has neither sent anything nor answered a ping since the previous tick.
+    fn tick(&mut self, received: u64, cx: &mut Context<'_>) -> bool {
+        let Some(pings) = &mut self.pings else {
+            return true;
+        };
+        self.outstanding = self.outstanding && pings.poll_pong(cx).is_pending();
+        if std::mem::replace(&mut self.received, received) != received {
+            return true;
+        }
+        !std::mem::replace(&mut self.outstanding, true) && pings.send_ping(Ping::opaque()).is_ok()
+    }
+}

@@ -1,0 +1,106 @@
+//! The receive windows of a connection, which grow while its client uploads fast.
+//!
+//! A client can make the ingress hold as many bytes as the connection window allows. So whatever exceeds
+//! the initial window comes out of a quota. A window that was granted cannot be withdrawn, and only the
+//! end of the connection returns it.
+
+use std::time::{Duration, Instant};
+
+use crate::limit::quota::Share;
+use crate::limit::{CONNECTION_WINDOW, MAX_STREAM_WINDOW, STREAM_WINDOW};
+
+/// The windows grow when two stream windows are uploaded within this time. A client that the window
+/// holds back does that at round-trip times of up to half a second.
+const PERIOD: Duration = Duration::from_secs(1);
+const GROWTH: u32 = 4;
+/// So many streams must stall before they block the uploads of the others.
+const STREAMS_PER_WINDOW: u32 = 4;
+
+#[derive(Debug)]
+pub(super) struct Window {
+    stream: u32,
+    share: Share,
+    /// When the current period began, and the bytes uploaded until then.
+    period: (Instant, u64),
+    /// Bytes uploaded until the previous call of `is_unused`.
+    checked: u64,
+}
+
+impl Window {
+    pub(super) fn new(share: Share, now: Instant) -> Self {
+        Self {
+            stream: STREAM_WINDOW,
+            share,
+            period: (now, 0),
+            checked: 0,
+        }
+    }
+
+    /// The next size of the stream windows, if they should and can grow.
+    pub(super) fn next_size(&mut self, uploaded: u64, now: Instant) -> Option<u32> {
+        let (began, before) = self.period;
+        let fast = uploaded - before >= 2 * u64::from(self.stream);
+        if now.duration_since(began) > PERIOD {
+            self.period = (now, uploaded);
+        }
+        let next = self.stream * GROWTH;
+        let extra = u64::from(connection_window(next) - CONNECTION_WINDOW);
+        (fast && next <= MAX_STREAM_WINDOW && self.share.grow_to(extra)).then_some(next)
+    }
+
+    /// Records that the wanted size was announced, and returns the connection window for it.
+    pub(super) fn grow(&mut self) -> u32 {
+        self.stream *= GROWTH;
+        connection_window(self.stream)
+    }
+
+    /// Whether the connection holds a part of the quota and has hardly uploaded since the previous call.
+    pub(super) fn is_unused(&mut self, uploaded: u64) -> bool {
+        let since = uploaded - std::mem::replace(&mut self.checked, uploaded);
+        !self.share.is_empty() && since < u64::from(STREAM_WINDOW)
+    }
+}
+
+fn connection_window(stream: u32) -> u32 {
+    CONNECTION_WINDOW.max(stream * STREAMS_PER_WINDOW)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::limit::quota::Quota;
+
+    /// The window after a minute at this rate.
+    fn after(bytes_per_second: u64, quota: &Quota) -> Window {
+        let start = Instant::now();
+        let mut window = Window::new(quota.share(), start);
+        for tenths in 0..600 {
+            let now = start + Duration::from_millis(100 * tenths);
+            if window
+                .next_size(bytes_per_second * tenths / 10, now)
+                .is_some()
+            {
+                window.grow();
+            }
+        }
+        window
+    }
+
+    #[test]
+    fn only_fast_uploads_get_large_windows_and_only_within_the_quota() {
+        let quota = Quota::new(20 << 20);
+        assert_eq!(after(50_000, &quota).stream, STREAM_WINDOW);
+        let fast = [(); 3].map(|()| after(50_000_000, &quota));
+        assert_eq!(fast.map(|w| w.stream), [4 << 20, 1 << 20, 256 << 10]);
+        assert_eq!(after(50_000_000, &quota).stream, MAX_STREAM_WINDOW);
+    }
+
+    #[test]
+    fn a_large_window_is_unused_once_its_uploads_have_ended() {
+        let quota = Quota::new(20 << 20);
+        let (mut slow, mut fast) = (after(50_000, &quota), after(50_000_000, &quota));
+        assert!(!slow.is_unused(0));
+        assert!(!fast.is_unused(1 << 30));
+        assert!(fast.is_unused(1 << 30));
+    }
+}

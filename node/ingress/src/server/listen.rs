@@ -1,0 +1,297 @@
+//! Accepts clients and serves each until it leaves, idles too long, or the process drains.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio_util::task::TaskTracker;
+
+use super::connection_driver::ConnectionDriver;
+use super::context::{Activity, ConnectionContext};
+use super::http1::{hyper_conn, server_conn};
+use super::http2;
+use super::tls::handshake::Handshaker;
+use super::tls::redirect::Transport;
+use super::validating_stream::{Protocol, detect_protocol};
+use crate::config::Network;
+use crate::lifecycle::{Phase, reached};
+use crate::limit;
+use crate::limit::connection_limits::{ConnectionLimiter, PerIpLimits};
+use crate::net::client_stream::ClientStream;
+use crate::net::write_timeout::WriteTimeout;
+use crate::observe::HandshakeResult;
+use crate::protocol::forwarded_headers::Client;
+use crate::protocol::proxy_protocol;
+use crate::protocol::x_forwarded_for::TrustedProxies;
+use crate::proxy::Proxy;
+
+/// Serves the connections of all listeners.
+#[derive(Debug)]
+pub(crate) struct Server {
+    proxy: Arc<Proxy>,
+    /// Whose connections begin with a PROXY header.
+    balancers: Vec<Network>,
+    trusted: Arc<TrustedProxies>,
+    connection_limiter: ConnectionLimiter,
+    connection_slots: Arc<Semaphore>,
+    pub(crate) connections: TaskTracker,
+}
+
+/// What is spoken on a listener.
+#[derive(Clone, Debug)]
+pub(crate) enum ListenerKind {
+    /// Plain HTTP; and the port that HTTPS is at, if it is served.
+    Plain {
+        https: Option<u16>,
+    },
+    Tls(Arc<Handshaker>),
+}
+
+/// Where a connection comes from, according to the socket and the PROXY header.
+#[derive(Clone, Copy, Debug)]
+struct Origin {
+    address: SocketAddr,
+    /// The port that the client connected to.
+    port: u16,
+    /// A balancer has terminated the client's TLS.
+    tls: bool,
+    /// The socket's peer or the address in the PROXY header is a trusted proxy.
+    trusted: bool,
+}
+
+impl Origin {
+    fn client(self, scheme: &'static str) -> Client {
+        let Self { address, port, .. } = self;
+        match self.tls {
+            true => Client::via_proxies(&[address.ip()], address, port, [scheme, "https"]),
+            false => Client::new(address, port, scheme),
+        }
+    }
+}
+
+/// After a failed accept, which means that descriptors or memory have run out.
+const ACCEPT_BACKOFF: Duration = Duration::from_millis(50);
+
+impl Server {
+    pub(crate) fn new(
+        proxy: Arc<Proxy>,
+        balancers: Vec<Network>,
+        trusted: Vec<Network>,
+        per_ip: PerIpLimits,
+    ) -> Self {
+        let per_ip_table = Arc::clone(&proxy.per_ip);
+        let connection_limiter =
+            ConnectionLimiter::new(per_ip_table, trusted.clone(), per_ip, proxy.started);
+        let trusted = Arc::new(TrustedProxies::new(trusted));
+        let connection_slots = Arc::new(Semaphore::new(limit::MAX_CLIENT_CONNECTIONS));
+        Self {
+            proxy,
+            balancers,
+            trusted,
+            connection_limiter,
+            connection_slots,
+            connections: TaskTracker::new(),
+        }
+    }
+
+    /// Accepts until the process begins to close. Nothing accepted is dropped; what is in the
+    /// backlog then belongs to whoever else holds the socket. Clients find it at `port`, which is what
+    /// frontends are told.
+    pub(crate) async fn accept(
+        self: Arc<Self>,
+        listener: TcpListener,
+        port: u16,
+        kind: ListenerKind,
+    ) {
+        let mut phase = self.proxy.lifecycle.watch();
+        let mut closing = std::pin::pin!(reached(&mut phase, Phase::Draining));
+        loop {
+            let permit = Arc::clone(&self.connection_slots).acquire_owned();
+            let accepted = async {
+                let permit = permit.await.ok();
+                listener.accept().await.map(|accepted| (permit, accepted))
+            };
+            tokio::select! {
+                biased;
+                () = &mut closing => return,
+                accepted = accepted => match accepted {
+                    Ok((permit, (stream, peer))) => {
+                        self.proxy.observer.counters.accepted.increment();
+                        self.spawn_connection(stream, peer, port, kind.clone(), permit);
+                    }
+                    Err(error) => {
+                        self.proxy.observer.counters.accept_errors.increment();
+                        tracing::warn!(%error, "accepting a connection failed");
+                        tokio::time::sleep(ACCEPT_BACKOFF).await;
+                    }
+                },
+            }
+        }
+    }
+
+    fn spawn_connection(
+        self: &Arc<Self>,
+        stream: TcpStream,
+        address: SocketAddr,
+        port: u16,
+        kind: ListenerKind,
+        permit: Option<OwnedSemaphorePermit>,
+    ) {
+        let server = Arc::clone(self);
+        let origin = Origin {
+            address,
+            port,
+            tls: false,
+            trusted: self.trusted.contains(address.ip()),
+        };
+        // Boxed, for the runtime moves a task about before it runs and when it has ended.
+        self.connections.spawn(Box::pin(async move {
+            if let Err(error) = server.serve(stream, origin, kind, permit).await {
+                if is_malformed(&error) {
+                    server.proxy.observer.counters.malformed.increment();
+                }
+                tracing::debug!(%address, %error, "a client connection ended badly");
+            }
+        }));
+    }
+
+    async fn serve(
+        &self,
+        mut stream: TcpStream,
+        mut origin: Origin,
+        kind: ListenerKind,
+        permit: Option<OwnedSemaphorePermit>,
+    ) -> std::io::Result<()> {
+        let mut phase = self.proxy.lifecycle.watch();
+        let established = async {
+            self.read_proxy_header(&mut stream, &mut origin).await?;
+            let (address, tls) = (origin.address.ip(), matches!(kind, ListenerKind::Tls(_)));
+            let ip_permit = self.connection_limiter.acquire(address, tls);
+            let ip_permit =
+                ip_permit.inspect_err(|_| self.proxy.observer.counters.refused.increment())?;
+            self.establish(stream, origin, kind)
+                .await
+                .map(|established| (established, ip_permit))
+        };
+        let established = tokio::select! {
+            biased;
+            established = established => established,
+            () = reached(&mut phase, Phase::ClosingIdle) => return Ok(()),
+        };
+        let (Some((stream, transport)), ip_permit) = established? else {
+            return Ok(());
+        };
+        let tls = stream.tls();
+        let mut stream =
+            WriteTimeout::new(stream, self.proxy.timeouts.send).with_permits((permit, ip_permit));
+        // Proxies open connections before they have a request for them.
+        let (first_byte, idle) = match origin.trusted {
+            true => (
+                self.proxy.timeouts.proxy_idle,
+                self.proxy.timeouts.proxy_idle,
+            ),
+            false => (limit::HEAD_TIMEOUT, self.proxy.timeouts.idle),
+        };
+        let result = tokio::select! {
+            biased;
+            result = tokio::time::timeout(first_byte, detect_protocol(&mut stream)) => result,
+            () = reached(&mut phase, Phase::ClosingIdle) => return Ok(()),
+        };
+        let Some((protocol, first)) = result.unwrap_or(Ok(None))? else {
+            return Ok(());
+        };
+        let activity = Activity::new(stream.written(), idle, self.proxy.started);
+        let context = Arc::new(ConnectionContext {
+            proxy: Arc::clone(&self.proxy),
+            trusted: Arc::clone(&self.trusted),
+            client: origin.client(transport.scheme()),
+            from_proxy: origin.trusted,
+            transport,
+            tls,
+            activity,
+        });
+        if protocol == Protocol::Http2 {
+            return Box::pin(http2::serve(stream, first, &context, phase)).await;
+        }
+        // Requests are served here as long as they are usual. What is not is left to the engine, which
+        // then keeps the connection.
+        let served = std::pin::pin!(server_conn::serve(stream, first, &context));
+        let served = ConnectionDriver::new(served, |_| context.activity.close());
+        let served = served.drive(Phase::ClosingIdle, &context.activity, phase.clone());
+        match served.await.transpose()?.flatten() {
+            Some((stream, first)) => {
+                Box::pin(hyper_conn::serve(stream, first, &context, phase)).await
+            }
+            None => Ok(()),
+        }
+    }
+
+    /// Learns from a balancer whose connection this is. Who has to say it and does not is not
+    /// served, for whatever it asked would be asked in the balancer's name.
+    async fn read_proxy_header(
+        &self,
+        stream: &mut TcpStream,
+        origin: &mut Origin,
+    ) -> std::io::Result<()> {
+        let peer = origin.address.ip();
+        if !self.balancers.iter().any(|network| network.contains(peer)) {
+            return Ok(());
+        }
+        let read = tokio::time::timeout(limit::HEAD_TIMEOUT, proxy_protocol::read(stream));
+        let read = Box::pin(read).await;
+        let read = match read {
+            Ok(read) => read.map_err(std::io::Error::other),
+            Err(elapsed) => Err(elapsed.into()),
+        };
+        let read = read.inspect_err(|_| self.proxy.observer.counters.refused.increment())?;
+        if let Some(header) = read {
+            *origin = Origin {
+                address: header.client,
+                port: header.local.port(),
+                tls: header.tls,
+                trusted: origin.trusted || self.trusted.contains(header.client.ip()),
+            };
+        }
+        Ok(())
+    }
+
+    /// Makes what is spoken out of what was accepted; `None` when the handshake was all of it.
+    async fn establish(
+        &self,
+        tcp: TcpStream,
+        origin: Origin,
+        kind: ListenerKind,
+    ) -> std::io::Result<Option<(ClientStream, Transport)>> {
+        match kind {
+            ListenerKind::Plain { https } => {
+                Ok(Some((ClientStream::Plain(tcp), Transport::Plain { https })))
+            }
+            ListenerKind::Tls(handshakes) => {
+                let client = origin.address.ip();
+                let client = (!self.trusted.contains(client)).then_some(client);
+                let result = Box::pin(handshakes.accept(client, tcp)).await;
+                self.proxy.observer.counters.count_handshake(match &result {
+                    Ok(Some(stream)) if stream.is_resumed() => HandshakeResult::Resumed,
+                    Ok(_) => HandshakeResult::Full,
+                    Err(_) => HandshakeResult::Failed,
+                });
+                Ok(result?.map(|stream| {
+                    let transport = match origin.trusted {
+                        true => Transport::TrustedTls,
+                        false => Transport::tls(stream.server_name()),
+                    };
+                    (ClientStream::Tls(Box::new(stream)), transport)
+                }))
+            }
+        }
+    }
+}
+
+/// Whether a connection ended because what came over it could not be read as HTTP.
+fn is_malformed(error: &std::io::Error) -> bool {
+    let cause = error.get_ref();
+    let cause = cause.and_then(|cause| cause.downcast_ref::<hyper::Error>());
+    cause.is_some_and(hyper::Error::is_parse)
+}

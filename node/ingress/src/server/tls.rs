@@ -1,0 +1,11 @@
+//! TLS termination.
+//!
+//! Certificates are part of the route table. A handshake looks up the server name (SNI) as a
+//! request looks up its host, and serves the certificate of that environment. Replacing the table
+//! therefore replaces certificates, and open connections are not affected.
+//!
+//! The TLS protocol itself is configured in `fleet_trust`.
+
+pub(crate) mod cert_resolver;
+pub(crate) mod handshake;
+pub(super) mod redirect;

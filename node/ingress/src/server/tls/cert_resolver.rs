@@ -1,0 +1,44 @@
+//! Which certificate a client is shown.
+
+use std::sync::Arc;
+
+use fleet_trust::{Identity, Shows, TicketKeys};
+
+use crate::protocol::host;
+use crate::route::router::Router;
+use crate::route::table::Table;
+use crate::route::upstream::Connections;
+
+/// Shows what the table in use says.
+pub(crate) struct CertResolver<C>(pub(crate) Arc<Router<C>>);
+
+impl<C: Connections> Shows for CertResolver<C> {
+    fn identity(&self, host: Option<&str>) -> Option<Identity> {
+        identity(&self.0.current.load(), host)
+    }
+
+    fn answer(&self, host: &str) -> Option<Identity> {
+        let host = host::normalise(host).ok()?;
+        self.0.current.load().tls.challenges.identity(&host)
+    }
+
+    fn tickets(&self) -> Arc<TicketKeys> {
+        Arc::clone(&self.0.current.load().tls.ticket_keys)
+    }
+}
+
+/// The certificate of the environment that has the host, if it names that. Else the cluster's own;
+/// also without a host, or for one that nobody has: the request that follows gets a page that says so, where an
+/// alert would say nothing.
+fn identity<C>(table: &Table<C>, sni: Option<&str>) -> Option<Identity> {
+    let host = sni.and_then(|sni| host::normalise(sni).ok());
+    let route = host
+        .as_deref()
+        .and_then(|host| Some((host, table.lookup(host)?)));
+    match route {
+        Some((host, route)) => table
+            .tls
+            .identity(&route.environment.routes.certificate, host),
+        None => table.tls.self_signed(None),
+    }
+}

@@ -1,0 +1,162 @@
+//! Handshakes, bounded: they are the most expensive thing that a stranger can ask for.
+
+use std::hash::{BuildHasher as _, RandomState};
+use std::io;
+use std::net::IpAddr;
+use std::time::Duration;
+
+use fleet_trust::{WebAcceptor, WebStream};
+use tokio::io::AsyncWriteExt as _;
+use tokio::net::TcpStream;
+use tokio::sync::Semaphore;
+use tokio::time::timeout;
+
+use crate::limit::per_ip::client_key;
+
+/// From the first byte to the last, and for a place before that. Slower is an attack or a broken path.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// At once. Each holds some kilobytes and waits for its client; what they cost in CPU they cost one
+/// after the other, so more would only make all of them slower.
+const MAX_CONCURRENT: usize = 1_024;
+
+/// Of one address, and of those that share a bucket with it: who begins handshakes and does not go on holds up
+/// few others.
+const MAX_PER_BUCKET: usize = MAX_CONCURRENT / 8;
+const BUCKETS: usize = 256;
+
+#[derive(Debug)]
+pub(crate) struct Handshaker {
+    acceptor: WebAcceptor,
+    permits: Semaphore,
+    /// Addresses have theirs by a keyed hash: nobody can choose whom he is with.
+    buckets: Vec<Semaphore>,
+    hasher: RandomState,
+}
+
+impl Handshaker {
+    pub(crate) fn new(acceptor: WebAcceptor) -> Self {
+        Self {
+            acceptor,
+            permits: Semaphore::new(MAX_CONCURRENT),
+            buckets: (0..BUCKETS)
+                .map(|_| Semaphore::new(MAX_PER_BUCKET))
+                .collect(),
+            hasher: RandomState::new(),
+        }
+    }
+
+    /// A connection whose client has shaken hands in time; `None` when the handshake was all that
+    /// was asked for.
+    /// `client` is none where it comes for many, and may have all places.
+    pub(crate) async fn accept(
+        &self,
+        client: Option<IpAddr>,
+        tcp: TcpStream,
+    ) -> io::Result<Option<WebStream>> {
+        let mut stream = self.accept_within(client, tcp, HANDSHAKE_TIMEOUT).await?;
+        if !stream.is_over() {
+            return Ok(Some(stream));
+        }
+        stream.shutdown().await?;
+        Ok(None)
+    }
+
+    async fn accept_within(
+        &self,
+        client: Option<IpAddr>,
+        tcp: TcpStream,
+        limit: Duration,
+    ) -> io::Result<WebStream> {
+        let handshake = async {
+            // Who says nothing holds no place.
+            tcp.peek(&mut [0]).await?;
+            let _bucket_permit = match client {
+                Some(client) => Some(self.bucket(client).acquire().await),
+                None => None,
+            };
+            let _permit = self.permits.acquire().await.map_err(io::Error::other)?;
+            self.acceptor.accept(tcp).await
+        };
+        timeout(limit, handshake).await?
+    }
+
+    fn bucket(&self, client: IpAddr) -> &Semaphore {
+        let hash = self.hasher.hash_one(client_key(client));
+        &self.buckets[hash as usize % BUCKETS]
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use fleet_trust::{Identity, Shows, TicketKeys};
+    use tokio::net::TcpListener;
+
+    use super::*;
+
+    struct NoCertificates;
+
+    impl Shows for NoCertificates {
+        fn identity(&self, _: Option<&str>) -> Option<Identity> {
+            None
+        }
+
+        fn tickets(&self) -> Arc<TicketKeys> {
+            Arc::new(TicketKeys::new([], 0, 0))
+        }
+    }
+
+    #[tokio::test]
+    async fn who_begins_and_does_not_go_on_holds_up_few_others() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap();
+        let acceptor = WebAcceptor::new(Arc::new(NoCertificates)).unwrap();
+        let handshakes = Arc::new(Handshaker::new(acceptor));
+        let (mut silent, mut handshake) = (Vec::new(), tokio::task::JoinSet::new());
+        for _ in 0..MAX_PER_BUCKET + 10 {
+            let mut client = TcpStream::connect(address).await.unwrap();
+            // The first byte of a record that holds a handshake.
+            client.write_all(&[0x16]).await.unwrap();
+            silent.push(client);
+            let (accepted, _) = listener.accept().await.unwrap();
+            let handshakes = Arc::clone(&handshakes);
+            handshake.spawn(async move {
+                let client = Some([192, 0, 2, 1].into());
+                handshakes
+                    .accept_within(client, accepted, HANDSHAKE_TIMEOUT)
+                    .await
+            });
+        }
+        let deadline = tokio::time::Instant::now() + HANDSHAKE_TIMEOUT / 2;
+        let free = || handshakes.permits.available_permits();
+        while free() > MAX_CONCURRENT - MAX_PER_BUCKET {
+            assert!(tokio::time::Instant::now() < deadline, "{} free", free());
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+        assert_eq!(
+            handshakes.bucket([192, 0, 2, 1].into()).available_permits(),
+            0
+        );
+        assert_eq!(free(), MAX_CONCURRENT - MAX_PER_BUCKET);
+    }
+
+    #[tokio::test]
+    async fn whoever_says_nothing_is_let_go() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap();
+        let silent = TcpStream::connect(address).await.unwrap();
+        let (accepted, _) = listener.accept().await.unwrap();
+        let handshakes = Handshaker::new(WebAcceptor::new(Arc::new(NoCertificates)).unwrap());
+        let limit = Duration::from_millis(50);
+        let handshake = handshakes.accept_within(Some(address.ip()), accepted, limit);
+        let mut handshake = std::pin::pin!(handshake);
+        assert!(futures::poll!(handshake.as_mut()).is_pending());
+        let free = || handshakes.permits.available_permits();
+        assert_eq!(free(), MAX_CONCURRENT, "it holds no place");
+        let error = handshake.await.expect_err("no handshake");
+        assert_eq!(error.kind(), io::ErrorKind::TimedOut);
+        drop(silent);
+    }
+}

@@ -1,0 +1,166 @@
+//! What is answered at the door, before a request is routed: that it belongs to another connection, or
+//! to HTTPS.
+
+use http::header::{CONTENT_TYPE, HOST, LOCATION};
+use http::{HeaderMap, HeaderValue, Request, Response};
+
+use crate::protocol::error_page::{self, Reason};
+use crate::protocol::forwarded_headers::Client;
+use crate::protocol::host;
+use crate::protocol::target::RequestTarget;
+use crate::proxy::response_body::ResponseBody;
+use crate::route::router::Router;
+use crate::route::table::Table;
+use crate::route::upstream::Connections;
+
+/// What a connection came through.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Transport {
+    /// Plain HTTP; and the port that HTTPS is at, if it is served.
+    Plain { https: Option<u16> },
+    /// TLS; and the host that was asked for in the handshake, in the one spelling of the table.
+    Tls { sni: Option<String> },
+    /// TLS from a trusted proxy, which uses one connection for any host and does not retry after 421.
+    TrustedTls,
+}
+
+/// What is to be done with a request.
+#[derive(Debug, PartialEq, Eq)]
+enum Decision {
+    Proceed,
+    /// The certificate that was shown is not that of the environment.
+    Misdirected,
+    /// The same in HTTPS.
+    Redirect(HeaderValue),
+}
+
+impl Transport {
+    /// A connection that asked for this host, if for any.
+    pub(crate) fn tls(sni: Option<&str>) -> Self {
+        let sni = sni.and_then(|sni| host::normalise(sni).ok());
+        Self::Tls {
+            sni: sni.map(std::borrow::Cow::into_owned),
+        }
+    }
+
+    pub(crate) fn scheme(&self) -> &'static str {
+        match self {
+            Self::Plain { .. } => "http",
+            Self::Tls { .. } | Self::TrustedTls => "https",
+        }
+    }
+
+    /// Looks at a request before it is routed; some are answered here.
+    pub(crate) fn intercept<C: Connections, B>(
+        &self,
+        router: &Router<C>,
+        client: &Client,
+        request: &Request<B>,
+    ) -> Option<Response<ResponseBody>> {
+        let table = router.current.load();
+        // Before anything that the environment wishes, or an authority would ask in vain.
+        if let Some(proof) = table
+            .tls
+            .challenges
+            .http_response(request.method(), request.uri())
+        {
+            return Some(acme_response(proof));
+        }
+        if !self.needs_check(&table, request.headers()) {
+            return None;
+        }
+        // What cannot be routed is refused where it is routed.
+        let target = RequestTarget::parse(request, client.scheme).ok()?;
+        match self.decide(&table, client.proto, &target) {
+            Decision::Proceed => None,
+            Decision::Misdirected => Some(page(Reason::Misdirected(&target.host), request)),
+            Decision::Redirect(location) => {
+                let mut page = page(Reason::Redirected(&target.host), request);
+                page.headers_mut().insert(LOCATION, location);
+                Some(page)
+            }
+        }
+    }
+
+    /// Whether there is anything to ask: nearly always this is all that a request costs here.
+    fn needs_check<C>(&self, table: &Table<C>, headers: &HeaderMap) -> bool {
+        match self {
+            Self::Plain { https } => https.is_some() && table.redirects,
+            Self::Tls { sni: Some(sni) } => {
+                // HTTP/2 may say it elsewhere; then it is looked at closely.
+                let host = headers.get(HOST);
+                host.is_none_or(|host| host.as_bytes() != sni.as_bytes())
+            }
+            Self::Tls { sni: None } => true,
+            Self::TrustedTls => false,
+        }
+    }
+
+    /// `proto` is what the client speaks, which is not always what the connection does.
+    fn decide<C>(&self, table: &Table<C>, proto: &str, target: &RequestTarget) -> Decision {
+        let Some(requested) = table.lookup(&target.host) else {
+            return Decision::Proceed;
+        };
+        let requested = &requested.environment;
+        match self {
+            Self::Plain { https: None } => Decision::Proceed,
+            // Browsers remember it, so it may not lead to a certificate that they do not take.
+            Self::Plain { https: Some(port) }
+                if requested.routes.redirect
+                    && proto == "http"
+                    && table
+                        .tls
+                        .covers(&requested.routes.certificate, &target.host) =>
+            {
+                location(target, *port).map_or(Decision::Proceed, Decision::Redirect)
+            }
+            Self::Plain { .. } | Self::TrustedTls => Decision::Proceed,
+            Self::Tls { sni } => {
+                let sni = sni.as_deref().and_then(|sni| table.lookup(sni));
+                let matches_certificate = match sni {
+                    Some(sni) => sni.environment.key == requested.key,
+                    // Then the cluster's own was shown.
+                    None => table.tls.is_self_signed(&requested.routes.certificate),
+                };
+                if matches_certificate {
+                    Decision::Proceed
+                } else {
+                    Decision::Misdirected
+                }
+            }
+        }
+    }
+}
+
+fn location(target: &RequestTarget, port: u16) -> Option<HeaderValue> {
+    let port = match port {
+        443 => String::new(),
+        port => format!(":{port}"),
+    };
+    let path = match target.path.path() {
+        // Of the whole server there is no URI but this.
+        "*" => "/",
+        _ => target
+            .path
+            .path_and_query()
+            .map_or("/", |path| path.as_str()),
+    };
+    HeaderValue::try_from(format!("https://{}{port}{path}", target.host)).ok()
+}
+
+fn page<B>(reason: Reason<'_>, request: &Request<B>) -> Response<ResponseBody> {
+    error_page::page(reason, request.headers()).map(ResponseBody::page)
+}
+
+/// The answer to an authority.
+fn acme_response(proof: &str) -> Response<ResponseBody> {
+    let mut page = Response::new(ResponseBody::page(proof.to_owned()));
+    page.headers_mut().insert(
+        CONTENT_TYPE,
+        HeaderValue::from_static("application/octet-stream"),
+    );
+    page
+}
+
+#[cfg(test)]
+mod tests;

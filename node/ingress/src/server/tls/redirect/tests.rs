@@ -1,0 +1,136 @@
+use std::sync::Arc;
+
+use fleet_proto::internal as wire;
+
+use super::*;
+use crate::tests::tls::certificates::TestCertificate;
+
+/// Nobody has brought a certificate, so the cluster's own is shown.
+fn table() -> Arc<Table<()>> {
+    with(false, "self-signed", wire::ServedTls::default())
+}
+
+fn with(redirect: bool, certificate: &str, tls: wire::ServedTls) -> Arc<Table<()>> {
+    let environment = |name: &str, host: &str| wire::EnvironmentRoutes {
+        app: "shop".to_owned(),
+        environment: name.to_owned(),
+        hosts: vec![wire::HostRoute {
+            host: host.to_owned(),
+            ..wire::HostRoute::default()
+        }],
+        pools: vec![wire::ReleasePool::default()],
+        certificate: certificate.to_owned(),
+        redirect,
+        ..wire::EnvironmentRoutes::default()
+    };
+    let router = Router::new();
+    let table = wire::RouteTable {
+        generation: 1,
+        environments: vec![
+            environment("prod", "*.prod.test"),
+            environment("qa", "qa.test"),
+        ],
+        tls: Some(tls),
+    };
+    router.apply(table).unwrap();
+    router.current.load_full()
+}
+
+fn target(host: &str, uri: &str) -> RequestTarget {
+    let method = if uri == "*" { "OPTIONS" } else { "GET" };
+    let request = Request::builder()
+        .method(method)
+        .uri(uri)
+        .header(HOST, host);
+    RequestTarget::parse(&request.body(()).unwrap(), "http").unwrap()
+}
+
+#[test]
+fn a_connection_is_good_for_one_environment() {
+    let table = table();
+    for (sni, host, proceeds) in [
+        (Some("www.prod.test"), "www.prod.test", true),
+        // Of the same environment: one connection may serve both.
+        (Some("www.prod.test"), "api.prod.test:8443", true),
+        (Some("www.prod.test"), "qa.test", false),
+        // Whatever nobody has gets the page that says so.
+        (Some("www.prod.test"), "nobody.test", true),
+        // The cluster's own was shown to these, and is what prod shows.
+        (None, "www.prod.test", true),
+        (Some("nobody.test"), "www.prod.test", true),
+    ] {
+        let transport = Transport::tls(sni);
+        let decision = transport.decide(&table, "https", &target(host, "/"));
+        let expected = if proceeds {
+            Decision::Proceed
+        } else {
+            Decision::Misdirected
+        };
+        assert_eq!(decision, expected, "{sni:?} {host}");
+    }
+    let host = HeaderValue::from_static("www.prod.test");
+    let named = HeaderMap::from_iter([(HOST, host)]);
+    let needs_check =
+        |transport: Transport, headers: &HeaderMap| transport.needs_check(&table, headers);
+    assert!(
+        !needs_check(Transport::tls(Some("WWW.prod.test.")), &named),
+        "nothing to ask"
+    );
+    assert!(needs_check(Transport::tls(Some("qa.test")), &named));
+    assert!(needs_check(
+        Transport::tls(Some("www.prod.test")),
+        &HeaderMap::new()
+    ));
+    assert!(!needs_check(Transport::Plain { https: Some(443) }, &named));
+}
+
+#[test]
+fn plain_http_is_sent_to_https_where_that_is_wished_and_served() {
+    let tls = wire::ServedTls {
+        certificates: vec![TestCertificate::new(&["www.prod.test"]).to_message("shop")],
+        ..wire::ServedTls::default()
+    };
+    let (on, off) = (with(true, "shop", tls.clone()), with(false, "shop", tls));
+    let redirect = |table: &Table<()>, https, host: &str, uri: &str| {
+        let decision = Transport::Plain { https }.decide(table, "http", &target(host, uri));
+        match decision {
+            Decision::Redirect(location) => location.to_str().unwrap().to_owned(),
+            other => format!("{other:?}"),
+        }
+    };
+    for (port, host, uri, location) in [
+        (
+            443,
+            "WWW.prod.test",
+            "/a?b=//c",
+            "https://www.prod.test/a?b=//c",
+        ),
+        (443, "www.prod.test:8080", "/", "https://www.prod.test/"),
+        (
+            8443,
+            "www.prod.test:8080",
+            "/a%0d%0ab",
+            "https://www.prod.test:8443/a%0d%0ab",
+        ),
+        (443, "www.prod.test", "*", "https://www.prod.test/"),
+        (443, "nobody.test", "/", "Proceed"),
+        // Not what the certificate is for.
+        (443, "api.prod.test", "/", "Proceed"),
+    ] {
+        assert_eq!(
+            redirect(&on, Some(port), host, uri),
+            location,
+            "{host} {uri}"
+        );
+    }
+    assert_eq!(
+        redirect(&on, None, "www.prod.test", "/"),
+        "Proceed",
+        "HTTPS is not served here"
+    );
+    assert_eq!(redirect(&off, Some(443), "www.prod.test", "/"), "Proceed");
+    // A proxy before us has spoken TLS with the client already.
+    let transport = Transport::Plain { https: Some(443) };
+    let decision = transport.decide(&on, "https", &target("www.prod.test", "/"));
+    assert_eq!(decision, Decision::Proceed);
+}

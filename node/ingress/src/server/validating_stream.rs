@@ -1,0 +1,338 @@
+//! A client's connection with a scanner before it.
+
+use std::future::poll_fn;
+use std::io;
+use std::mem::MaybeUninit;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::task::{Context, Poll, ready};
+
+use bytes::{Buf as _, Bytes, BytesMut};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::time::Instant;
+
+use crate::body::http2_reader::Http2Counters;
+use crate::limit;
+use crate::net::client_stream::poll_read_unbuffered;
+use crate::net::write_timeout::{Deadline, PeerClosed, WriteTimeout};
+use crate::protocol::frame_budget::{self, FrameBudget};
+use crate::protocol::http1::request_framing::FramingValidator;
+use crate::protocol::interim::{InterimQueue, InterimWriter};
+
+/// What a client begins with when it speaks HTTP/2 without having asked (RFC 9113, 3.4).
+const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
+
+/// What a connection speaks, told by its first bytes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Protocol {
+    Http1,
+    Http2,
+}
+
+/// Reads until the protocol is clear. None when the client said nothing and left.
+pub(crate) async fn detect_protocol(
+    stream: &mut (impl AsyncRead + Unpin),
+) -> io::Result<Option<(Protocol, BytesMut)>> {
+    let mut prefix = BytesMut::new();
+    loop {
+        if poll_fn(|cx| poll_read_unbuffered(stream, cx, &mut prefix)).await? == 0 {
+            return Ok(None);
+        }
+        let known = prefix.len().min(PREFACE.len());
+        if prefix[..known] != PREFACE[..known] {
+            return Ok(Some((Protocol::Http1, prefix)));
+        }
+        if known == PREFACE.len() {
+            return Ok(Some((Protocol::Http2, prefix)));
+        }
+    }
+}
+
+/// A connection whose first bytes were read.
+#[derive(Debug)]
+pub(crate) struct ValidatingStream<S> {
+    stream: WriteTimeout<S>,
+    /// To be read before anything else: what was read while finding out the protocol, or what the
+    /// engine is told in place of what was objected to.
+    prefix: Bytes,
+    validator: Validator,
+    rejected: bool,
+    interim: InterimWriter,
+    /// When a head that has begun must be whole. Most heads come in one read and need none.
+    head_deadline: Deadline,
+    /// Until when the rest of a request that was answered early is taken.
+    linger_deadline: Deadline,
+    started_at: Instant,
+    /// Of what was written, what the scanner has heard of.
+    credited: u64,
+    /// Frames of HTTP/2 that the engine was given since it last had to wait.
+    frames_since_yield: u32,
+}
+
+#[derive(Debug)]
+enum Validator {
+    Http1(FramingValidator, Arc<InterimQueue>),
+    Http2(FrameBudget, Arc<Http2Counters>),
+}
+
+impl<S: AsyncRead + AsyncWrite + Unpin> ValidatingStream<S> {
+    /// An HTTP/1.1 connection that has begun with `first`. It sends `interim` whenever it is flushed.
+    pub(crate) fn http1(
+        stream: WriteTimeout<S>,
+        prefix: BytesMut,
+        interim: Arc<InterimQueue>,
+    ) -> Self {
+        Self::new(
+            stream,
+            prefix,
+            Validator::Http1(FramingValidator::default(), interim),
+        )
+    }
+
+    /// An HTTP/2 connection that has begun with `first`.
+    pub(crate) fn http2(
+        stream: WriteTimeout<S>,
+        prefix: BytesMut,
+        counters: Arc<Http2Counters>,
+    ) -> Self {
+        let budget = FrameBudget::new(PREFACE.len(), 0);
+        Self::new(stream, prefix, Validator::Http2(budget, counters))
+    }
+
+    fn new(stream: WriteTimeout<S>, prefix: BytesMut, validator: Validator) -> Self {
+        Self {
+            stream,
+            prefix: prefix.freeze(),
+            validator,
+            rejected: false,
+            interim: InterimWriter::default(),
+            head_deadline: Deadline::default(),
+            linger_deadline: Deadline::default(),
+            started_at: Instant::now(),
+            credited: 0,
+            frames_since_yield: 0,
+        }
+    }
+
+    fn read(&mut self, cx: &mut Context<'_>, into: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        // The engine looks how long a head is between two reads, and would let through what comes in one.
+        let space = match &self.validator {
+            Validator::Http1(validator, _) => validator.head_bytes(),
+            Validator::Http2(..) => None,
+        };
+        let space = space.map_or(usize::MAX, |read| {
+            limit::MAX_HEAD_BYTES.saturating_sub(read).max(1)
+        });
+        if self.prefix.is_empty() {
+            if into.remaining() <= space {
+                return Pin::new(&mut self.stream).poll_read(cx, into);
+            }
+            let mut prefix = BytesMut::new();
+            ready!(poll_read_unbuffered(&mut self.stream, cx, &mut prefix))?;
+            self.prefix = prefix.freeze();
+        }
+        let step = self.prefix.len().min(into.remaining()).min(space);
+        into.put_slice(&self.prefix[..step]);
+        self.prefix.advance(step);
+        if self.prefix.is_empty() {
+            self.prefix = Bytes::new();
+        }
+        Poll::Ready(Ok(()))
+    }
+
+    /// Shows what was read to the scanner.
+    fn scan(&mut self, into: &mut ReadBuf<'_>, before: usize) {
+        let read = &mut into.filled_mut()[before..];
+        match &mut self.validator {
+            // What it objects to is replaced by a NUL, which is part of no request: the engine
+            // answers 400, or breaks the body off, and closes.
+            Validator::Http1(validator, _) => {
+                if let Err(error) = validator.scan(read) {
+                    tracing::debug!(violation = %error.violation, "refused a request");
+                    read[error.at] = 0;
+                    into.set_filled(before + error.at + 1);
+                    self.prefix = Bytes::new();
+                    self.rejected = true;
+                }
+                if !validator.in_head() {
+                    self.head_deadline.reset();
+                }
+            }
+            // From there the engine hears of frames that make it end the connection.
+            Validator::Http2(budget, counters) => {
+                let responses = counters.responses.swap(0, Ordering::Relaxed);
+                budget.sent(responses, counters.pieces.swap(0, Ordering::Relaxed));
+                let now_ms =
+                    u64::try_from(self.started_at.elapsed().as_millis()).unwrap_or(u64::MAX);
+                let written = self.stream.written().load(Ordering::Relaxed);
+                let new_bytes = written - self.credited;
+                self.credited = written;
+                let result = budget.scan(read, new_bytes, now_ms);
+                self.frames_since_yield += budget.take_started();
+                if let Err(exceeded) = result {
+                    tracing::debug!("a client keeps us busy without asking for anything");
+                    into.set_filled(before + exceeded.at);
+                    self.prefix = frame_budget::goaway_trigger().into();
+                    self.rejected = true;
+                }
+            }
+        }
+    }
+
+    fn head_timed_out(&mut self, cx: &mut Context<'_>) -> bool {
+        let in_head = match &self.validator {
+            Validator::Http1(validator, _) => validator.in_head(),
+            Validator::Http2(..) => false,
+        };
+        in_head && self.head_deadline.poll_expired(limit::HEAD_TIMEOUT, cx)
+    }
+}
+
+impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for ValidatingStream<S> {
+    fn poll_read(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        into: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let this = self.get_mut();
+        if this.rejected {
+            return match this.prefix.is_empty() {
+                true => Poll::Ready(Ok(())),
+                false => this.read(cx, into),
+            };
+        }
+        if this.frames_since_yield >= limit::FRAMES_PER_YIELD {
+            this.frames_since_yield = 0;
+            cx.waker().wake_by_ref();
+            return Poll::Pending;
+        }
+        let before = into.filled().len();
+        match this.read(cx, into) {
+            Poll::Ready(Ok(())) => {
+                if into.filled().len() > before {
+                    this.scan(into, before);
+                }
+                // Nothing read would mean the end, and there is something to be said first.
+                if this.rejected && into.filled().len() == before {
+                    return this.read(cx, into);
+                }
+                Poll::Ready(Ok(()))
+            }
+            Poll::Pending if this.head_timed_out(cx) => {
+                Poll::Ready(Err(io::ErrorKind::TimedOut.into()))
+            }
+            other => {
+                this.frames_since_yield = 0;
+                other
+            }
+        }
+    }
+}
+
+impl<S: AsyncRead + AsyncWrite + PeerClosed + Unpin> AsyncWrite for ValidatingStream<S> {
+    fn poll_write(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        let this = self.get_mut();
+        ready!(this.interim.poll(&mut this.stream, cx))?;
+        Pin::new(&mut this.stream).poll_write(cx, bytes)
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let this = self.get_mut();
+        // The engine asks for this whenever it is woken, and reads no further while it has something to read.
+        let is_http =
+            matches!(&this.validator, Validator::Http1(validator, _) if !validator.is_opaque());
+        if is_http && this.stream.is_abandoned() {
+            return Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into()));
+        }
+        // hyper flushes only when its own buffer is empty, so this is between two messages.
+        if let Validator::Http1(_, interim) = &this.validator
+            && !interim.is_empty()
+        {
+            this.interim.load(interim);
+            cx.waker().wake_by_ref();
+        }
+        ready!(this.interim.poll(&mut this.stream, cx))?;
+        Pin::new(&mut this.stream).poll_flush(cx)
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let this = self.get_mut();
+        ready!(Pin::new(&mut this.stream).poll_shutdown(cx))?;
+        let unread_input = match &this.validator {
+            Validator::Http1(validator, _) => this.rejected || validator.in_message(),
+            Validator::Http2(..) => false,
+        };
+        // Asked first, for who sends without end leaves the runtime no budget to ask later.
+        if !unread_input || this.linger_deadline.poll_expired(limit::LINGER_TIMEOUT, cx) {
+            return Poll::Ready(Ok(()));
+        }
+        // What the client still sends is taken for a while, or the kernel would reset the connection, and
+        // he might lose what he was told.
+        let mut space = [const { MaybeUninit::uninit() }; 8 << 10];
+        loop {
+            let mut rest = ReadBuf::uninit(&mut space);
+            match Pin::new(&mut this.stream).poll_read(cx, &mut rest) {
+                Poll::Ready(Ok(())) if !rest.filled().is_empty() => {}
+                Poll::Pending => return Poll::Pending,
+                _ => return Poll::Ready(Ok(())),
+            }
+        }
+    }
+
+    fn poll_write_vectored(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[io::IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        let this = self.get_mut();
+        ready!(this.interim.poll(&mut this.stream, cx))?;
+        Pin::new(&mut this.stream).poll_write_vectored(cx, bytes)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.stream.is_write_vectored()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::AsyncWriteExt as _;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_flood_of_frames_lets_others_have_their_turn() {
+        let (mut client, mut server) = tokio::io::duplex(1 << 20);
+        client.write_all(PREFACE).await.unwrap();
+        // Few enough to be paid for.
+        let ping = [0, 0, 8, 6, 0, 0, 0, 0, 0, 1, 2, 3, 4, 5, 6, 7, 8];
+        client.write_all(&ping.repeat(500)).await.unwrap();
+        let (protocol, prefix) = detect_protocol(&mut server).await.unwrap().unwrap();
+        assert_eq!(protocol, Protocol::Http2);
+        let stream = WriteTimeout::new(server, limit::SEND_TIMEOUT);
+        let mut guarded = ValidatingStream::http2(stream, prefix, Arc::default());
+        let (mut yields, mut read) = (1, 0);
+        let mut buffer = [0; 10 * 17];
+        while read < PREFACE.len() + 500 * ping.len() {
+            let step = std::future::poll_fn(|cx| {
+                let mut into = ReadBuf::new(&mut buffer);
+                let polled = Pin::new(&mut guarded).poll_read(cx, &mut into);
+                Poll::Ready(polled.map_ok(|()| into.filled().len()))
+            });
+            match step.await {
+                Poll::Ready(step) => read += step.unwrap(),
+                Poll::Pending => {
+                    yields += 1;
+                    // Pending by its own will, so it wakes itself.
+                    tokio::task::yield_now().await;
+                }
+            }
+        }
+        assert!((6..=8).contains(&yields), "{yields} turns for 500 frames");
+    }
+}

@@ -1,0 +1,92 @@
+//! Clients that keep their frontend.
+
+use fleet_proto::internal as wire;
+
+use super::harness::{HOST, Setup, pool, start_ingress, table};
+use super::mock_upstream::MockUpstream;
+use super::raw_connection::RawConnection;
+
+fn sticky(version: u64, upstreams: &[&MockUpstream]) -> wire::RouteTable {
+    let mut table = table(version, upstreams);
+    table.environments[0].pools = vec![wire::ReleasePool {
+        sticky_key: vec![9; 32].into(),
+        ..pool("R1", upstreams)
+    }];
+    table
+}
+
+/// Which frontend answers, and the cookie it sets.
+async fn request(client: &mut RawConnection, cookie: Option<&str>) -> (String, Option<String>) {
+    let cookie = cookie.map_or(String::new(), |cookie| format!("Cookie: a=b; {cookie}\r\n"));
+    client
+        .send(format!("GET / HTTP/1.1\r\nHost: {HOST}\r\n{cookie}\r\n"))
+        .await;
+    let response = client.response().await;
+    let set = response.header("set-cookie").map(|set| {
+        assert!(set.ends_with("; path=/; httponly; samesite=lax"), "{set}");
+        set.split(';').next().unwrap().to_owned()
+    });
+    (response.text(), set)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_client_keeps_its_upstream_while_that_is_there() {
+    let upstreams = [
+        MockUpstream::start(1).await,
+        MockUpstream::start(2).await,
+        MockUpstream::start(3).await,
+    ];
+    let [one, two, three] = &upstreams;
+    let (control, ingress) = start_ingress(sticky(1, &[one, two, three])).await;
+    let mut client = ingress.connect().await;
+    let (first, cookie) = request(&mut client, None).await;
+    let cookie = cookie.expect("a cookie for who has none");
+    for _ in 0..30 {
+        // It has its cookie, and is not told again.
+        assert_eq!(
+            request(&mut client, Some(&cookie)).await,
+            (first.clone(), None)
+        );
+    }
+    // Another ingress with the same table knows it too.
+    let other = Setup::with(&[&control]).start();
+    while other.get(HOST, "/").await.0 != 200 {
+        tokio::task::yield_now().await;
+    }
+    let mut elsewhere = other.connect().await;
+    assert_eq!(
+        request(&mut elsewhere, Some(&cookie)).await,
+        (first.clone(), None)
+    );
+    other.kill().await;
+
+    // Its frontend leaves: it gets another one, and keeps that.
+    let stay: Vec<_> = upstreams
+        .iter()
+        .filter(|upstream| upstream.id.to_string() != first)
+        .collect();
+    control.send_table(sticky(2, &stay));
+    control.applied(2).await;
+    let (second, renewed) = request(&mut client, Some(&cookie)).await;
+    let renewed = renewed.expect("a cookie for who has lost its frontend");
+    assert_ne!(second, first);
+    for _ in 0..30 {
+        assert_eq!(
+            request(&mut client, Some(&renewed)).await,
+            (second.clone(), None)
+        );
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn one_whose_upstream_died_is_served_by_another() {
+    let mut upstreams = [MockUpstream::start(1).await, MockUpstream::start(2).await];
+    let (_control, ingress) = start_ingress(sticky(1, &[&upstreams[0], &upstreams[1]])).await;
+    let mut client = ingress.connect().await;
+    let (first, cookie) = request(&mut client, None).await;
+    let dead = usize::from(first == "2");
+    upstreams[dead].kill().await;
+    let (second, renewed) = request(&mut client, cookie.as_deref()).await;
+    assert_ne!(second, first);
+    assert!(renewed.is_some());
+}

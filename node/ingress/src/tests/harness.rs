@@ -1,0 +1,256 @@
+//! An ingress under test, and tables to give it.
+
+use std::net::SocketAddr;
+use std::num::NonZeroU16;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use fleet_proto::internal as wire;
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
+
+use super::control::MockControl;
+use super::mock_upstream::MockUpstream;
+use super::raw_connection::RawConnection;
+use crate::config::{AccessLines, Network};
+use crate::trust::testing::TestAuthority;
+use crate::{
+    BufferLimits, Command, DrainOutcome, Handoff, Listeners, Options, PerIpLimits, Timeouts, serve,
+};
+
+/// Longer than anything here takes on a busy machine. Never slept, only waited for.
+pub(super) const TIMEOUT: Duration = Duration::from_secs(20);
+
+pub(super) const HOST: &str = "www.prod.shop.test";
+
+/// An ingress in this process.
+pub(super) struct Ingress {
+    pub(super) address: SocketAddr,
+    pub(super) https: SocketAddr,
+    pub(super) ready: Arc<AtomicBool>,
+    pub(super) table: PathBuf,
+    commands: watch::Sender<Command>,
+    task: JoinHandle<std::io::Result<DrainOutcome>>,
+    _directory: Arc<tempfile::TempDir>,
+}
+
+/// What may differ between two ingresses.
+#[derive(Clone)]
+pub(super) struct Setup {
+    pub(super) control: Vec<String>,
+    pub(super) node_host: &'static str,
+    pub(super) authority: TestAuthority,
+    pub(super) drain: Duration,
+    pub(super) retire_timeout: Duration,
+    pub(super) https_port: Option<NonZeroU16>,
+    pub(super) timeouts: Timeouts,
+    pub(super) buffers: BufferLimits,
+    pub(super) balancers: Vec<Network>,
+    pub(super) metrics: Option<SocketAddr>,
+    pub(super) access_log: AccessLines,
+    pub(super) trusted: Vec<Network>,
+    pub(super) per_ip: PerIpLimits,
+    pub(super) directory: Arc<tempfile::TempDir>,
+}
+
+impl Setup {
+    pub(super) fn with(control: &[&MockControl]) -> Self {
+        Self {
+            control: control
+                .iter()
+                .map(|control| control.address.to_string())
+                .collect(),
+            authority: control
+                .first()
+                .map_or_else(|| TestAuthority::new("c1"), |c| c.authority.clone()),
+            node_host: "127.0.0.1",
+            drain: TIMEOUT,
+            retire_timeout: TIMEOUT,
+            https_port: None,
+            timeouts: Timeouts::default(),
+            buffers: BufferLimits::default(),
+            balancers: Vec::new(),
+            metrics: None,
+            access_log: AccessLines::Off,
+            trusted: Vec::new(),
+            per_ip: PerIpLimits::default(),
+            directory: Arc::new(tempfile::tempdir().unwrap()),
+        }
+    }
+
+    /// Too long for a socket address.
+    pub(super) fn port_sockets(&self) -> PathBuf {
+        self.directory.path().join("ports".repeat(30))
+    }
+
+    /// Starts an ingress, and waits until it has applied `table`.
+    pub(super) async fn serve(&self, control: &MockControl, table: wire::RouteTable) -> Ingress {
+        let version = table.generation;
+        control.send_table(table);
+        let ingress = self.start();
+        control.applied(version).await;
+        ingress
+    }
+
+    /// Starts an ingress; it may not accept yet.
+    pub(super) fn start(&self) -> Ingress {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = listener.local_addr().unwrap();
+        let secure = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let https = secure.local_addr().unwrap();
+        let table = self.directory.path().join("ingress/table.pb");
+        let options = Options {
+            cluster_id: "c1".to_owned(),
+            node_id: 1,
+            trust: self.authority.node(1, &["ingress"]),
+            control: self.control.clone(),
+            table: table.clone(),
+            handoff: Handoff::new(self.node_host, self.port_sockets()),
+            balancers: self.balancers.clone(),
+            trusted: self.trusted.clone(),
+            per_ip: self.per_ip,
+            drain: self.drain,
+            retire_timeout: self.retire_timeout,
+            metrics: self.metrics,
+            access_log: self.access_log,
+            access_log_file: self.directory.path().join("access.log"),
+            https_port: self.https_port,
+            timeouts: self.timeouts,
+            buffers: self.buffers,
+            node: None,
+            first_table_timeout: std::time::Duration::from_millis(200),
+        };
+        let (commands, receiver) = watch::channel(Command::Serve);
+        let ready = Arc::new(AtomicBool::new(false));
+        let set = Arc::clone(&ready);
+        let task = tokio::spawn(async move {
+            let ready = move || set.store(true, Ordering::SeqCst);
+            let listeners = Listeners {
+                http: vec![listener],
+                https: vec![secure],
+            };
+            serve(options, listeners, ready, receiver).await
+        });
+        let directory = Arc::clone(&self.directory);
+        Ingress {
+            address,
+            https,
+            ready,
+            table,
+            commands,
+            task,
+            _directory: directory,
+        }
+    }
+}
+
+impl Ingress {
+    /// What SIGTERM does.
+    pub(super) fn stop(&self) {
+        self.commands.send_replace(Command::Stop);
+    }
+
+    /// What it is told once another one serves.
+    pub(super) fn retire(&self) {
+        self.commands.send_replace(Command::Retire);
+    }
+
+    pub(super) async fn stopped(self) -> DrainOutcome {
+        tokio::time::timeout(TIMEOUT, self.task)
+            .await
+            .expect("drains")
+            .unwrap()
+            .unwrap()
+    }
+
+    /// Gone at once, without a word to anybody.
+    pub(super) async fn kill(self) {
+        self.task.abort();
+        let _ = self.task.await;
+    }
+
+    pub(super) async fn connect(&self) -> RawConnection {
+        RawConnection::connect(self.address).await
+    }
+
+    /// Status and body of one GET on a connection of its own.
+    pub(super) async fn get(&self, host: &str, path: &str) -> (u16, String) {
+        let mut client = self.connect().await;
+        client.get(host, path).await;
+        let response = client.response().await;
+        (response.status, response.text())
+    }
+}
+
+/// A control that leads, and an ingress that has applied its table.
+pub(super) async fn start_ingress(table: wire::RouteTable) -> (MockControl, Ingress) {
+    let control = MockControl::start().await;
+    let version = table.generation;
+    control.send_table(table);
+    let ingress = Setup::with(&[&control]).start();
+    control.applied(version).await;
+    (control, ingress)
+}
+
+/// Routes of prod: `HOST` and everything below it lead to `frontends` of release R1.
+pub(super) fn table(version: u64, upstreams: &[&MockUpstream]) -> wire::RouteTable {
+    let active = pool("R1", upstreams);
+    wire::RouteTable {
+        generation: version,
+        environments: vec![environment(
+            "prod",
+            &[(HOST, "R1"), ("*.www.prod.shop.test", "R1")],
+            vec![active],
+        )],
+        tls: None,
+    }
+}
+
+/// The same for a service with `bufferRequests: false`.
+pub(super) fn unbuffered(version: u64, upstreams: &[&MockUpstream]) -> wire::RouteTable {
+    let mut table = table(version, upstreams);
+    table.environments[0].pools[0].streams_requests = true;
+    table
+}
+
+pub(super) fn environment(
+    name: &str,
+    hosts: &[(&str, &str)],
+    pools: Vec<wire::ReleasePool>,
+) -> wire::EnvironmentRoutes {
+    let host = |(host, release): &(&str, &str)| wire::HostRoute {
+        host: (*host).to_owned(),
+        release: (*release).to_owned(),
+        service: "www".to_owned(),
+    };
+    wire::EnvironmentRoutes {
+        app: "shop".to_owned(),
+        environment: name.to_owned(),
+        active_release: hosts
+            .first()
+            .map_or(String::new(), |(_, release)| (*release).to_owned()),
+        maintenance: false,
+        hosts: hosts.iter().map(host).collect(),
+        pools,
+        settings: Some(wire::RouteSettings::default()),
+        certificate: String::new(),
+        redirect: false,
+        ..wire::EnvironmentRoutes::default()
+    }
+}
+
+pub(super) fn pool(release: &str, upstreams: &[&MockUpstream]) -> wire::ReleasePool {
+    let backend = |upstream: &&MockUpstream| wire::Backend {
+        frontend_id: upstream.id,
+        address: upstream.address.to_string(),
+        protocol: upstream.protocol.into(),
+    };
+    wire::ReleasePool {
+        release: release.to_owned(),
+        service: "www".to_owned(),
+        backends: upstreams.iter().map(backend).collect(),
+        ..wire::ReleasePool::default()
+    }
+}

@@ -1,0 +1,166 @@
+//! HTTP/2 clients that keep us busy, with frames of our own making: each is told to calm down and
+//! loses its connection, and a client beside it notices nothing.
+
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
+use tokio::net::tcp::OwnedReadHalf;
+
+use super::frames::{
+    CONTINUATION, DATA, END_HEADERS, END_STREAM, GOAWAY, HEADERS, PING, PREFACE, PRIORITY,
+    RST_STREAM, SETTINGS, frame, header_block,
+};
+use super::harness::{HOST, Ingress, TIMEOUT, start_ingress, table};
+use super::mock_upstream::MockUpstream;
+
+const ENHANCE_YOUR_CALM: u32 = 11;
+/// Of each flood, far more than any honest client sends; one that is never stopped fails here.
+const MAX_ROUNDS: usize = 200_000;
+
+/// The error code of the GOAWAY that ends the connection; None when it ends without one.
+async fn goaway(mut stream: OwnedReadHalf) -> Option<u32> {
+    let mut code = None;
+    loop {
+        let mut header = [0; 9];
+        if stream.read_exact(&mut header).await.is_err() {
+            return code;
+        }
+        let length = u32::from_be_bytes([0, header[0], header[1], header[2]]);
+        let mut payload = vec![0; length as usize];
+        if stream.read_exact(&mut payload).await.is_err() {
+            return code;
+        }
+        if header[3] == GOAWAY {
+            code = Some(u32::from_be_bytes(payload[4..8].try_into().unwrap()));
+        }
+    }
+}
+
+/// Sends rounds of frames until the connection ends; says how it did, and how many were sent.
+async fn flood(ingress: &Ingress, round: impl Fn(u32) -> Vec<u8>) -> (Option<u32>, usize) {
+    let stream = TcpStream::connect(ingress.address).await.unwrap();
+    let (read, mut write) = stream.into_split();
+    let ended = tokio::spawn(goaway(read));
+    let mut opening = PREFACE.to_vec();
+    opening.extend(frame(SETTINGS, 0, 0, &[]));
+    write.write_all(&opening).await.unwrap();
+    let mut sent = 0;
+    while sent < MAX_ROUNDS {
+        // Some at a time, so that the writing is not what takes the time.
+        let frames: Vec<u8> = (0..16)
+            .flat_map(|step| round(2 * u32::try_from(sent + step).unwrap() + 1))
+            .collect();
+        if write.write_all(&frames).await.is_err() {
+            break;
+        }
+        sent += 16;
+    }
+    let code = tokio::time::timeout(TIMEOUT, ended).await;
+    (code.expect("the connection ends").unwrap(), sent)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn floods_are_answered_by_goaway() {
+    let upstream = MockUpstream::start(1).await;
+    let (_control, ingress) = start_ingress(table(1, &[&upstream])).await;
+    let mut bystander = ingress.connect().await;
+    let request = |stream, flags| frame(HEADERS, flags, stream, &header_block("/held"));
+    type Round<'a> = Box<dyn Fn(u32) -> Vec<u8> + 'a>;
+    let floods: [(&str, Round<'_>); 7] = [
+        ("pings", Box::new(|_| frame(PING, 0, 0, &[7; 8]))),
+        ("settings", Box::new(|_| frame(SETTINGS, 0, 0, &[]))),
+        (
+            "priorities",
+            Box::new(|_| frame(PRIORITY, 0, 1, &[0, 0, 0, 3, 7])),
+        ),
+        (
+            "rapid resets",
+            Box::new(|stream| {
+                let reset = frame(RST_STREAM, 0, stream, &8u32.to_be_bytes());
+                [request(stream, END_HEADERS | END_STREAM), reset].concat()
+            }),
+        ),
+        (
+            "continuations",
+            Box::new(|stream| match stream {
+                1 => frame(HEADERS, END_STREAM, 1, &header_block("/held")),
+                _ => frame(CONTINUATION, 0, 1, &[]),
+            }),
+        ),
+        (
+            "empty data",
+            Box::new(|stream| match stream {
+                1 => request(1, END_HEADERS),
+                _ => frame(DATA, 0, 1, &[]),
+            }),
+        ),
+        ("unknown frames", Box::new(|_| frame(0xfa, 0, 0, b"noise"))),
+    ];
+    for (name, round) in floods {
+        let (code, sent) = flood(&ingress, round).await;
+        assert!(sent < MAX_ROUNDS, "{name}: never stopped");
+        // A reset may overtake the frame that says why.
+        assert!(
+            matches!(code, None | Some(ENHANCE_YOUR_CALM)),
+            "{name}: {code:?} after {sent}"
+        );
+        bystander.get(HOST, "/").await;
+        assert_eq!(bystander.response().await.text(), "1", "beside {name}");
+    }
+    // Of all the requests taken back, only as many reached the frontend as a budget allows.
+    let reached = upstream
+        .requests()
+        .iter()
+        .filter(|seen| seen.line == "GET /held")
+        .count();
+    assert!(
+        reached < 1_000,
+        "{reached} requests of floods reached the frontend"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_honest_client_may_ping_and_cancel() {
+    let upstream = MockUpstream::start(1).await;
+    let (_control, ingress) = start_ingress(table(1, &[&upstream])).await;
+    let stream = TcpStream::connect(ingress.address).await.unwrap();
+    let (mut read, mut write) = stream.into_split();
+    let mut frames = PREFACE.to_vec();
+    frames.extend(frame(SETTINGS, 0, 0, &[]));
+    // All at once: fewer than a page's worth of streams that nobody has looked at yet.
+    for number in 0..15u32 {
+        let stream = 2 * number + 1;
+        frames.extend(frame(
+            HEADERS,
+            END_HEADERS | END_STREAM,
+            stream,
+            &header_block("/held"),
+        ));
+        frames.extend(frame(RST_STREAM, 0, stream, &8u32.to_be_bytes()));
+        frames.extend(frame(PING, 0, 0, &u64::from(number).to_be_bytes()));
+    }
+    frames.extend(frame(
+        HEADERS,
+        END_HEADERS | END_STREAM,
+        4_001,
+        &header_block("/"),
+    ));
+    write.write_all(&frames).await.unwrap();
+    let answered = async {
+        loop {
+            let mut header = [0; 9];
+            read.read_exact(&mut header).await.expect("an answer");
+            let length = u32::from_be_bytes([0, header[0], header[1], header[2]]);
+            let mut payload = vec![0; length as usize];
+            read.read_exact(&mut payload).await.expect("its payload");
+            let stream = u32::from_be_bytes(header[5..].try_into().unwrap());
+            assert_ne!(header[3], GOAWAY, "{payload:?}");
+            if (header[3], stream) == (DATA, 4_001) {
+                return payload;
+            }
+        }
+    };
+    let response = tokio::time::timeout(TIMEOUT, answered)
+        .await
+        .expect("in time");
+    assert_eq!(response, b"1");
+}

@@ -1,0 +1,182 @@
+//! Clients that owe something: the rest of a body, a window for what they asked for.
+
+use std::time::{Duration, Instant};
+
+use fleet_proto::internal as wire;
+use fleet_proto::internal::backend::Protocol;
+use tokio::io::AsyncWriteExt as _;
+use tokio::net::TcpStream;
+
+use super::control::MockControl;
+use super::frames::{HEADERS, RST_STREAM, SETTINGS, frame, header_block, read_frame};
+use super::harness::{HOST, Ingress, Setup, table, unbuffered};
+use super::mock_upstream::MockUpstream;
+use crate::Timeouts;
+
+/// How long they are waited for here: longer than a busy machine keeps them from what they do.
+const CLIENT_TIMEOUT: Duration = Duration::from_secs(3);
+
+const WINDOW_UPDATE: u8 = 8;
+
+async fn with_short_timeouts(upstream: &MockUpstream) -> (MockControl, Ingress) {
+    with_short_timeouts_and(table(1, &[upstream])).await
+}
+
+async fn with_short_timeouts_and(table: wire::RouteTable) -> (MockControl, Ingress) {
+    let control = MockControl::start().await;
+    control.send_table(table);
+    let mut setup = Setup::with(&[&control]);
+    setup.timeouts = Timeouts {
+        body: CLIENT_TIMEOUT,
+        send: CLIENT_TIMEOUT,
+        ..Timeouts::default()
+    };
+    let ingress = setup.start();
+    control.applied(1).await;
+    (control, ingress)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_client_may_pause_for_longer_than_his_upstream_may() {
+    let upstream = MockUpstream::start(1).await;
+    let mut routes = unbuffered(1, &[&upstream]);
+    routes.environments[0].settings = Some(wire::RouteSettings {
+        response_timeout_ms: 200,
+        ..wire::RouteSettings::default()
+    });
+    let (_control, ingress) = with_short_timeouts_and(routes).await;
+    let mut client = ingress.connect().await;
+    let head = format!("POST /count HTTP/1.1\r\nHost: {HOST}\r\nContent-Length: 2\r\n\r\ny");
+    client.send(head).await;
+    let mut pause = tokio::time::interval(CLIENT_TIMEOUT / 3);
+    pause.tick().await;
+    pause.tick().await;
+    client.send("y").await;
+    let response = client.response().await;
+    assert_eq!((response.status, response.text()), (200, "2 0".to_owned()));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_rest_of_a_body_is_waited_for_as_long_as_it_moves() {
+    let upstream = MockUpstream::start(1).await;
+    tokio::join!(
+        slow_and_silent_bodies(table(1, &[&upstream])),
+        slow_and_silent_bodies(unbuffered(1, &[&upstream]))
+    );
+}
+
+async fn slow_and_silent_bodies(table: wire::RouteTable) {
+    let (control, ingress) = with_short_timeouts_and(table).await;
+    let head = |length| {
+        format!("POST /count HTTP/1.1\r\nHost: {HOST}\r\nContent-Length: {length}\r\n\r\n")
+    };
+    // Slow, and for longer than anybody may be silent.
+    let mut slow = ingress.connect().await;
+    slow.send(head(16)).await;
+    let mut pace = tokio::time::interval(CLIENT_TIMEOUT / 6);
+    for _ in 0..16 {
+        pace.tick().await;
+        slow.send("y").await;
+    }
+    assert_eq!(slow.response().await.text(), "16 0");
+
+    let mut silent = ingress.connect().await;
+    let since = Instant::now();
+    silent.send(head(10)).await;
+    silent.send("yyy").await;
+    let response = silent.response().await;
+    assert_eq!(
+        (response.status, response.header("connection")),
+        (408, Some("close"))
+    );
+    assert!(since.elapsed() >= CLIENT_TIMEOUT, "{:?}", since.elapsed());
+    silent.wait_for_close().await;
+    // Its frontend is free, and thought no less of.
+    control.next_status(|status| status.busy.is_empty()).await;
+    assert_eq!(ingress.get(HOST, "/").await, (200, "1".to_owned()));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_stream_whose_window_stays_shut_is_reset_and_its_upstream_free() {
+    let upstream = MockUpstream::start(1).await;
+    let (control, ingress) = with_short_timeouts(&upstream).await;
+    let mut client = client_with_window(&ingress, 0).await;
+    let mut requests = Vec::new();
+    for stream in [1, 3] {
+        let head = header_block("/");
+        requests.extend(frame(HEADERS, 5, stream, &head));
+    }
+    let since = Instant::now();
+    client.write_all(&requests).await.unwrap();
+    // The second one opens its window when it has its head.
+    let mut heads = 0;
+    let (mut reset, mut response) = (None, Vec::new());
+    while reset.is_none() || response.is_empty() {
+        let (kind, stream, payload) = read_frame(&mut client).await;
+        match (kind, stream) {
+            (HEADERS, 1 | 3) => heads += 1,
+            (0, 3) => response.extend(payload),
+            (0, 1) => panic!("sent into a shut window: {payload:?}"),
+            (RST_STREAM, 1) => reset = Some(since.elapsed()),
+            (RST_STREAM, 3) => panic!("reset although it takes what it asked for"),
+            _ => {}
+        }
+        if (kind, stream) == (HEADERS, 3) {
+            let open = frame(WINDOW_UPDATE, 0, 3, &100u32.to_be_bytes());
+            client.write_all(&open).await.unwrap();
+        }
+    }
+    assert_eq!((heads, &*response), (2, &b"1"[..]));
+    assert!(
+        reset.is_some_and(|after| after >= CLIENT_TIMEOUT),
+        "{reset:?}"
+    );
+    control.next_status(|status| status.busy.is_empty()).await;
+}
+
+/// A client of HTTP/2 that gives each of its streams a window of this size and never opens it.
+async fn client_with_window(ingress: &Ingress, window: u8) -> TcpStream {
+    let mut client = TcpStream::connect(ingress.address).await.unwrap();
+    let mut opening = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec();
+    // SETTINGS_INITIAL_WINDOW_SIZE.
+    opening.extend(frame(SETTINGS, 0, 0, &[0, 4, 0, 0, 0, window]));
+    client.write_all(&opening).await.unwrap();
+    client
+}
+
+/// Waits until stream 1 is reset; returns how much of its answer came.
+async fn until_reset(client: &mut TcpStream) -> usize {
+    let mut received = 0;
+    loop {
+        match read_frame(client).await {
+            (0, 1, payload) => received += payload.len(),
+            (RST_STREAM, 1, _) => return received,
+            _ => {}
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_whole_answer_does_not_lie_before_a_small_window_for_ever() {
+    let upstream = MockUpstream::start(1).await;
+    let (control, ingress) = with_short_timeouts(&upstream).await;
+    let mut client = client_with_window(&ingress, 7).await;
+    let head = frame(HEADERS, 5, 1, &header_block("/large"));
+    client.write_all(&head).await.unwrap();
+    assert_eq!(until_reset(&mut client).await, 7);
+    control.next_status(|status| status.busy.is_empty()).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_call_that_is_given_up_while_its_client_still_sends_ends_on_both_sides() {
+    let upstream = MockUpstream::with_protocol(1, Protocol::Http2).await;
+    let (control, ingress) = with_short_timeouts(&upstream).await;
+    let mut client = client_with_window(&ingress, 0).await;
+    // The head does not end the stream: more is to come, and never does.
+    let mut call = frame(HEADERS, 4, 1, &header_block("/echo"));
+    call.extend(frame(0, 0, 1, b"hello"));
+    client.write_all(&call).await.unwrap();
+    assert_eq!(until_reset(&mut client).await, 0);
+    upstream.wait_for_echoes(1).await;
+    control.next_status(|status| status.busy.is_empty()).await;
+}

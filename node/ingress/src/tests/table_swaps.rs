@@ -1,0 +1,166 @@
+//! Tables replaced under running requests.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
+
+use fleet_proto::internal as wire;
+
+use super::harness::{HOST, start_ingress, table};
+use super::mock_upstream::MockUpstream;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_withdrawn_upstream_is_busy_until_its_last_request_ends() {
+    let (old, new) = (MockUpstream::start(1).await, MockUpstream::start(2).await);
+    let (control, ingress) = start_ingress(table(1, &[&old])).await;
+    let mut held = ingress.connect().await;
+    held.get(HOST, "/held").await;
+    old.wait_for_requests(1).await;
+
+    control.send_table(table(2, &[&new]));
+    let status = control.applied(2).await;
+    assert_eq!(status.busy, [1]);
+    let outdated = wire::OldestRoutes {
+        app: "shop".to_owned(),
+        environment: "prod".to_owned(),
+        oldest_generation: 1,
+    };
+    assert_eq!(status.outdated, [outdated]);
+
+    for _ in 0..20 {
+        assert_eq!(ingress.get(HOST, "/").await, (200, "2".to_owned()));
+    }
+    old.release();
+    assert_eq!(held.response().await.text(), "1");
+    let idle = |status: &wire::IngressStatus| status.busy.is_empty() && status.outdated.is_empty();
+    control.next_status(idle).await;
+    assert_eq!(
+        old.requests().len(),
+        1,
+        "a request came after the acknowledgement"
+    );
+    assert_eq!(new.requests().len(), 20);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn what_did_not_change_keeps_its_connections_and_its_version() {
+    let (kept, other) = (MockUpstream::start(1).await, MockUpstream::start(2).await);
+    let (control, ingress) = start_ingress(table(1, &[&kept])).await;
+    let mut held = ingress.connect().await;
+    held.get(HOST, "/held").await;
+    kept.wait_for_requests(1).await;
+    let mut wider = table(2, &[&kept]);
+    wider.environments.push(super::harness::environment(
+        "stage",
+        &[("www.stage.shop.test", "R1")],
+        vec![super::harness::pool("R1", &[&other])],
+    ));
+    control.send_table(wider);
+    let status = control.applied(2).await;
+    assert_eq!((status.busy, status.outdated), (vec![1], vec![]));
+    kept.release();
+    assert_eq!(held.response().await.status, 200);
+}
+
+/// The heart of it: tables change all the time, nothing fails, and once a generation is
+/// acknowledged no request that begins later is answered by what it does not name.
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn swaps_under_load_lose_nothing_and_mean_what_they_say() {
+    const SWAPS: u64 = 150;
+    let upstreams = [MockUpstream::start(0).await, MockUpstream::start(1).await];
+    // Generation g is served by frontend g % 2 alone.
+    let table_at = |version: u64| table(version, &[&upstreams[(version % 2) as usize]]);
+    let (control, ingress) = start_ingress(table_at(2)).await;
+    // The generation that is acknowledged for sure, and the newest that may be in use.
+    let window = Arc::new((AtomicU64::new(2), AtomicU64::new(2)));
+    let done = Arc::new(AtomicBool::new(false));
+    let clients = (0..6).map(|client| {
+        let (window, done) = (Arc::clone(&window), Arc::clone(&done));
+        let address = ingress.address;
+        tokio::spawn(async move {
+            let mut requests = 0u64;
+            let mut raw = super::raw_connection::RawConnection::connect(address).await;
+            while !done.load(Ordering::SeqCst) {
+                if client % 2 == 0 {
+                    raw = super::raw_connection::RawConnection::connect(address).await;
+                }
+                let acknowledged = window.0.load(Ordering::SeqCst);
+                raw.get(HOST, "/").await;
+                let response = raw.response().await;
+                let newest = window.1.load(Ordering::SeqCst);
+                assert_eq!(response.status, 200);
+                let id: u64 = response.text().parse().unwrap();
+                if acknowledged == newest {
+                    assert_eq!(
+                        id,
+                        newest % 2,
+                        "answered by a release that was switched away"
+                    );
+                }
+                requests += 1;
+            }
+            requests
+        })
+    });
+    let clients: Vec<_> = clients.collect();
+    for version in 3..3 + SWAPS {
+        window.1.store(version, Ordering::SeqCst);
+        control.send_table(table_at(version));
+        control.applied(version).await;
+        window.0.store(version, Ordering::SeqCst);
+        // Some requests in a state where only one answer is right.
+        let (status, id) = ingress.get(HOST, "/").await;
+        assert_eq!((status, id), (200, (version % 2).to_string()));
+    }
+    done.store(true, Ordering::SeqCst);
+    for client in clients {
+        assert!(client.await.unwrap() > 0);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_request_waits_for_a_table_that_can_serve_it() {
+    let upstream = MockUpstream::start(1).await;
+    let mut routes = table(1, &[]);
+    routes.environments[0].settings = Some(wire::RouteSettings {
+        hold_ms: 20_000,
+        response_timeout_ms: 0,
+    });
+    let (control, ingress) = start_ingress(routes).await;
+    let mut client = ingress.connect().await;
+    client.get(HOST, "/").await;
+    // Whether the request or the table is first: it must be answered, not refused.
+    control.send_table(table(2, &[&upstream]));
+    assert_eq!(client.response().await.status, 200);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn nobody_healthy_is_503_after_the_time_it_may_take() {
+    let mut routes = table(1, &[]);
+    routes.environments[0].settings = Some(wire::RouteSettings {
+        hold_ms: 50,
+        response_timeout_ms: 0,
+    });
+    let (_control, ingress) = start_ingress(routes).await;
+    let started_at = std::time::Instant::now();
+    let mut client = ingress.connect().await;
+    client
+        .send(format!(
+            "GET / HTTP/1.1\r\nHost: {HOST}\r\nAccept: text/html\r\n\r\n"
+        ))
+        .await;
+    let response = client.response().await;
+    assert_eq!(
+        (response.status, response.header("retry-after")),
+        (503, Some("1"))
+    );
+    assert!(started_at.elapsed() >= Duration::from_millis(50));
+    assert!(
+        response
+            .text()
+            .contains(&format!("<p>{HOST} is temporarily unavailable.</p>"))
+    );
+    // The connection is still good.
+    client.get("other.test", "/").await;
+    assert_eq!(client.response().await.status, 404);
+}

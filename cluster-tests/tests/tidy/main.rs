@@ -1,180 +1,114 @@
-//! The rules of the house that no compiler checks, each with its reason.
+//! Rules for the source code that the compiler does not check.
 //!
-//! A rule looks at the sources only; it never runs them. Breaking one fails with the file, the line
-//! where it is known, and why the rule exists. To change a rule, change it here and in
-//! `docs/architecture.md` in one commit.
+//! A rule only reads the sources. When it fails, it prints the files and the reason for the rule.
+//! `docs/architecture.md` lists the rules; change both in one commit.
 
-mod arrows;
-mod habits;
+mod cycles;
+mod dependencies;
+mod examples;
 mod source;
+mod style;
 
 use source::Workspace;
 
-/// One broken rule: where, and what is wrong there.
-pub(crate) struct Breach {
-    pub(crate) place: String,
-    pub(crate) what: String,
+pub(crate) struct Violation {
+    pub(crate) path: String,
+    pub(crate) message: String,
 }
 
+impl Violation {
+    pub(crate) fn new(path: &str, message: impl Into<String>) -> Self {
+        Self {
+            path: path.to_owned(),
+            message: message.into(),
+        }
+    }
+}
+
+type Rule = fn(&Workspace) -> Vec<Violation>;
+
 #[test]
-fn crates_depend_only_downwards() {
-    expect_none(
-        arrows::crate_breaches(&Workspace::load()),
-        "the model stays pure and the client stays thin: design of the house, docs/architecture.md",
+fn crates_have_only_allowed_dependencies() {
+    check(
+        dependencies::between_crates,
+        "the model is pure, the client is thin, and control, worker and ingress communicate only \
+         through messages (docs/architecture.md)",
     );
 }
 
 #[test]
-fn rooms_of_the_node_keep_their_doors_closed() {
-    expect_none(
-        arrows::room_breaches(&Workspace::load()),
-        "control, worker and ingress run in different processes and speak protobuf even on one \
-         machine; an import between them would be a second, untested path",
+fn only_the_raft_crate_uses_openraft() {
+    check(
+        dependencies::openraft,
+        "openraft is a pre-release whose API changes often",
     );
 }
 
 #[test]
-fn openraft_is_named_in_one_place() {
-    expect_none(
-        arrows::openraft_breaches(&Workspace::load()),
-        "a pre-release with a moving API: one room may know it (docs/adr/0001)",
+fn files_have_no_import_cycles() {
+    check(
+        cycles::between_files,
+        "files in a cycle cannot be understood one at a time; move what they share to another file",
     );
 }
 
 #[test]
-fn files_hold_one_idea() {
-    expect_none(
-        habits::size_breaches(&Workspace::load()),
-        "a file of more than 500 lines of code holds more than one idea; split it by idea",
+fn files_have_at_most_500_lines() {
+    check(
+        style::long_files,
+        "a longer file has more than one job; split it by job",
     );
 }
 
 #[test]
-fn modules_are_named_by_their_file() {
-    expect_none(
-        habits::mod_rs_breaches(&Workspace::load()),
-        "ten tabs called mod.rs tell nobody anything; use foo.rs beside foo/",
+fn no_file_is_named_mod_rs() {
+    check(
+        style::mod_rs_files,
+        "the name does not identify the module; use foo.rs beside foo/",
     );
 }
 
 #[test]
-fn unsafe_code_lives_in_the_holder_and_the_keeper() {
-    expect_none(
-        habits::unsafe_breaches(&Workspace::load()),
-        "clone, exec, namespaces and descriptors need unsafe code; nothing else does",
+fn only_the_supervisor_has_unsafe_code() {
+    check(
+        style::unsafe_code,
+        "only clone, exec, namespaces and file descriptors need unsafe code",
     );
 }
 
 #[test]
-fn nothing_is_left_to_do() {
-    expect_none(
-        habits::unfinished_breaches(&Workspace::load()),
-        "a daemon that panics on a path nobody wrote is worse than one without it; \
-         write it, refuse it with a typed error, or leave it out",
+fn no_code_is_unfinished() {
+    check(
+        style::unfinished_code,
+        "a daemon must not panic on an unfinished path; implement it or return a typed error",
     );
 }
 
 #[test]
-fn tests_wait_for_conditions_and_not_for_time() {
-    expect_none(
-        habits::sleep_breaches(&Workspace::load()),
+fn tests_do_not_sleep() {
+    check(
+        style::sleeps_in_tests,
         "a fixed sleep is too short on a busy machine and too long on an idle one; \
          poll for the condition with a deadline (fleet_cluster_tests::wait)",
     );
 }
 
-/// Every function of the rules above must be able to fail, or it guards nothing.
 #[test]
-fn the_rules_can_fail() {
-    let planted = Workspace::of(&[
-        (
-            "node/src/control/spy.rs",
-            "use {fleet_ingress::Table, crate::clock};",
-        ),
-        (
-            "node/src/worker/deep/er.rs",
-            "fn f() { super::super::super::control::go() }",
-        ),
-        (
-            "node/src/control/quiet.rs",
-            "fn f() { log!(crate::worker::Ledger) }",
-        ),
-        ("node/src/consensus/curious.rs", "use fleet_model::State;"),
-        ("node/src/control/raft.rs", "type T = openraft::Vote;"),
-        ("node/src/clock.rs", "fn f() { unsafe { g() } }"),
-        ("model/src/plan.rs", "fn f() { todo!() }"),
-        ("node/src/fair.rs", "fn f() { Status::unimplemented(text) }"),
-        ("model/src/mod.rs", ""),
-        ("model/tests/slow.rs", "fn f() { std::thread::sleep(d) }"),
-        (
-            "node/src/blobs.rs",
-            "#[cfg(test)] mod tests { use tokio::time; async fn f() { time::sleep(d).await } }",
-        ),
-        ("client/src/long.rs", &"fn f() {}\n".repeat(501)),
-        ("client/src/wrong.rs", "use fleet_model::Id;"),
-        (
-            "cluster-tests/src/wait.rs",
-            "async fn f() { tokio::time::sleep(d).await }",
-        ),
-        ("node/src/holder/spawn.rs", "fn f() { unsafe { clone() } }"),
-        (
-            "node/src/control/fine.rs",
-            "use crate::consensus::Handle; use super::super::blobs;",
-        ),
-    ]);
-    assert_eq!(
-        places(&arrows::room_breaches(&planted)),
-        [
-            "node/src/consensus/curious.rs",
-            "node/src/control/quiet.rs",
-            "node/src/control/spy.rs",
-            "node/src/worker/deep/er.rs",
-        ]
-    );
-    assert_eq!(
-        places(&arrows::openraft_breaches(&planted)),
-        ["node/src/control/raft.rs"]
-    );
-    assert_eq!(
-        places(&arrows::crate_breaches(&planted)),
-        ["client/src/wrong.rs"]
-    );
-    assert_eq!(
-        places(&habits::unsafe_breaches(&planted)),
-        ["node/src/clock.rs"]
-    );
-    assert_eq!(
-        places(&habits::unfinished_breaches(&planted)),
-        ["model/src/plan.rs"]
-    );
-    assert_eq!(
-        places(&habits::mod_rs_breaches(&planted)),
-        ["model/src/mod.rs"]
-    );
-    assert_eq!(
-        places(&habits::size_breaches(&planted)),
-        ["client/src/long.rs"]
-    );
-    assert_eq!(
-        places(&habits::sleep_breaches(&planted)),
-        ["model/tests/slow.rs", "node/src/blobs.rs",]
+fn referenced_documents_exist() {
+    check(
+        style::missing_documents,
+        "comments and messages must not refer to a page that was renamed or deleted",
     );
 }
 
-fn places(breaches: &[Breach]) -> Vec<&str> {
-    let mut files: Vec<&str> = breaches
+fn check(rule: Rule, reason: &str) {
+    let lines: Vec<String> = rule(&Workspace::load())
         .iter()
-        .map(|breach| breach.place.split(':').next().unwrap_or_default())
+        .map(|violation| format!("  {}: {}", violation.path, violation.message))
         .collect();
-    files.sort_unstable();
-    files.dedup();
-    files
-}
-
-fn expect_none(breaches: Vec<Breach>, why: &str) {
-    let lines: Vec<String> = breaches
-        .iter()
-        .map(|breach| format!("  {}: {}", breach.place, breach.what))
-        .collect();
-    assert!(lines.is_empty(), "\n{}\nwhy: {why}\n", lines.join("\n"));
+    assert!(
+        lines.is_empty(),
+        "\n{}\nreason: {reason}\n",
+        lines.join("\n")
+    );
 }

@@ -1,0 +1,138 @@
+//! Finds import cycles between the files of a crate.
+//!
+//! A file imports another through `use` or through a path that starts with `crate`, `super` or
+//! `self`. A re-export counts as an import of the file that defines the item. Imports between a file
+//! and its own ancestors or descendants do not count, and neither does test code.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::Violation;
+use crate::source::{NamedPath, SourceFile, Workspace};
+
+/// The directory of the crate, followed by the names of the modules.
+type Module = Vec<String>;
+
+/// For each file, the files that it imports, each with the first path that does so.
+type Graph<'a> = BTreeMap<&'a str, BTreeMap<&'a str, String>>;
+
+/// Limits a chain of re-exports, so that `use name;` does not resolve to itself endlessly.
+const MAX_RE_EXPORTS: usize = 8;
+
+/// Returns one violation for each import that is part of a cycle.
+pub(crate) fn between_files(workspace: &Workspace) -> Vec<Violation> {
+    let graph = Modules::new(workspace).graph();
+    let mut violations = Vec::new();
+    for (from, imports) in &graph {
+        for (to, path) in imports.iter().filter(|(to, _)| reaches(&graph, to, from)) {
+            let message = format!("imports {path} from {to}, which depends on this file");
+            violations.push(Violation::new(from, message));
+        }
+    }
+    violations
+}
+
+fn reaches(graph: &Graph<'_>, from: &str, to: &str) -> bool {
+    let (mut visited, mut pending) = (BTreeSet::new(), vec![from]);
+    while let Some(file) = pending.pop() {
+        if visited.insert(file) {
+            pending.extend(graph.get(file).into_iter().flat_map(BTreeMap::keys));
+        }
+    }
+    visited.contains(to)
+}
+
+/// The modules that have a file of their own, with the paths in their non-test code.
+struct Modules<'a>(BTreeMap<Module, (&'a SourceFile, Vec<NamedPath>)>);
+
+impl<'a> Modules<'a> {
+    fn new(workspace: &'a Workspace) -> Self {
+        let mut modules = BTreeMap::new();
+        let mut test_modules = Vec::new();
+        for file in &workspace.files {
+            let Some(module) = module_of(file) else {
+                continue;
+            };
+            let names = file.test_modules().into_iter();
+            test_modules.extend(names.map(|name| [&module[..], &[name]].concat()));
+            let mut paths = file.paths();
+            paths.retain(|path| !path.in_test);
+            // `lib.rs` sorts before `main.rs`, and it is the root if a crate has both.
+            modules.entry(module).or_insert((file, paths));
+        }
+        modules.retain(|module, _| !test_modules.iter().any(|test| module.starts_with(test)));
+        Self(modules)
+    }
+
+    fn graph(&self) -> Graph<'a> {
+        let mut graph = Graph::new();
+        for (module, (file, paths)) in &self.0 {
+            for path in paths {
+                let is_anchored = ["crate", "super", "self"].contains(&path.segments[0].as_str());
+                if path.imported_as.is_none() && !is_anchored {
+                    continue;
+                }
+                let from = [&module[..], &path.inline_modules].concat();
+                if let Some(target) = self.resolve(&from, &path.segments, MAX_RE_EXPORTS)
+                    && !module.starts_with(&target)
+                    && !target.starts_with(module)
+                    && let Some((imported, _)) = self.0.get(&target)
+                {
+                    let imports = graph.entry(file.path.as_str()).or_default();
+                    let import = imports.entry(imported.path.as_str());
+                    import.or_insert_with(|| path.segments.join("::"));
+                }
+            }
+        }
+        graph
+    }
+
+    /// Returns the module that defines the item at `path`, or `None` if it is in another crate.
+    fn resolve(&self, from: &[String], path: &[String], limit: usize) -> Option<Module> {
+        let mut module = from.to_vec();
+        for (index, segment) in path.iter().enumerate() {
+            match segment.as_str() {
+                "crate" => module.truncate(1),
+                "super" => drop(module.pop()),
+                "self" => {}
+                name => {
+                    let child = [&module[..], &[name.to_owned()]].concat();
+                    if self.0.contains_key(&child) {
+                        module = child;
+                    } else if let Some(import) = self.import_of(&module, name) {
+                        let path = [import, path[index + 1..].to_vec()].concat();
+                        return self.resolve(&module, &path, limit.checked_sub(1)?);
+                    } else {
+                        return (index > 0).then_some(module);
+                    }
+                }
+            }
+        }
+        Some(module)
+    }
+
+    /// Returns the path through which `module` imports `name`, by name or with `use child::*`.
+    fn import_of(&self, module: &[String], name: &str) -> Option<Vec<String>> {
+        let (_, paths) = self.0.get(module)?;
+        let mut imports = paths.iter().filter(|path| path.inline_modules.is_empty());
+        imports.find_map(|path| match path.imported_as.as_deref()? {
+            "*" => {
+                let child = [module, &[path.segments.last()?.clone()]].concat();
+                let defines = self.0.get(&child)?.0.defines(name);
+                defines.then(|| [&path.segments[..], &[name.to_owned()]].concat())
+            }
+            imported => (imported == name).then(|| path.segments.clone()),
+        })
+    }
+}
+
+/// Returns `None` for files outside `src`, and for those in `src/bin`, which are separate crates.
+fn module_of(file: &SourceFile) -> Option<Module> {
+    let dir = file.crate_dir();
+    let inner = file.path[dir.len()..].strip_prefix("/src/")?;
+    let names = match inner.strip_suffix(".rs")? {
+        "lib" | "main" => Vec::new(),
+        inner if inner.starts_with("bin/") => return None,
+        inner => inner.split('/').map(str::to_owned).collect(),
+    };
+    Some([vec![dir.to_owned()], names].concat())
+}

@@ -1,0 +1,109 @@
+//! Examples that prove that each rule can fail, and that it accepts valid code.
+
+use std::collections::BTreeSet;
+
+use crate::source::Workspace;
+use crate::{Rule, cycles, dependencies, style};
+
+/// Checks that the rule reports all files in `invalid` and none in `valid`.
+fn expect(rule: Rule, invalid: &[(&str, &str)], valid: &[(&str, &str)]) {
+    let violations = rule(&Workspace::of(&[invalid, valid].concat()));
+    let reported: BTreeSet<&str> = violations.iter().map(|v| v.path.as_str()).collect();
+    assert_eq!(reported, invalid.iter().map(|(path, _)| *path).collect());
+}
+
+#[test]
+fn forbidden_dependencies_are_reported() {
+    expect(
+        dependencies::between_crates,
+        &[
+            ("client/src/a.rs", "use fleet_model::Id;"),
+            ("model/Cargo.toml", "[dependencies]\ntokio = '1'"),
+            ("node/control/src/a.rs", "use {fleet_ingress::A, crate::b};"),
+            ("node/control/src/b.rs", "fn f() { log!(fleet_worker::A) }"),
+            ("node/raft/src/a.rs", "use fleet_model::State;"),
+            (
+                "node/worker/Cargo.toml",
+                "[dependencies]\nfleet-control = '1'",
+            ),
+        ],
+        &[
+            ("node/control/src/c.rs", "use fleet_raft::Handle;"),
+            ("node/ingress/tests/a.rs", "use fleet_ingress::A;"),
+        ],
+    );
+    expect(
+        dependencies::openraft,
+        &[("node/control/src/a.rs", "type T = openraft::Vote;")],
+        &[("node/raft/src/a.rs", "type T = openraft::Vote;")],
+    );
+}
+
+#[test]
+fn import_cycles_are_reported() {
+    expect(
+        cycles::between_files,
+        &[
+            ("x/src/a.rs", "use crate::b::Renamed;"),
+            ("x/src/b/inner.rs", "fn f() { log!(super::super::c::f()) }"),
+            ("x/src/c.rs", "mod inline { use super::super::d::D; }"),
+            ("x/src/d/inner.rs", "pub struct D(crate::a::A);"),
+        ],
+        &[
+            ("x/src/lib.rs", "#[cfg(test)] mod testing;"),
+            ("x/src/b.rs", "pub use inner::B as Renamed;"),
+            ("x/src/d.rs", "pub use self::inner::*;"),
+            // A parent and its child.
+            ("x/src/e.rs", "use child::C; use crate::{f, testing};"),
+            ("x/src/e/child.rs", "use super::E; use crate::a::A;"),
+            // Test code.
+            ("x/src/f.rs", "#[cfg(test)] mod tests { use crate::e::E; }"),
+            ("x/src/testing.rs", "use crate::e::E;"),
+        ],
+    );
+}
+
+#[test]
+fn style_violations_are_reported() {
+    expect(
+        style::long_files,
+        &[("x/src/a.rs", &"fn f() {}\n".repeat(501))],
+        &[("x/src/b.rs", &"fn f() {}\n".repeat(500))],
+    );
+    expect(style::mod_rs_files, &[("x/src/a/mod.rs", "")], &[]);
+    expect(
+        style::unsafe_code,
+        &[("node/container/src/a.rs", "fn f() { unsafe { g() } }")],
+        &[("node/supervisor/src/a.rs", "fn f() { unsafe { g() } }")],
+    );
+    expect(
+        style::unfinished_code,
+        &[("x/src/a.rs", "fn f() { todo!() }")],
+        &[("x/src/b.rs", "fn f() { Status::unimplemented(text) }")],
+    );
+    expect(
+        style::sleeps_in_tests,
+        &[
+            ("x/tests/a.rs", "fn f() { std::thread::sleep(d) }"),
+            (
+                "x/src/a.rs",
+                "#[cfg(test)] mod t { fn f() { time::sleep(d) } }",
+            ),
+        ],
+        &[
+            ("x/src/b.rs", "fn f() { time::sleep(d) }"),
+            ("cluster-tests/src/wait.rs", "fn f() { time::sleep(d) }"),
+        ],
+    );
+}
+
+#[test]
+fn missing_documents_are_reported() {
+    // Written in two parts, so that the rule does not report this file.
+    let missing = concat!("// See docs/", "missing.md.");
+    expect(
+        style::missing_documents,
+        &[("x/src/a.rs", missing)],
+        &[("x/src/b.rs", "// `docs/api.md`"), ("docs/api.md", "")],
+    );
+}

@@ -1,4 +1,4 @@
-//! The public API of the nodes, asked directly: for what the command line has no reason to print.
+//! A client of the public API, for data that the command line does not print.
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -14,20 +14,20 @@ use tonic::{Code, Request, Status};
 
 use crate::wait;
 
-/// How long a single question may take before the node counts as not answering.
+/// The timeout of one call.
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Asks one node; keeps its connection.
+/// A client of one node. It reuses its connection.
 #[derive(Debug, Clone)]
 pub struct Api {
     pub address: SocketAddr,
     channel: InterceptedService<Channel, Bearer>,
-    /// The same without a limit of time, for streams.
+    /// A channel without a timeout, for streams.
     patient: InterceptedService<Channel, Bearer>,
 }
 
 impl Api {
-    /// Connects on first use, so that a node may be down now.
+    /// Connects on first use, so the node does not have to be running yet.
     pub fn of(address: SocketAddr, keys: &Keys) -> Result<Api> {
         let bearer = Bearer(
             format!("Bearer {}", keys.operator_token)
@@ -51,12 +51,12 @@ impl Api {
         })
     }
 
-    /// For a client of any service.
+    /// Returns a channel for the client of any service.
     pub fn channel(&self) -> InterceptedService<Channel, Bearer> {
         self.channel.clone()
     }
 
-    /// What this very node knows, with or without a leader.
+    /// Returns the status as this node sees it. Works without a leader.
     pub async fn status(&self) -> Result<v1::ClusterStatusResponse> {
         let mut client = v1::cluster_client::ClusterClient::new(self.channel.clone());
         let answer = client.status(v1::ClusterStatusRequest {}).await;
@@ -93,7 +93,7 @@ impl Api {
         answer.description.context("the answer describes nothing")
     }
 
-    /// What the leader measures and decides of every loaded release.
+    /// Returns the leader's autoscaling signals and decisions for every loaded release.
     pub async fn autoscaling(
         &self,
         app: &str,
@@ -108,7 +108,7 @@ impl Api {
         Ok(answer.into_inner())
     }
 
-    /// The first page of a log of a release.
+    /// Returns the first page of a log of the active release.
     pub async fn log(&self, app: &str, name: &str, log: &str) -> Result<Vec<v1::LogLine>> {
         let mut client = v1::logs_client::LogsClient::new(self.channel.clone());
         let request = v1::ViewLogRequest {
@@ -146,7 +146,7 @@ impl Api {
             .context("the app has no build")
     }
 
-    /// The newest page of events.
+    /// Returns the newest page of events.
     pub async fn events(&self) -> Result<Vec<v1::Event>> {
         let mut client = v1::events_client::EventsClient::new(self.channel.clone());
         let request = v1::ListEventsRequest {
@@ -156,12 +156,14 @@ impl Api {
         Ok(client.list(request).await?.into_inner().events)
     }
 
-    /// Waits until what a receipt named has come to pass; fails with the server's last line.
+    /// Waits until the target of a receipt is reached. On failure, the error contains the last
+    /// progress line.
     pub async fn wait(&self, target: Option<v1::WaitTarget>) -> Result<()> {
         self.follow(target, |_| {}).await
     }
 
-    /// The same, telling of each line. Goes on under another leader, as the command line does.
+    /// Like [`Api::wait`], and calls `each` for every line. Reconnects after a leader change, as
+    /// the command line does.
     async fn follow(
         &self,
         target: Option<v1::WaitTarget>,
@@ -195,8 +197,8 @@ impl Api {
         Ok(())
     }
 
-    /// Activates a release. Returns how long it took, from the command, until the last live ingress
-    /// had confirmed the switch; waits until the rollout is complete.
+    /// Activates a release and waits until the rollout is complete. Returns the time from the
+    /// command until the last live ingress confirmed the switch.
     pub async fn activate_until_confirmed(
         &self,
         app: &str,
@@ -230,7 +232,7 @@ impl Api {
         v1::variables_client::VariablesClient::new(self.channel.clone())
     }
 
-    /// All releases of an environment, page by page.
+    /// Returns all releases of an environment, from all pages.
     pub async fn releases(&self, app: &str, environment: &str) -> Result<Vec<v1::Release>> {
         let mut client = v1::releases_client::ReleasesClient::new(self.channel.clone());
         let mut releases = Vec::new();
@@ -258,7 +260,7 @@ impl Api {
     }
 }
 
-/// What an operator needs beside an address.
+/// The credentials of an operator.
 #[derive(Debug, Clone, Default)]
 pub struct Keys {
     pub ca_fingerprint: String,
@@ -278,7 +280,7 @@ impl Interceptor for Bearer {
     }
 }
 
-/// Asks again while there is no leader. For what may be asked twice.
+/// Retries a call while there is no leader. The call must be idempotent.
 async fn led<T>(mut ask: impl AsyncFnMut() -> Result<T, Status>) -> Result<T> {
     let answered = wait::until("a leader", wait::GENEROUS, async || match ask().await {
         Err(status) if status.code() == Code::Unavailable => Err(status.into()),

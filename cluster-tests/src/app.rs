@@ -1,4 +1,4 @@
-//! The app that scenarios and the demo release: `examples/shop`, in a git repository of its own.
+//! The app that scenarios and the demo deploy: `examples/shop`, in a Git repository of its own.
 
 use std::path::Path;
 
@@ -11,44 +11,44 @@ use crate::cluster::DOMAIN;
 use crate::history::History;
 use crate::repository::Repository;
 
-/// Name of the app in every scenario.
+/// The name of the app.
 pub const APP: &str = "shop";
 
-/// The page that says which version answered.
+/// The page that returns the version of the app.
 pub const VERSION_PAGE: &str = "/version";
 
-/// The shop, version by version.
+/// The sources of the app.
 #[derive(Debug)]
 pub struct Shop {
     pub repository: Repository,
 }
 
 impl Shop {
-    /// A repository without commits below `root`, in a directory that is called like the app.
+    /// Creates a repository without commits below `root`. Its directory has the name of the app.
     pub fn create(root: &Path) -> Result<Shop> {
         let repository = Repository::create(&root.join(APP))?;
         repository.copy_from(&source_root().join("examples/shop"))?;
         Ok(Shop { repository })
     }
 
-    /// Commits a version and returns the commit's name.
+    /// Commits a version and returns the short hash of the commit.
     pub fn version(&mut self, label: &str) -> Result<String> {
         self.repository.write("VERSION", &format!("{label}\n"))?;
         self.repository.commit(&format!("Version {label}"))
     }
 }
 
-/// The public host of a service in `prod`.
+/// Returns the public host of a service in `prod`.
 pub fn host(service: &str) -> String {
     format!("{service}.prod.{APP}.{DOMAIN}")
 }
 
-/// The host of a service of a loaded release that is not active.
+/// Returns the host of a service in a release that is loaded but not active.
 pub fn inactive_host(service: &str, release: &str) -> String {
     format!("{service}.{release}.prod.{APP}.{DOMAIN}")
 }
 
-/// Makes a release of a commit of the working directory and waits until it is available.
+/// Creates a release from a commit in the working directory and waits until it is available.
 pub async fn create_release(cli: &Cli, commit: &str) -> Result<()> {
     cli.ok(&["release", "create", commit, "-a", APP, "--wait"])
         .await
@@ -62,14 +62,14 @@ pub async fn load(cli: &Cli, release: &str) -> Result<()> {
         .map(drop)
 }
 
-/// Makes a loaded release active and waits until every ingress has confirmed.
+/// Activates a loaded release and waits until every ingress has confirmed.
 pub async fn activate(cli: &Cli, release: &str) -> Result<()> {
     cli.ok(&["env", "prod", "activate", release, "-a", APP, "--wait"])
         .await
         .map(drop)
 }
 
-/// Sets the bounds of the counts in `prod`.
+/// Sets the autoscaling limits of `prod`.
 pub async fn limit(cli: &Cli, min: u32, max: u32) -> Result<()> {
     let (min, max) = (min.to_string(), max.to_string());
     let command = [
@@ -85,8 +85,8 @@ pub async fn limit(cli: &Cli, min: u32, max: u32) -> Result<()> {
     cli.ok(&command).await.map(drop)
 }
 
-/// The whole path of a version: created, loaded, active; the first makes the app. Returns the
-/// release's name.
+/// Commits a version, then creates, loads and activates its release. The first call also creates
+/// the app. Returns the name of the release.
 pub async fn go_live(cli: &Cli, shop: &mut Shop, label: &str) -> Result<String> {
     let name = shop.version(label)?;
     let cli = cli.in_dir(&shop.repository.dir);
@@ -101,7 +101,7 @@ pub async fn go_live(cli: &Cli, shop: &mut Shop, label: &str) -> Result<String> 
     Ok(name)
 }
 
-/// The healthy frontends of `www` in the active release.
+/// Returns the number of healthy frontends of `www` in the active release.
 pub fn healthy_www(environment: &EnvironmentDescription) -> Option<u32> {
     let active = environment.releases.iter().find(|release| release.active)?;
     let www = active
@@ -111,7 +111,7 @@ pub fn healthy_www(environment: &EnvironmentDescription) -> Option<u32> {
     Some(www.healthy)
 }
 
-/// The version that answered, from the body of [`VERSION_PAGE`]; empty if it is none.
+/// Returns the version in a body of [`VERSION_PAGE`], or an empty string if there is none.
 pub fn version_in(body: &str) -> String {
     let parsed: Option<serde_json::Value> = serde_json::from_str(body).ok();
     let version = parsed.as_ref().and_then(|page| page.get("version"));
@@ -119,7 +119,7 @@ pub fn version_in(body: &str) -> String {
     version.unwrap_or_default().to_owned()
 }
 
-/// How many answers of `label` a history of [`VERSION_PAGE`] holds.
+/// Returns how many responses in a history of [`VERSION_PAGE`] came from version `label`.
 pub fn answers_of(history: &History, label: &str) -> usize {
     let bodies = history
         .exchanges

@@ -1,5 +1,5 @@
-//! Clients that mean harm, for a process of their own: what they burn is not the ingress's, nor that
-//! of the honest ones beside them.
+//! Hostile clients. They run in a separate process, so that their CPU time is not counted for the
+//! ingress or for the normal clients.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
@@ -12,38 +12,37 @@ use tokio::net::{TcpSocket, TcpStream};
 use tokio::task::JoinSet;
 use tokio::time::MissedTickBehavior;
 
-/// What is done.
+/// A kind of attack.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Attack {
-    /// A byte of a head now and then (slowloris).
+    /// Sends a request head one byte at a time (slowloris).
     SlowHeads,
-    /// A byte of a body now and then.
+    /// Sends a request body one byte at a time.
     SlowBodies,
-    /// Large answers asked for, and none of them read.
+    /// Requests large responses and never reads them.
     SlowReading,
-    /// Streams of HTTP/2 whose windows are never opened.
+    /// Opens HTTP/2 streams with a flow-control window of zero.
     ShutWindows,
-    /// Connections that were used once.
+    /// Sends one request per connection and leaves the connection open.
     Idle,
-    /// Heads without an end.
+    /// Sends an endless request head.
     HugeHeads,
-    /// Streams of HTTP/2 that are begun and reset.
+    /// Opens HTTP/2 streams and resets them immediately.
     RapidResets,
-    /// A head of HTTP/2 without an end, in frames without content.
+    /// Sends an endless series of empty HTTP/2 CONTINUATION frames.
     Continuations,
-    /// Questions whether we live.
+    /// Floods the connection with HTTP/2 PING frames.
     Pings,
 }
 
-/// Where attacks come from, on loopback: by this their connections are told from honest ones.
+/// The loopback source address of attacks. It distinguishes their connections from normal ones.
 pub const SOURCE: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 66);
 
-/// Bytes of a page that slow readers ask for; the app has one of that size.
+/// The size of the page that slow readers request.
 pub const LARGE_PAGE: usize = 256 << 10;
-/// Where it is.
 pub const LARGE_PAGE_PATH: &str = "/large";
 
-/// An attacker that was cut off comes back after this.
+/// The delay before an attacker reconnects.
 const PAUSE: Duration = Duration::from_millis(20);
 
 impl Attack {
@@ -73,27 +72,27 @@ impl Attack {
         }
     }
 
-    /// The one of that name.
+    /// Returns the attack with this name.
     pub fn named(name: &str) -> Result<Self> {
         let found = Self::ALL.into_iter().find(|attack| attack.name() == name);
         found.with_context(|| format!("no attack is called {name:?}"))
     }
 
-    /// Connections that it takes.
+    /// Returns the number of connections that the attack opens.
     pub fn connections(self) -> usize {
         match self {
             Self::Idle => 10_000,
             Self::SlowHeads => 1_000,
             Self::SlowBodies | Self::SlowReading => 200,
-            // Each with a hundred streams.
+            // Each connection has 100 streams.
             Self::ShutWindows => 20,
-            // Each sends as fast as it is read from.
+            // Each connection sends as fast as the ingress reads.
             Self::HugeHeads | Self::RapidResets | Self::Continuations | Self::Pings => 8,
         }
     }
 
-    /// From the beginning of one connection to that of the next: so that it is what connections do
-    /// that is noticed, and not that a small machine is short of processors to make them with.
+    /// Returns the interval between new connections. Without it, a small machine would measure the
+    /// CPU cost of connecting instead of the effect of the attack.
     fn step(self) -> Duration {
         match self {
             Self::ShutWindows => Duration::from_millis(50),
@@ -102,8 +101,8 @@ impl Attack {
         }
     }
 
-    /// How little it asks of the processor beside others. What floods at full speed has only what is
-    /// left over; what has to stand before anything is measured does little of its own.
+    /// Returns the nice value of the attacking process. Floods get only spare CPU time. The other
+    /// attacks use little CPU and must be established before the measurement starts.
     pub fn nice(self) -> i32 {
         match self {
             Self::HugeHeads | Self::RapidResets | Self::Continuations | Self::Pings => 19,
@@ -111,7 +110,8 @@ impl Attack {
         }
     }
 
-    /// Attacks until it is dropped; says how many of its connections stand by `standing`.
+    /// Runs the attack until the future is dropped. Counts established connections in
+    /// `established`.
     pub async fn go_on(self, address: SocketAddr, host: &str, standing: Arc<AtomicUsize>) {
         let mut attackers = JoinSet::new();
         let mut steps = tokio::time::interval(self.step());
@@ -137,7 +137,7 @@ impl Attack {
         while attackers.join_next().await.is_some() {}
     }
 
-    /// A connection with its first words said.
+    /// Connects and sends the first bytes.
     async fn begin(self, address: SocketAddr, host: &str) -> Result<TcpStream> {
         let socket = TcpSocket::new_v4()?;
         socket.bind((IpAddr::V4(SOURCE), 0).into())?;
@@ -154,7 +154,7 @@ impl Attack {
             Self::SlowReading => {
                 format!("GET {LARGE_PAGE_PATH} HTTP/1.1\r\nHost: {host}\r\n\r\n").into_bytes()
             }
-            // Answered by the ingress itself, and kept.
+            // The ingress responds itself and keeps the connection open.
             Self::Idle => b"GET / HTTP/1.1\r\nHost: nobody\r\n\r\n".to_vec(),
             Self::HugeHeads => b"GET / HTTP/1.1\r\n".to_vec(),
             Self::ShutWindows => {
@@ -173,7 +173,7 @@ impl Attack {
         Ok(stream)
     }
 
-    /// The rest of it, until the connection ends.
+    /// Continues the attack until the connection ends.
     async fn keep_on(self, mut stream: TcpStream, host: &str) -> Result<()> {
         match self {
             Self::SlowHeads | Self::SlowBodies => drip(&mut stream).await,
@@ -184,7 +184,7 @@ impl Attack {
                 stream
                     .write_all(&streams.collect::<Vec<_>>().concat())
                     .await?;
-                // Whoever asks whether we live is told so.
+                // Acknowledging pings keeps the connection alive.
                 answering_pings(&mut stream).await
             }
             Self::Idle => {
@@ -221,14 +221,12 @@ impl Attack {
     }
 }
 
-/// Connections of attacks at a port that somebody holds yet, of `/proc/net/tcp` (proc(5)).
-///
-/// # Errors
-/// When the kernel does not say.
+/// Returns the number of attack connections to `port` that a process still has open, from
+/// `/proc/net/tcp` (proc(5)).
 pub fn connections_at(port: u16) -> Result<usize> {
     let table = std::fs::read_to_string("/proc/net/tcp").context("reading /proc/net/tcp")?;
     let local = format!(":{port:04X}");
-    // Addresses stand there as the machine has them in memory.
+    // The file lists addresses in native byte order.
     let source = format!("{:08X}:", u32::from_ne_bytes(SOURCE.octets()));
     let of_attack = |line: &&str| {
         let fields: Vec<_> = line.split_whitespace().collect();
@@ -242,7 +240,7 @@ pub fn connections_at(port: u16) -> Result<usize> {
 
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
-/// A byte now and then, for as long as it is let.
+/// Sends one byte per second until the connection is closed.
 async fn drip(stream: &mut TcpStream) -> Result<()> {
     let mut pace = tokio::time::interval(Duration::from_secs(1));
     loop {
@@ -251,7 +249,7 @@ async fn drip(stream: &mut TcpStream) -> Result<()> {
     }
 }
 
-/// Reads frames and acknowledges pings and settings, nothing else.
+/// Reads frames and acknowledges only pings and settings.
 async fn answering_pings(stream: &mut TcpStream) -> Result<()> {
     loop {
         let mut header = [0; 9];
@@ -268,7 +266,7 @@ async fn answering_pings(stream: &mut TcpStream) -> Result<()> {
     }
 }
 
-/// A frame of HTTP/2 (RFC 9113, 4.1).
+/// Encodes an HTTP/2 frame (RFC 9113, 4.1).
 fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
     let mut frame = vec![0, 0, u8::try_from(payload.len()).unwrap_or(0), kind, flags];
     frame.extend(stream.to_be_bytes());
@@ -276,9 +274,11 @@ fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
     frame
 }
 
-/// A head in HPACK without tables or compression (RFC 7541, 6.2.2 and appendix A).
+/// Encodes request headers in HPACK without the dynamic table or compression (RFC 7541, 6.2.2 and
+/// appendix A).
 fn head(host: &str, path: &str) -> Vec<u8> {
-    // :method GET and :scheme http by their index; then :path and :authority, whose names have one.
+    // Indexed fields for `:method GET` and `:scheme http`, then literals with indexed names for
+    // `:path` and `:authority`.
     let mut head = vec![0x82, 0x86];
     for (index, value) in [(4, path), (1, host)] {
         head.extend([index, u8::try_from(value.len()).unwrap_or(0)]);

@@ -1,4 +1,4 @@
-//! Finds `fleetd` and `fleet`, built from the tree that the test was built from.
+//! Finds `fleetd` and `fleet`, built from the same source tree as the test.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -13,7 +13,7 @@ pub struct Binaries {
     pub fleet: PathBuf,
 }
 
-/// Builds them once per process, unless `FLEET_BIN_DIR` says that they have been built already.
+/// Builds the programs once per process, unless `FLEET_BIN_DIR` names a directory with them.
 pub fn binaries() -> Result<Binaries> {
     static FOUND: OnceLock<Result<Binaries, String>> = OnceLock::new();
     FOUND
@@ -22,8 +22,9 @@ pub fn binaries() -> Result<Binaries> {
         .map_err(|e| anyhow!(e))
 }
 
-/// The root of the source tree that this process was started from: with a shared target directory
-/// it need not be the one that was compiled. `cargo test` names the package, `./dev` goes to the root.
+/// Returns the root of the source tree that this process was started from. With a shared target
+/// directory, it can differ from the tree that was compiled. `cargo test` sets
+/// `CARGO_MANIFEST_DIR`, and `./dev` runs in the root.
 pub fn source_root() -> PathBuf {
     match std::env::var_os("CARGO_MANIFEST_DIR") {
         Some(package) => Path::new(&package).join(".."),
@@ -46,7 +47,8 @@ fn find() -> Result<Binaries> {
     Ok(found)
 }
 
-/// The same selection as `./dev build`: another one would compile RocksDB with other features.
+/// Selects the same packages as `./dev build`. Another selection would compile RocksDB again with
+/// other features.
 fn build() -> Result<PathBuf> {
     let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     // `cargo test` sets these. ring's build script watches them, so most crates would be compiled again.

@@ -1,11 +1,11 @@
-//! Which processes live, sampled over time: what was started, what ended, and what lived twice.
+//! Samples of the running processes, to detect which ones started or exited.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use crate::process::{self, Process, Role};
 
-/// The processes of a node at one moment, without the agent (which tests kill and restart).
+/// Returns the processes with these roles on the nodes with these data directories.
 pub fn of(dirs: &[PathBuf], roles: &[Role]) -> BTreeSet<Process> {
     dirs.iter()
         .flat_map(|dir| {
@@ -18,7 +18,7 @@ pub fn of(dirs: &[PathBuf], roles: &[Role]) -> BTreeSet<Process> {
         .collect()
 }
 
-/// Fails with what ended and what began, unless nothing did.
+/// Fails if a process exited or started between two samples.
 pub fn unchanged(before: &BTreeSet<Process>, after: &BTreeSet<Process>) -> anyhow::Result<()> {
     let ended: Vec<_> = before.difference(after).collect();
     let began: Vec<_> = after.difference(before).collect();
@@ -29,7 +29,7 @@ pub fn unchanged(before: &BTreeSet<Process>, after: &BTreeSet<Process>) -> anyho
     Ok(())
 }
 
-/// Every process seen while it was sampled, by pid and start time.
+/// Records every sampled process by pid and start time.
 #[derive(Debug, Default)]
 pub struct Census {
     seen: BTreeMap<(i32, u64), Process>,
@@ -45,7 +45,7 @@ impl Census {
             .extend(alive.iter().map(|p| ((p.pid, p.started), p.clone())));
     }
 
-    /// Processes that were not there at the first sample.
+    /// Returns the processes that were not in the first sample.
     pub fn started(&self) -> Vec<&Process> {
         let first = self.first.as_ref();
         self.seen

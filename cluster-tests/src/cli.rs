@@ -1,4 +1,4 @@
-//! Runs `fleet` as a user would, and keeps what it printed.
+//! Runs `fleet` as a user would, and captures its output.
 
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -7,13 +7,13 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result, ensure};
 use tokio::process::{Child, Command};
 
-/// Longest that any command may take before the test gives up on it; `--wait` included.
+/// The timeout of any command, including `--wait`.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(180);
-/// What a command that must succeed is given, so that the machine may stand still for a moment: without
-/// it a cluster is unreachable after two seconds.
+/// Added to commands that must succeed, so that they survive a short stall of the machine. By
+/// default, `fleet` reports the cluster as unreachable after two seconds.
 const PATIENCE: [&str; 2] = ["--timeout", "170s"];
 
-/// A user's shell: one home directory, and the cluster that its context names.
+/// A user's shell: a home directory, a working directory and the variables that select a cluster.
 #[derive(Debug, Clone)]
 pub struct Cli {
     program: PathBuf,
@@ -23,7 +23,7 @@ pub struct Cli {
     variables: Vec<(String, String)>,
 }
 
-/// What one command did.
+/// The result of one command.
 #[derive(Debug, Clone)]
 pub struct Output {
     pub command: String,
@@ -44,7 +44,7 @@ impl Cli {
         }
     }
 
-    /// The same user in another working directory.
+    /// Returns a copy with another working directory.
     #[must_use]
     pub fn in_dir(&self, dir: &Path) -> Cli {
         Cli {
@@ -53,7 +53,7 @@ impl Cli {
         }
     }
 
-    /// The same user with a file as standard input.
+    /// Returns a copy with a file as standard input.
     #[must_use]
     pub fn with_stdin(&self, file: &Path) -> Cli {
         Cli {
@@ -62,7 +62,7 @@ impl Cli {
         }
     }
 
-    /// The same user with one more variable in the environment.
+    /// Returns a copy with one more environment variable.
     #[must_use]
     pub fn with(&self, name: &str, value: &str) -> Cli {
         let mut other = self.clone();
@@ -71,15 +71,14 @@ impl Cli {
         other
     }
 
-    /// What a shell would have to export to be this user.
+    /// Returns the added environment variables.
     pub fn variables(&self) -> impl Iterator<Item = (&str, &str)> {
         self.variables
             .iter()
             .map(|(name, value)| (name.as_str(), value.as_str()))
     }
 
-    /// Runs to the end. A refusal is an `Output` too; only a command that cannot be run, or does
-    /// not end, is an error.
+    /// Runs a command with any exit code. Fails only if the command cannot be started or times out.
     pub async fn run(&self, arguments: &[&str]) -> Result<Output> {
         let began = Instant::now();
         let command = format!("fleet {}", arguments.join(" "));
@@ -107,7 +106,7 @@ impl Cli {
         Ok(output)
     }
 
-    /// Runs a command that must end with `code`, and tell `why` on standard error.
+    /// Runs a command that must exit with `code` and print every text in `why` on standard error.
     pub async fn refused(&self, code: i32, why: &[&str], arguments: &[&str]) -> Result<Output> {
         let output = self.run(arguments).await?;
         ensure!(output.code == code, "exit code {code} expected: {output}");
@@ -120,7 +119,7 @@ impl Cli {
         Ok(output)
     }
 
-    /// Starts a command whose end is awaited, or brought about, elsewhere.
+    /// Starts a command without waiting for it.
     pub fn spawn(&self, arguments: &[&str]) -> Result<Child> {
         let command = format!("fleet {}", arguments.join(" "));
         self.command(arguments)?
@@ -129,7 +128,7 @@ impl Cli {
             .with_context(|| format!("starting `{command}`"))
     }
 
-    /// The command, for callers that set its standard streams.
+    /// Returns the command, for callers that set its standard streams.
     pub fn command(&self, arguments: &[&str]) -> Result<Command> {
         let mut command = Command::new(&self.program);
         command

@@ -16,7 +16,7 @@ use crate::programs;
 pub const MINUTE: i64 = 60;
 pub const DAY: i64 = 86_400;
 
-/// Whether the required programs are installed. Prints the reason if not.
+/// Returns whether the required programs are installed. Prints the reason if not.
 #[allow(clippy::print_stderr, reason = "a skipped test reports why")]
 pub fn possible() -> bool {
     let mut required = ["cc", "patchelf"].into_iter();

@@ -1,4 +1,4 @@
-//! A cluster of real daemons on loopback, with a user in front of it.
+//! A cluster of real daemons on one machine, and a command line that is connected to it.
 
 use std::fs::Permissions;
 use std::net::SocketAddr;
@@ -21,62 +21,61 @@ use crate::wait;
 /// The domain of every test cluster; hosts are `<service>.<env>.<app>.localhost`.
 pub const DOMAIN: &str = "localhost";
 
-/// Nodes, their ports and directories, and a command line that knows them all.
+/// The nodes of a test, and a command line that has all their addresses.
 ///
-/// Call [`Cluster::end`] at the end of a test: it checks that nothing outlives the cluster. A
-/// cluster that is dropped without it (a failed test) is ended too, but then only as well as
-/// possible.
+/// Call [`Cluster::end`] at the end of a test: it checks that no process outlives the cluster. If a
+/// test fails earlier, dropping the cluster kills its processes and ignores errors.
 #[derive(Debug)]
 pub struct Cluster {
     pub nodes: Vec<Node>,
     pub cli: Cli,
     pub keys: Keys,
-    /// Nodes that were ever started: names are not given twice.
+    /// The number of nodes that were ever started, so that names are not reused.
     named: usize,
     binaries: Binaries,
     lan: Option<Lan>,
-    /// What the settings of every node say.
+    /// The contents of every node's `fleetd.toml`.
     settings: Option<String>,
-    /// `None` once the directory is to be kept.
+    /// `None` after [`Cluster::keep`] or [`Cluster::end`].
     root: Option<TempDir>,
     path: PathBuf,
 }
 
 impl Cluster {
-    /// Starts `count` nodes, the first by `fleet node init`, the others by `fleet node join`, and
-    /// waits until all of them vote and are ready.
+    /// Starts `count` nodes, the first with `fleet node init` and the others with `fleet node
+    /// join`, and waits until the cluster is [ready](Cluster::ready).
     pub async fn start(count: usize) -> Result<Cluster> {
         Cluster::start_in(Self::unfounded(None)?, count).await
     }
 
-    /// The same with settings of their own, in the form of `fleetd.toml`.
+    /// Like [`Cluster::start`], with `settings` as the contents of `fleetd.toml`.
     pub async fn start_configured(count: usize, settings: &str) -> Result<Cluster> {
         let mut cluster = Self::unfounded(None)?;
         cluster.settings = Some(settings.to_owned());
         Cluster::start_in(cluster, count).await
     }
 
-    /// The same in a network of their own, which can be cut.
+    /// Like [`Cluster::start`], with a network namespace per node, so that links can be cut.
     pub async fn start_apart(count: usize) -> Result<Cluster> {
         let lan = Lan::create(count)?;
         Cluster::start_in(Self::unfounded(Some(lan))?, count).await
     }
 
-    /// The same with wall clocks that [`clocks::set`] can step.
+    /// Like [`Cluster::start`], with wall clocks that [`clocks::set`] can step.
     pub async fn start_with_clocks(count: usize) -> Result<Cluster> {
         let mut cluster = Self::unfounded(None)?;
         cluster.binaries.fleetd = clocks::patch(&cluster.binaries.fleetd, &cluster.path)?;
         Cluster::start_in(cluster, count).await
     }
 
-    /// The same with another `fleetd` than the one under test.
+    /// Like [`Cluster::start`], with another `fleetd` than the one under test.
     pub async fn start_with_daemon(count: usize, fleetd: &Path) -> Result<Cluster> {
         let mut cluster = Self::unfounded(None)?;
         cluster.binaries.fleetd = fleetd.to_owned();
         Cluster::start_in(cluster, count).await
     }
 
-    /// One node whose data directory is below `parent`.
+    /// Starts one node whose data directory is below `parent`.
     pub async fn start_below(parent: &Path) -> Result<Cluster> {
         Cluster::start_in(Self::unfounded_below(parent, None)?, 1).await
     }
@@ -102,8 +101,7 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// One node on fresh ports and directories that founds its cluster from a backup; and what the
-    /// command said.
+    /// Restores a backup on one new node. Also returns the output of the command.
     pub async fn restore(backup: &Path) -> Result<(Cluster, Output)> {
         let mut cluster = Self::unfounded(None)?;
         let file = backup.to_string_lossy();
@@ -119,7 +117,7 @@ impl Cluster {
 
     fn unfounded_below(parent: &Path, lan: Option<Lan>) -> Result<Cluster> {
         let binaries = binaries()?;
-        // Frontends run as users of their own and must reach their code below it.
+        // Frontends run as other users and must be able to read their code below this directory.
         let root = tempfile::Builder::new()
             .prefix("fleet-")
             .permissions(Permissions::from_mode(0o755))
@@ -140,7 +138,7 @@ impl Cluster {
         })
     }
 
-    /// Starts a node that belongs to no cluster yet, under a name that none had before.
+    /// Starts a node with an unused name. It belongs to no cluster yet.
     async fn bare(&mut self) -> Result<Node> {
         self.named += 1;
         let name = format!("node{}", self.named);
@@ -170,7 +168,8 @@ impl Cluster {
         let node = self.bare().await?;
         let address = self.nodes[0].api().to_string();
         let token = self.token(&[]).await?;
-        // Its agent asks once, and not for long; asking again is the same attempt.
+        // The agent tries only once, with a short timeout. Repeating the command resumes the same
+        // join.
         wait::until("a node to join", wait::GENEROUS, async || {
             let join = ["node", "join", &address, "--token", &token];
             self.local(&node).ok(&join).await
@@ -181,7 +180,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// A machine with a daemon that waits for what it is told. Whoever takes it ends it.
+    /// Starts a daemon that belongs to no cluster. The caller must end it or add it to `nodes`.
     pub async fn machine(&self, name: &str) -> Result<Node> {
         let mut node = Node::prepare(
             &self.path,
@@ -196,7 +195,8 @@ impl Cluster {
         Ok(node)
     }
 
-    /// A machine with a copy of a node's disk, on which nothing runs yet. Whoever takes it ends it.
+    /// Prepares a stopped node with a copy of another node's data directory. The caller must end
+    /// it.
     pub fn copy(&self, index: usize) -> Result<Node> {
         let original = &self.nodes[index];
         let name = format!("{}-copy", original.name);
@@ -206,7 +206,7 @@ impl Cluster {
             self.seat(self.nodes.len())?,
             &self.binaries,
         )?;
-        // Files are replaced while the node runs, which `cp` takes for an error.
+        // `cp` fails if the running node replaces a file meanwhile.
         let copied = wait::blocking(wait::GENEROUS, || {
             drop(std::fs::remove_dir_all(&copy.dir));
             let mut copying = std::process::Command::new("cp");
@@ -215,19 +215,20 @@ impl Cluster {
             status.is_ok_and(|status| status.success())
         });
         ensure!(copied, "{} cannot be copied", original.dir.display());
-        // What it says of processes is true on one machine only, and both are this one.
+        // The process records are valid for one machine only. The copy runs on the same machine and
+        // would adopt the processes of the original.
         std::fs::remove_dir_all(copy.dir.join("run"))?;
         Ok(copy)
     }
 
-    /// A new join token.
+    /// Creates a join token.
     pub async fn token(&self, options: &[&str]) -> Result<String> {
         let command = [&["node", "token", "create"], options].concat();
         Ok(self.cli.ok(&command).await?.stdout.trim().to_owned())
     }
 
-    /// Takes a node that has left the cluster out of the test: ends its agent, which is all that
-    /// may be left of it, and forgets it.
+    /// Removes a node that has left the cluster. Stops its agent and checks that no other process
+    /// remains.
     pub async fn retire(&mut self, index: usize) -> Result<()> {
         let mut node = self.nodes.remove(index);
         node.stop().await?;
@@ -237,7 +238,8 @@ impl Cluster {
         node.end()
     }
 
-    /// Takes a node away for good: its processes are killed, and the command line forgets it.
+    /// Simulates the permanent loss of a node: kills its processes and removes its address from the
+    /// command line.
     pub fn lose(&mut self, index: usize) -> Result<()> {
         self.nodes[index].end()?;
         self.nodes.remove(index);
@@ -250,12 +252,12 @@ impl Cluster {
         lan.map(|lan| lan.seat(index).cloned()).transpose()
     }
 
-    /// The network of a cluster that was [started apart](Cluster::start_apart).
+    /// Returns the network of a cluster from [`Cluster::start_apart`].
     pub fn lan(&self) -> Result<&Lan> {
         self.lan.as_ref().context("this cluster is on loopback")
     }
 
-    /// The command line as the operator of one machine uses it.
+    /// Returns a command line that runs on the machine of `node`.
     pub fn local(&self, node: &Node) -> Cli {
         self.cli
             .with("FLEET_SOCKET", &node.socket().to_string_lossy())
@@ -271,7 +273,7 @@ impl Cluster {
             .with("FLEET_TOKEN", &self.keys.operator_token);
     }
 
-    /// A command line that knows only some of the nodes.
+    /// Returns a command line that has the addresses of only these nodes.
     pub fn cli_to(&self, nodes: &[usize]) -> Cli {
         let addresses: Vec<String> = nodes
             .iter()
@@ -280,28 +282,28 @@ impl Cluster {
         self.cli.with("FLEET_ADDRESSES", &addresses.join(","))
     }
 
-    /// The API of one node.
+    /// Returns a client of one node.
     pub fn api(&self, index: usize) -> Result<Api> {
         Api::of(self.nodes[index].api(), &self.keys)
     }
 
-    /// Every ingress.
+    /// Returns the HTTP address of every ingress.
     pub fn ingresses(&self) -> Vec<SocketAddr> {
         self.nodes.iter().map(Node::http).collect()
     }
 
-    /// The data directories, for a census.
+    /// Returns the data directories of the nodes.
     pub fn dirs(&self) -> Vec<PathBuf> {
         self.nodes.iter().map(|node| node.dir.clone()).collect()
     }
 
-    /// Where the test may put files of its own.
+    /// Returns a directory for the test's own files.
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// Waits until every node is ready and as many vote as should: one, three or five. Returns the
-    /// position of the leader.
+    /// Waits until every node is ready and the expected number of nodes vote: one, three or five.
+    /// Returns the index of the leader.
     pub async fn ready(&self) -> Result<usize> {
         wait::until(
             "every node to be ready, and enough of them to vote",
@@ -337,7 +339,8 @@ impl Cluster {
                         node.raft_role()
                     );
                 }
-                // The registry speaks of agents: a control process may be on its way back still.
+                // The state of a node refers to its agent. Its control process may still be
+                // restarting.
                 for (index, node) in self.nodes.iter().enumerate() {
                     let answer = self.api(index)?.status().await;
                     answer.with_context(|| format!("asking {}", node.name))?;
@@ -349,12 +352,12 @@ impl Cluster {
         .with_context(|| self.logs())
     }
 
-    /// Position of the leader, waited for.
+    /// Waits for a leader and returns its index.
     pub async fn leader(&self) -> Result<usize> {
         wait::until("a leader", wait::GENEROUS, async || self.leader_now().await).await
     }
 
-    /// The position of the leader that every answering node names, in the newest term.
+    /// Returns the index of the leader of the newest term that any node reports.
     async fn leader_now(&self) -> Result<usize> {
         let mut newest: Option<(u64, String)> = None;
         for index in 0..self.nodes.len() {
@@ -377,8 +380,8 @@ impl Cluster {
         Ok(index)
     }
 
-    /// Waits until all control processes that answer have applied the same log to the same state;
-    /// returns the hash. At least `least` of them must answer.
+    /// Waits until all responding control processes have the same applied index and state hash, and
+    /// returns the hash. At least `least` of them must respond.
     pub async fn agreed_state(&self, least: usize) -> Result<String> {
         wait::until("equal states on all nodes", wait::GENEROUS, async || {
             let mut seen = Vec::new();
@@ -397,7 +400,7 @@ impl Cluster {
         .await
     }
 
-    /// Waits until a release is active and no rollout is under way, asking whichever node answers.
+    /// Waits until a release is active and no rollout is in progress.
     pub async fn activated(&self, app: &str, environment: &str, release: &str) -> Result<()> {
         wait::until(
             &format!("{release} to be active"),
@@ -419,7 +422,7 @@ impl Cluster {
         .with_context(|| self.logs())
     }
 
-    /// The last lines that every daemon wrote.
+    /// Returns the last log lines of every agent.
     pub fn logs(&self) -> String {
         self.nodes
             .iter()
@@ -428,14 +431,14 @@ impl Cluster {
             .join("\n")
     }
 
-    /// Leaves everything running and its directory in place. For people, not for tests.
+    /// Leaves the processes running and the directory in place, for `./dev demo --keep`.
     pub fn keep(mut self) {
         if let Some(root) = self.root.take() {
             drop(root.keep());
         }
     }
 
-    /// Ends every process and checks that none is left.
+    /// Kills every process and checks that none remains.
     pub fn end(mut self) -> Result<()> {
         self.end_nodes()?;
         if let Some(root) = self.root.take() {
@@ -454,7 +457,7 @@ impl Cluster {
 impl Drop for Cluster {
     fn drop(&mut self) {
         if self.root.is_some() {
-            // The test has failed already; its own message is the one to read.
+            // The test has already failed, and its error is the relevant one.
             drop(self.end_nodes());
             self.keep_logs();
         }
@@ -462,7 +465,7 @@ impl Drop for Cluster {
 }
 
 impl Cluster {
-    /// A failed test says where to look, and leaves something there.
+    /// Copies the logs of the nodes to `FLEET_TEST_LOGS`, if that is set.
     fn keep_logs(&self) {
         let Ok(target) = std::env::var("FLEET_TEST_LOGS").map(PathBuf::from) else {
             return;

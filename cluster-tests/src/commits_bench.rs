@@ -1,4 +1,4 @@
-//! `./dev bench commits`: processor time per commit, beside etcd. docs/consensus.md has the method.
+//! `./dev bench commits`: CPU time per commit, compared with etcd.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -21,7 +21,8 @@ const ROUNDS: usize = 3;
 const RUN: Duration = Duration::from_secs(2);
 const IDLE: Duration = Duration::from_secs(10);
 
-/// Fills the events and remembered requests, so that each measured commit also removes one.
+/// Fills the event history and the cache of responses, so that each measured commit also removes an
+/// entry.
 const WARM_UP_COMMITS: u32 = 10_000;
 
 const ETCD_DEFAULTS: etcd::Timers = etcd::Timers {
@@ -106,7 +107,7 @@ async fn run<F: Future<Output = Result<()>>>(
     })
 }
 
-/// Microseconds of processor time per commit, and commits per second.
+/// Returns the CPU microseconds per commit and the commits per second.
 fn medians(runs: &[Run]) -> (f64, f64) {
     let of = |value: fn(&Run) -> f64| median(runs.iter().map(value).collect()).unwrap_or(f64::NAN);
     (
@@ -115,7 +116,7 @@ fn medians(runs: &[Run]) -> (f64, f64) {
     )
 }
 
-/// Percent of one core.
+/// Returns the CPU use of idle servers in percent of one core.
 async fn idle(servers: &[Process]) -> Result<f64> {
     let before = cpu(servers)?;
     wait::holds_for("idleness", IDLE, async || cpu(servers).map(drop)).await?;

@@ -1,4 +1,4 @@
-//! Three local etcd processes, for comparison: started, asked and killed as our own nodes are.
+//! A local etcd cluster, for comparison in benchmarks.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -16,18 +16,18 @@ use crate::ports::Block;
 use crate::process::{self, Process};
 use crate::wait;
 
-/// How long one question may take.
+/// The timeout of one request.
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Timers, as etcd's flags have them. The election timeout is the shortest; etcd draws between it
-/// and twice as long.
+/// The values of etcd's timer flags. etcd picks an election timeout between `election_ms` and twice
+/// that.
 #[derive(Debug, Clone, Copy)]
 pub struct Timers {
     pub heartbeat_ms: u32,
     pub election_ms: u32,
 }
 
-/// A cluster of three members on loopback. Its processes end with the value.
+/// Three members on loopback. They are killed when the value is dropped.
 #[derive(Debug)]
 pub struct Etcd {
     members: Vec<Member>,
@@ -43,7 +43,7 @@ struct Member {
 }
 
 impl Etcd {
-    /// Starts three members below `root` and waits until they take writes.
+    /// Starts three members below `root` and waits until they have a leader.
     pub async fn start(program: &Path, root: &Path, timers: Timers) -> Result<Etcd> {
         let blocks: Vec<Block> = (0..3).map(|_| Block::reserve()).collect::<Result<_>>()?;
         let peers: Vec<String> = blocks
@@ -92,7 +92,7 @@ impl Etcd {
         Ok(etcd)
     }
 
-    /// Starts a member (again) on its data.
+    /// Starts a member with its existing data, if it has any.
     pub fn restart(&mut self, index: usize) -> Result<()> {
         let member = &mut self.members[index];
         let child = Command::new(&member.program)
@@ -106,7 +106,7 @@ impl Etcd {
         Ok(())
     }
 
-    /// Kills a member at once.
+    /// Kills a member with SIGKILL.
     pub fn kill(&mut self, index: usize) -> Result<()> {
         if let Some(mut child) = self.members[index].child.take() {
             child.kill()?;
@@ -115,7 +115,7 @@ impl Etcd {
         Ok(())
     }
 
-    /// The running members.
+    /// Returns the processes of the running members.
     pub fn processes(&self) -> Result<Vec<Process>> {
         let children = self
             .members
@@ -124,7 +124,7 @@ impl Etcd {
         children.map(process::of_child).collect()
     }
 
-    /// Where every member answers clients.
+    /// Returns the client address of every member.
     pub fn addresses(&self) -> Vec<SocketAddr> {
         self.members
             .iter()
@@ -132,7 +132,7 @@ impl Etcd {
             .collect()
     }
 
-    /// Waits until all three follow one leader; returns its position.
+    /// Waits until all members follow the same leader, and returns its index.
     pub async fn ready(&self) -> Result<usize> {
         wait::until("etcd to have a leader", wait::GENEROUS, async || {
             let mut leaders = Vec::new();
@@ -157,13 +157,13 @@ impl Etcd {
 impl Drop for Etcd {
     fn drop(&mut self) {
         for index in 0..self.members.len() {
-            // A member that is gone already is what is wanted.
+            // The member may have exited already.
             drop(self.kill(index));
         }
     }
 }
 
-/// Writes one key; returns once a majority has it.
+/// Writes one key. Returns when a majority has stored it.
 pub async fn put(address: SocketAddr) -> Result<()> {
     // "key" and "value", in base64.
     let body = r#"{"key":"a2V5","value":"dmFsdWU="}"#;
@@ -179,7 +179,7 @@ struct PutRequest {
     value: Vec<u8>,
 }
 
-/// As [`put`], over gRPC: the JSON gateway would add to etcd's processor time.
+/// Like [`put`], over gRPC. The JSON gateway would add to etcd's CPU time.
 pub async fn put_grpc(channel: Channel, key: Vec<u8>, value: Vec<u8>) -> Result<()> {
     let mut client = tonic::client::Grpc::new(channel);
     client.ready().await?;
@@ -190,7 +190,7 @@ pub async fn put_grpc(channel: Channel, key: Vec<u8>, value: Vec<u8>) -> Result<
     Ok(())
 }
 
-/// One question to etcd's JSON gateway, over a connection of its own.
+/// Sends one request to etcd's JSON gateway on a new connection.
 async fn post(address: SocketAddr, path: &str, body: &str) -> Result<serde_json::Value> {
     let asked = async {
         let mut stream = TcpStream::connect(address).await?;

@@ -1,9 +1,8 @@
-//! From the `kill -9` of a leader to the next acknowledged write: trials, and how they are spread.
+//! Measures the time from `kill -9` of the leader to the next acknowledged write.
 //!
-//! The client knows every address and begins an attempt at each of them every few milliseconds,
-//! whether or not the ones before have ended; the first acknowledgement ends the trial. So what is
-//! measured is the cluster, and neither how a client walks down its list nor how long it waits for an
-//! answer that was lost with the leader.
+//! The client starts a write at every node every few milliseconds, without waiting for earlier
+//! writes. The first acknowledgement ends the trial. The result therefore depends only on the
+//! cluster, not on the order of a client's retries or on its timeouts.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -19,14 +18,14 @@ use crate::etcd::{self, Etcd};
 use crate::process::Role;
 use crate::wait;
 
-/// Between two attempts at one address.
+/// The interval between writes to one node.
 const PACE: Duration = Duration::from_millis(20);
 
-/// What a contender took in every trial.
+/// The failover times of one system.
 #[derive(Debug)]
 pub struct Spread {
     pub name: &'static str,
-    /// Its timers, for whoever compares.
+    /// A description of its Raft timers.
     pub timers: &'static str,
     pub times: Vec<Duration>,
 }
@@ -40,7 +39,7 @@ impl Spread {
         }
     }
 
-    /// The time that `percent` of the trials did not exceed.
+    /// Returns the time that `percent` of the trials did not exceed.
     pub fn at(&self, percent: usize) -> Duration {
         let mut sorted = self.times.clone();
         sorted.sort_unstable();
@@ -59,7 +58,7 @@ impl std::fmt::Display for Spread {
     }
 }
 
-/// Kills our leader's control process; returns when the cluster is whole again.
+/// Kills the leader's control process. Returns the failover time after the cluster has recovered.
 pub async fn fleet(cluster: &Cluster, trial: usize) -> Result<Duration> {
     let leader = cluster.ready().await?;
     let apis: Vec<_> = (0..cluster.nodes.len())
@@ -88,7 +87,7 @@ pub async fn fleet(cluster: &Cluster, trial: usize) -> Result<Duration> {
     Ok(took)
 }
 
-/// Kills etcd's leader and starts it again afterwards; returns when the cluster is whole again.
+/// Kills etcd's leader and restarts it. Returns the failover time after the cluster has recovered.
 pub async fn etcd(cluster: &mut Etcd) -> Result<Duration> {
     let leader = cluster.ready().await?;
     let addresses = cluster.addresses();
@@ -101,7 +100,7 @@ pub async fn etcd(cluster: &mut Etcd) -> Result<Duration> {
     Ok(took)
 }
 
-/// The first success of attempts that begin at a steady pace at every address.
+/// Starts writes to every node at a fixed interval, until one succeeds.
 async fn first_acknowledged<F: Future<Output = Result<()>>>(
     addresses: usize,
     write: impl Fn(usize, u64) -> F,
@@ -125,8 +124,8 @@ async fn first_acknowledged<F: Future<Output = Result<()>>>(
         .context("nothing is acknowledged any more")
 }
 
-/// Trials of every contender in turn, so that what else the machine does falls on all alike; `told`
-/// hears of every trial. Without a program for it, etcd is left out.
+/// Alternates between the systems, so that other load on the machine affects all of them equally.
+/// Calls `progress` after each trial. Without `etcd_program`, only fleet is measured.
 pub async fn trials(
     trials: usize,
     etcd_program: Option<&Path>,

@@ -1,4 +1,4 @@
-//! What can be done to the processes of a node.
+//! Fault injection for the processes of a node.
 
 use std::time::Instant;
 
@@ -15,7 +15,7 @@ pub fn print_recovery(fault: &str, since: Instant) {
     eprintln!("recovery: {fault}: {:.1} s", since.elapsed().as_secs_f64());
 }
 
-/// Kills the node's process of that role and waits until it is gone. Returns what was killed.
+/// Kills the node's process with this role, waits until it has exited, and returns it.
 pub async fn kill(node: &Node, role: Role) -> Result<Process> {
     let victim = node.process(role)?;
     victim.kill()?;
@@ -23,7 +23,7 @@ pub async fn kill(node: &Node, role: Role) -> Result<Process> {
     Ok(victim)
 }
 
-/// Kills every process of the node, frontends and all: the machine loses power.
+/// Simulates a power loss: kills every process of the node, including the frontends.
 pub async fn power_off(node: &Node) -> Result<()> {
     wait::until(
         &format!("the end of {}", node.name),
@@ -31,7 +31,7 @@ pub async fn power_off(node: &Node) -> Result<()> {
         async || {
             let running = node.processes();
             for process in &running {
-                // What ended between the list and the signal is what was wanted.
+                // The process may have exited since it was listed.
                 drop(process.kill());
             }
             if running.is_empty() {
@@ -44,12 +44,12 @@ pub async fn power_off(node: &Node) -> Result<()> {
     .await
 }
 
-/// Stops a process in its tracks until the value is dropped or [`Frozen::thaw`]ed.
+/// Stops a process with SIGSTOP until the value is dropped or [`Frozen::thaw`] is called.
 pub fn freeze(node: &Node, role: Role) -> Result<Frozen> {
     Frozen::new(node.process(role)?)
 }
 
-/// A process under SIGSTOP.
+/// A process that is stopped with SIGSTOP.
 #[derive(Debug)]
 pub struct Frozen {
     pub process: Process,
@@ -71,7 +71,7 @@ impl Drop for Frozen {
     }
 }
 
-/// Waits until the very process has ended.
+/// Waits until the process has exited.
 pub async fn gone(process: &Process) -> Result<()> {
     wait::until_true(&format!("the end of process {}", process.pid), async || {
         !process.is_alive()
@@ -79,7 +79,7 @@ pub async fn gone(process: &Process) -> Result<()> {
     .await
 }
 
-/// Waits for another process in the role of one that ended.
+/// Waits until another process has the role of `before`.
 pub async fn replaced(node: &Node, before: &Process) -> Result<Process> {
     let what = format!("a new {:?} process on {}", before.role, node.name);
     wait::until(&what, wait::GENEROUS, async || {

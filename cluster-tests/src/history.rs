@@ -1,22 +1,22 @@
-//! What a load test saw: every request with its answer, and the figures that follow from it.
+//! The requests and responses of a load test, and their statistics.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-/// One request and what came back.
+/// One request and its result.
 #[derive(Debug, Clone)]
 pub struct Exchange {
-    /// When it was due: an open-loop generator does not wait for answers.
+    /// When the request was scheduled. An open-loop generator does not wait for responses.
     pub due: Instant,
-    /// When it was sent, or a connection for it was begun: at or after `due`.
+    /// When the client began to send or to connect. Never before `due`.
     pub sent: Instant,
-    /// From the moment it was due to the last byte of the answer, or to the failure.
+    /// The time from `due` to the last byte of the response, or to the failure.
     pub took: Duration,
     pub ingress: SocketAddr,
     pub outcome: Outcome,
-    /// The kept connection had been closed while idle, so it was sent again on a new one, as every
-    /// HTTP client does (RFC 9112, 9.3.1).
+    /// Whether the request was sent again because the server had closed the idle connection. Every
+    /// HTTP client does this (RFC 9112, 9.3.1).
     pub resent: bool,
 }
 
@@ -24,15 +24,14 @@ pub struct Exchange {
 pub enum Outcome {
     Answered {
         status: u16,
-        /// What the sample app says about itself.
         body: String,
     },
-    /// No complete answer, and why.
+    /// The reason why there was no complete response.
     Broken(String),
 }
 
 impl Exchange {
-    /// Whether a user would have been served.
+    /// Returns whether the status was 2xx or 3xx.
     pub fn succeeded(&self) -> bool {
         matches!(
             &self.outcome,
@@ -43,7 +42,7 @@ impl Exchange {
         )
     }
 
-    /// Why it failed, short enough to be counted by.
+    /// Returns the reason for a failure, short enough to group failures by.
     pub fn failure(&self) -> Option<String> {
         match &self.outcome {
             Outcome::Answered {
@@ -61,7 +60,7 @@ impl Exchange {
         self.due + self.took
     }
 
-    /// The body of a successful answer.
+    /// Returns the body of a successful response.
     pub fn body(&self) -> Option<&str> {
         match &self.outcome {
             Outcome::Answered {
@@ -73,7 +72,7 @@ impl Exchange {
     }
 }
 
-/// All exchanges, in the order in which they ended.
+/// All exchanges, in the order of completion.
 #[derive(Debug, Clone, Default)]
 pub struct History {
     pub exchanges: Vec<Exchange>,
@@ -98,7 +97,7 @@ impl History {
             .count()
     }
 
-    /// Failures by cause and ingress, most frequent first.
+    /// Returns the number of failures by ingress and cause, most frequent first.
     pub fn failures(&self) -> Vec<(String, usize)> {
         let mut causes: BTreeMap<String, usize> = BTreeMap::new();
         for exchange in &self.exchanges {
@@ -113,7 +112,7 @@ impl History {
         causes
     }
 
-    /// The latency below which `share` (0 to 1) of the answered requests stayed.
+    /// Returns the latency that `share` (0 to 1) of the successful requests did not exceed.
     pub fn percentile(&self, share: f64) -> Duration {
         let mut times: Vec<Duration> = self
             .exchanges
@@ -133,7 +132,7 @@ impl History {
         times.get(index).copied().unwrap_or_default()
     }
 
-    /// How many answers each body was given.
+    /// Returns the number of successful responses for each distinct body.
     pub fn bodies(&self) -> BTreeMap<&str, usize> {
         let mut bodies = BTreeMap::new();
         for body in self.exchanges.iter().filter_map(Exchange::body) {
@@ -142,7 +141,7 @@ impl History {
         bodies
     }
 
-    /// Exchanges that were due from one moment to another.
+    /// Returns the exchanges that were scheduled in `from..to`.
     pub fn between(&self, from: Instant, to: Instant) -> History {
         let due = |exchange: &&Exchange| (from..to).contains(&exchange.due);
         let exchanges = self.exchanges.iter().filter(due);
@@ -151,7 +150,7 @@ impl History {
         }
     }
 
-    /// Exchanges that were due at or after `moment`: nothing sent before can excuse them.
+    /// Returns the exchanges that were scheduled at or after `moment`.
     pub fn since(&self, moment: Instant) -> History {
         let exchanges = self
             .exchanges

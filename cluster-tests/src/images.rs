@@ -34,8 +34,8 @@ pub fn check_machine() -> Result<()> {
     Ok(())
 }
 
-/// The directory of the substitute for an official image such as `node:20-slim`. The first call makes it,
-/// which may download packages.
+/// Returns the directory of the substitute for an official image such as `node:20-slim`. The first
+/// call builds it, which may download packages.
 pub fn base_image(reference: &str) -> Result<PathBuf> {
     let name = reference
         .split_once(':')
@@ -44,13 +44,13 @@ pub fn base_image(reference: &str) -> Result<PathBuf> {
     Ok(run(Command::new(script).arg(name))?.trim_end().into())
 }
 
-/// The entries of a directory; none if it does not exist.
+/// Returns the entries of a directory, or none if it does not exist.
 pub fn entries(directory: &Path) -> Vec<PathBuf> {
     let entries = std::fs::read_dir(directory).into_iter().flatten().flatten();
     entries.map(|entry| entry.path()).collect()
 }
 
-/// The files in the blob stores of the nodes.
+/// Returns the files in the blob stores of the nodes.
 pub fn blobs(nodes: &[Node]) -> Vec<PathBuf> {
     nodes
         .iter()
@@ -58,7 +58,7 @@ pub fn blobs(nodes: &[Node]) -> Vec<PathBuf> {
         .collect()
 }
 
-/// The sizes of the blobs that are layers, by digest.
+/// Returns the sizes of the blobs that are layers, by digest.
 pub fn layer_blobs(nodes: &[Node]) -> Result<BTreeMap<String, u64>> {
     let mut layers = BTreeMap::new();
     for path in blobs(nodes) {

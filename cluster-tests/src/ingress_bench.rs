@@ -1,9 +1,8 @@
-//! What a request costs in the ingress, beside haproxy and nginx, row by row.
+//! `./dev bench ingress`: the cost of a request in the ingress, compared with haproxy and nginx.
 //!
-//! Wall time means little on a shared machine, so the figure of most rows is processor time of the
-//! proxy's process. All proxies have one worker thread and stand in front of the same back end, in
-//! legs that alternate, and what is compared are medians. Our own code is measured as `./dev build`
-//! makes it (docs/adr/0003).
+//! Wall time is unreliable on a shared machine, so most rows report the CPU time of the proxy. All
+//! proxies have one worker thread and the same backend. Their runs alternate, and the medians are
+//! compared. The ingress is the one that `./dev build` produces.
 
 mod backend;
 mod contenders;
@@ -23,26 +22,26 @@ use self::load::Request;
 use crate::cluster::Cluster;
 use crate::workload::Load;
 
-/// Legs of each contender in each row.
+/// The number of runs of each proxy per row.
 const LEGS: usize = 5;
-/// Requests of a leg: some tenths of a second.
+/// Requests per run. A run takes a few tenths of a second.
 const REQUESTS: usize = 10_000;
-/// The same where each has a handshake, which costs ten times as much.
+/// Requests per run if each needs a TLS handshake, which costs ten times as much.
 const HANDSHAKES: usize = 2_000;
 const CONNECTIONS: usize = 64;
 const STREAMS: usize = 100;
-/// Connections that are made at the same time, where each request has its own.
+/// Concurrent connections if each request has its own.
 const AT_ONCE: usize = 16;
-/// Requests per second while latency is looked at, and for how long.
+/// The request rate and the duration of a latency run.
 const RATE: u32 = 300;
 const LATENCY_LEG: Duration = Duration::from_secs(4);
-/// As many as a proxy holds with the 20,000 descriptors that are often the most, if it counts two
-/// for each.
+/// The number of idle connections. It fits the common limit of 20,000 file descriptors, even if a
+/// proxy reserves two per connection.
 const IDLE: usize = 9_000;
-/// Hosts in the table; each request asks for one of them.
+/// The numbers of hosts in the route table. Each request is for one of them.
 const ROUTES: [usize; 3] = [1, 100, 10_000];
 
-/// One line of the table: each contender's median, ours first; `None` where it cannot do that.
+/// One row of the table: the median of each proxy, fleet first. `None` if a proxy has no result.
 #[derive(Debug)]
 pub struct Row {
     pub what: String,
@@ -50,7 +49,7 @@ pub struct Row {
     pub medians: Vec<Option<f64>>,
 }
 
-/// What to measure; all of it, or the rows whose name contains a word.
+/// Measures the rows whose name contains `only`.
 pub async fn measure(only: &str, mut tell: impl FnMut(&Row, &[&'static str])) -> Result<()> {
     let backend = Backend::start().await?;
     let certificate = Certificate::new()?;
@@ -74,7 +73,7 @@ pub async fn measure(only: &str, mut tell: impl FnMut(&Row, &[&'static str])) ->
     cluster.end()
 }
 
-/// What is done in a leg.
+/// The workload of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Kind {
     Fresh,
@@ -114,7 +113,8 @@ impl Kind {
     }
 }
 
-/// Everything once; of the larger tables only what they might make dearer.
+/// Returns all workloads for one route, and for larger tables only those that depend on the table
+/// size.
 fn kinds(routes: usize) -> Vec<Kind> {
     match routes {
         1 => vec![
@@ -143,7 +143,7 @@ async fn legs(
     let once = [Kind::Fresh, Kind::Idle].contains(&kind);
     let rounds = if once { 1 } else { LEGS };
     for round in 0..rounds {
-        // There and back again, so that a machine that slows down does so for all.
+        // The order alternates, so that a slowdown of the machine affects all proxies equally.
         let order: Vec<usize> = match round % 2 {
             0 => (0..contenders.len()).collect(),
             _ => (0..contenders.len()).rev().collect(),
@@ -178,7 +178,7 @@ async fn leg(
         Kind::Handshake => load::connecting(whole, request(0), AT_ONCE, requests).await?,
         Kind::Resume => {
             let resumed = Entry::resumed(contender.https, shown)?;
-            // Clients keep few tickets, so few handshakes go on at once.
+            // The client stores few tickets, which limits the number of concurrent handshakes.
             load::connecting(resumed.clone(), request(0), 4, requests).await?;
             let whole = resumed.whole_handshakes();
             ensure!(

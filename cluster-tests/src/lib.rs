@@ -1,10 +1,10 @@
-//! A whole fleet of real processes on one machine, and what it takes to break it and to watch it.
+//! The harness for tests and benchmarks that run a cluster of real processes on one machine.
 //!
-//! [`cluster::Cluster`] starts daemons with their own directories and ports and ends every process
-//! they made. [`workload`] sends requests at a steady rate and keeps every answer, [`faults`] names
-//! what can be done to a process, [`census`] samples which processes live, and [`wait`] is the one
-//! place where a test lets time pass. The crate knows fleet as users do: the two binaries, the
-//! command line, `fleet.v1` and HTTP; it imports neither the node nor the model.
+//! [`cluster::Cluster`] starts daemons with their own directories and ports, and kills all their
+//! processes at the end. [`workload`] sends requests at a constant rate and records the responses,
+//! [`faults`] kills and freezes processes, and [`wait`] polls for conditions. The crate uses fleet
+//! as a user does, through the two binaries, `fleet.v1` and HTTP. It depends neither on the crates
+//! of the node nor on the model.
 
 pub mod api;
 pub mod app;

@@ -1,5 +1,6 @@
-//! When each process of a service lived, seen from outside: for services of which there may never be
-//! two. Begins are what the kernel says, ends are the last time a process was seen.
+//! Records the lifetimes of the processes of a service, to check that a singleton never runs twice.
+//! A lifetime begins at the start time that the kernel reports, and ends at the last sample that
+//! saw the process.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -14,10 +15,10 @@ use rustix::time::{ClockId, clock_gettime};
 use crate::process::{self, Role};
 use crate::wait;
 
-/// Between two looks; two lives are told apart by it, so it is short against every grace.
+/// The sampling interval. It limits the precision, so it is much shorter than any grace period.
 const LOOK: Duration = Duration::from_millis(50);
 
-/// One process, in milliseconds since the machine was started.
+/// The lifetime of one process, in milliseconds since boot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Life {
     pub pid: i32,
@@ -25,7 +26,7 @@ pub struct Life {
     pub last_seen: u64,
 }
 
-/// Looking under way; ends with [`Lives::stop`].
+/// Samples processes in a thread until [`Lives::stop`] is called.
 #[derive(Debug)]
 pub struct Lives {
     stop: Arc<AtomicBool>,
@@ -57,12 +58,12 @@ impl Lives {
         }
     }
 
-    /// How often it has looked.
+    /// Returns the number of samples so far.
     pub fn looks(&self) -> usize {
         self.looks.load(Ordering::Relaxed)
     }
 
-    /// Every life that was seen, in the order of their begins.
+    /// Returns all lifetimes, sorted by start time.
     pub fn stop(self) -> Result<Vec<Life>> {
         self.stop.store(true, Ordering::Relaxed);
         let seen = self
@@ -75,8 +76,7 @@ impl Lives {
     }
 }
 
-/// The shortest time between the end of one life and the begin of the next; an error if two of them
-/// overlap.
+/// Returns the shortest gap between two lifetimes, or an error if two overlap.
 pub fn apart(lives: &[Life]) -> Result<Option<Duration>> {
     let mut shortest = None;
     for (index, life) in lives.iter().enumerate() {
@@ -99,12 +99,12 @@ fn look(dirs: &[PathBuf], service: &str, seen: &mut BTreeMap<(i32, u64), Life>) 
             .iter()
             .filter(|process| process.variable("SERVICE").as_deref() == Some(service));
         for process in ours {
-            // Read before the look that counts.
+            // The clock is read first, so the process was certainly alive at this time.
             let now = since_boot();
             if process.is_alive() {
                 let life = Life {
                     pid: process.pid,
-                    // In the kernel's steps of 10 ms.
+                    // A kernel tick is 10 ms.
                     began: process.started * 10,
                     last_seen: now,
                 };
@@ -138,7 +138,7 @@ mod tests {
         let gap = apart(&[life(1, 0, 100), life(2, 150, 300), life(3, 320, 400)]);
         assert_eq!(gap.unwrap(), Some(Duration::from_millis(20)));
         assert!(apart(&[life(1, 0, 100), life(2, 100, 300)]).is_err());
-        // Also with one that comes back under a later one.
+        // The overlap is between the second and the third.
         assert!(apart(&[life(1, 0, 350), life(2, 400, 500), life(3, 450, 460)]).is_err());
         assert_eq!(apart(&[life(1, 0, 100)]).unwrap(), None);
     }
@@ -153,7 +153,7 @@ mod tests {
             .current_dir(dir.path())
             .spawn()
             .unwrap();
-        // The second look after its begin has begun after it.
+        // The first sample may have begun before the process started. The second has not.
         let begun = lives.looks();
         assert!(wait::blocking(wait::GENEROUS, || lives.looks() >= begun + 2));
         child.kill().unwrap();

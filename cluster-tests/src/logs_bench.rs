@@ -98,7 +98,7 @@ async fn journald(lines: u32) -> Result<Option<Cost>> {
         command.args(["--mount", "--target", &pid]).args(arguments);
         command
     };
-    // Until then it writes to /run.
+    // Until the flush, journald writes to /run.
     let flush = async || programs::run(&mut inside(&["journalctl", "--flush"]));
     wait::until("the persistent journal", wait::GENEROUS, flush).await?;
     let (app, dump) = (

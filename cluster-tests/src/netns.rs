@@ -1,12 +1,12 @@
-//! Nodes with addresses of their own, and a network between them that can be cut.
+//! A network in which every node has its own address and links can be cut.
 //!
-//! One network namespace per node, all of them connected to one that routes between them and to the
-//! test itself. Whoever routes can lose packets: a [`Cut`] sends what goes from one node to another
-//! into a device where nobody listens, silently, as a broken switch would. Nothing but `iproute2`
-//! and `nsenter` (util-linux) is needed, and the right to make namespaces.
+//! Each node has a network namespace. All of them are connected to a router namespace, which also
+//! connects them to the test. A [`Cut`] routes the packets from one node to another into a sink
+//! device, so they are lost silently, as with a broken switch. This needs `iproute2`, `nsenter`
+//! (util-linux) and the permission to create namespaces.
 //!
-//! Every fault must prove that it fired. A cut counts the packets it swallowed, and it is tried with
-//! a connection that must fail, when it begins, and must succeed, when it was healed.
+//! Every fault proves that it had an effect: a cut counts the dropped packets, a test connection
+//! must fail while the cut exists, and it must succeed afterwards.
 
 mod alone;
 mod cut;

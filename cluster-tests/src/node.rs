@@ -1,4 +1,4 @@
-//! One node: a data directory, ports, and the daemon that is started on them.
+//! One node: a data directory, ports and a daemon.
 
 use std::collections::BTreeSet;
 use std::ffi::OsStr;
@@ -18,23 +18,24 @@ use crate::ports::Block;
 use crate::process::{self, Process, Role};
 use crate::wait;
 
-/// A node of a test cluster. Its processes end with [`Node::end`], not with the value.
+/// A node of a test cluster. [`Node::end`] kills its processes; dropping the value does not.
 #[derive(Debug)]
 pub struct Node {
     pub name: String,
-    /// The node's data directory; every process of the node names it.
+    /// The data directory. The harness finds the node's processes by this path.
     pub dir: PathBuf,
     pub ports: Block,
-    /// Those of `ports` unless a test changes them; used from the next start on.
+    /// Initially the range of `ports`. A change takes effect at the next start.
     pub frontend_ports: RangeInclusive<u16>,
     pub frontend_uids: RangeInclusive<u32>,
-    /// Remembered because no process leads to the cgroups of a node that is off or runs nothing.
+    /// Recorded at each start, because the cgroups of a stopped node cannot be found through its
+    /// processes.
     cgroup_names: BTreeSet<String>,
-    /// Its place in a network of its own; `None`: on loopback, beside the others.
+    /// The node's network namespace, or `None` if it runs on loopback.
     seat: Option<Seat>,
-    /// A file of settings, beside what the harness sets.
+    /// A configuration file, in addition to the flags that the harness sets.
     config: Option<PathBuf>,
-    /// HTTP is spoken at the spare port, and no HTTPS.
+    /// If set, the ingress serves HTTP on the spare port and no HTTPS.
     moved: bool,
     api_ip: Option<IpAddr>,
     binaries: Binaries,
@@ -43,7 +44,7 @@ pub struct Node {
 }
 
 impl Node {
-    /// Lays out a node below `root`; nothing runs yet.
+    /// Creates the data directory below `root` and reserves ports. Starts nothing.
     pub fn prepare(
         root: &Path,
         name: &str,
@@ -70,7 +71,7 @@ impl Node {
         })
     }
 
-    /// Gives the daemon a file with these settings, from its next start on.
+    /// Writes the configuration file for the next start.
     pub fn configure(&mut self, settings: &str) -> Result<()> {
         let file = self.dir.with_extension("toml");
         std::fs::write(&file, settings).with_context(|| format!("writing {}", file.display()))?;
@@ -78,7 +79,7 @@ impl Node {
         Ok(())
     }
 
-    /// From its next start on HTTP is spoken at another port, and HTTPS not any more.
+    /// From its next start on, the node serves HTTP on another port and no HTTPS.
     pub fn move_ports(&mut self) {
         self.moved = true;
     }
@@ -88,13 +89,13 @@ impl Node {
         self.api_ip = Some([127, 0, 0, host].into());
     }
 
-    /// Where this node's API answers.
+    /// Returns the address of the API.
     pub fn api(&self) -> SocketAddr {
         let default = self.at(self.ports.api());
         SocketAddr::new(self.api_ip.unwrap_or(default.ip()), default.port())
     }
 
-    /// Where this node's ingress answers.
+    /// Returns the HTTP address of the ingress.
     pub fn http(&self) -> SocketAddr {
         self.at(match self.moved {
             true => self.ports.spare(),
@@ -102,12 +103,12 @@ impl Node {
         })
     }
 
-    /// Where this node's ingress speaks TLS.
+    /// Returns the HTTPS address of the ingress.
     pub fn https(&self) -> SocketAddr {
         self.at(self.ports.https())
     }
 
-    /// Where this node's ingress shows its metrics.
+    /// Returns the metrics address of the ingress.
     pub fn metrics(&self) -> SocketAddr {
         self.at(self.ports.metrics())
     }
@@ -123,12 +124,13 @@ impl Node {
         }
     }
 
-    /// The socket on which the agent answers `fleet node …`.
+    /// Returns the agent's socket, which `fleet node …` uses.
     pub fn socket(&self) -> PathBuf {
         self.dir.join("run/agent.sock")
     }
 
-    /// Starts the agent (which starts or adopts the rest) and waits until it answers.
+    /// Starts the agent, which starts or adopts the other processes, and waits until it accepts
+    /// connections.
     pub async fn start(&mut self) -> Result<()> {
         self.spawn()?;
         let socket = self.socket();
@@ -145,7 +147,7 @@ impl Node {
         .with_context(|| self.last_log_lines())
     }
 
-    /// Starts the agent, which shall end by itself; returns what it said.
+    /// Starts an agent that is expected to exit by itself, and returns its last log lines.
     pub async fn refuses(&mut self) -> Result<String> {
         self.spawn()?;
         wait::until(
@@ -163,7 +165,7 @@ impl Node {
     }
 
     fn spawn(&mut self) -> Result<()> {
-        // An agent that was killed holds its lock until it has ended, and is still ours to reap.
+        // A killed agent holds its lock until it has exited, and it must be reaped.
         self.reap()?;
         std::fs::create_dir_all(&self.dir)?;
         self.cgroup_names.insert(cgroup_name(&self.dir)?);
@@ -189,7 +191,7 @@ impl Node {
             .args(["--metrics-listen", &self.metrics().to_string()])
             .args(["--frontend-ports", &range(&self.frontend_ports)])
             .args(["--frontend-uids", &range(&self.frontend_uids)])
-            // Not a flag, which the released version would refuse.
+            // A variable instead of a flag, because the released version rejects the flag.
             .env("FLEETD_SSH_LISTEN", self.ssh().to_string())
             .stdin(Stdio::null())
             .stdout(log.try_clone()?)
@@ -215,28 +217,28 @@ impl Node {
         Ok(())
     }
 
-    /// Every process of this node, as `/proc` shows them now.
+    /// Returns all processes of this node.
     pub fn processes(&self) -> Vec<Process> {
         process::of_node(&self.dir)
     }
 
-    /// The one process of a role; an error if there is none or more than one.
+    /// Returns the process with this role, or an error unless there is exactly one.
     pub fn process(&self, role: Role) -> Result<Process> {
         process::only(&self.processes(), role).with_context(|| format!("on {}", self.name))
     }
 
-    /// The frontends that run here.
+    /// Returns the frontends that run on this node.
     pub fn frontends(&self) -> Vec<Process> {
         process::with_role(&self.processes(), Role::Frontend)
     }
 
-    /// The top cgroup of this node in each hierarchy.
+    /// Returns the top cgroup of this node in each hierarchy.
     pub fn cgroups(&self) -> Result<BTreeSet<PathBuf>> {
         let of_ingress = self.process(Role::Ingress)?.cgroups();
         Ok(of_ingress.iter().filter_map(|dir| own_group(dir)).collect())
     }
 
-    /// What the daemon wrote, newest last: the context of every failure.
+    /// Returns the last log lines of the agent, as context for errors.
     pub fn last_log_lines(&self) -> String {
         let text = std::fs::read_to_string(&self.log).unwrap_or_default();
         let lines: Vec<&str> = text.lines().collect();
@@ -244,7 +246,7 @@ impl Node {
         format!("last lines of {}:\n    {tail}", self.log.display())
     }
 
-    /// Stops the node as its operator would: frontends end their requests, everything ends.
+    /// Stops the node gracefully with `fleetd stop`.
     pub async fn stop(&mut self) -> Result<()> {
         self.fleetd("stop").await?;
         self.reap()
@@ -256,7 +258,7 @@ impl Node {
         Ok(self.agent.take().context("no agent was started")?.wait()?)
     }
 
-    /// Says that the node's disk was moved to where it is.
+    /// Runs `fleetd moved`, which confirms that the data directory was moved.
     pub async fn moved(&self) -> Result<()> {
         self.fleetd("moved").await
     }
@@ -272,15 +274,15 @@ impl Node {
         Ok(())
     }
 
-    /// Kills what runs, removes its cgroups, and reports what would not go.
+    /// Kills all processes of the node and removes its cgroups. Fails if anything remains.
     pub fn end(&mut self) -> Result<()> {
         let mut groups = BTreeSet::new();
-        // The holder and the agent start others; the next look finds what they started meanwhile.
+        // The supervisor and the agent start other processes. The next iteration finds those.
         let ended = wait::blocking(wait::GENEROUS, || {
             let running = self.processes();
             for process in &running {
                 groups.extend(process.cgroups().iter().filter_map(|dir| own_group(dir)));
-                // It may have ended by itself since it was listed.
+                // It may have exited since it was listed.
                 drop(process.kill());
             }
             running.is_empty()
@@ -294,7 +296,7 @@ impl Node {
         );
         groups.extend(self.cgroup_names.iter().flat_map(|name| top_groups(name)));
         for group in &groups {
-            // A process that is being reaped holds its group for a moment.
+            // A cgroup cannot be removed until its last process is reaped.
             let removed = wait::blocking(wait::GENEROUS, || {
                 // Processes in containers do not name the data directory.
                 for process in process::in_cgroup(group) {
@@ -315,7 +317,7 @@ impl Node {
     }
 }
 
-/// The name that the holder of this data directory gives its top cgroup.
+/// Returns the name that the supervisor of this data directory gives its top cgroup.
 fn cgroup_name(dir: &Path) -> Result<String> {
     let metadata = dir.metadata()?;
     let hash = Sha256::new_with_prefix(dir.canonicalize()?.as_os_str().as_encoded_bytes())
@@ -325,7 +327,7 @@ fn cgroup_name(dir: &Path) -> Result<String> {
     Ok(format!("fleet-{hash:.8x}"))
 }
 
-/// The cgroups of this name at the top of each hierarchy.
+/// Returns the cgroups with this name at the top of each hierarchy.
 fn top_groups(name: &str) -> Vec<PathBuf> {
     let root = Path::new("/sys/fs/cgroup");
     let hierarchies = std::fs::read_dir(root).into_iter().flatten().flatten();
@@ -336,7 +338,7 @@ fn top_groups(name: &str) -> Vec<PathBuf> {
         .collect()
 }
 
-/// The topmost directory of the cgroups that this node made: `fleet-` and a hash of its directory.
+/// Returns the node's top cgroup above `dir`. Its name is `fleet-` and a hash.
 fn own_group(dir: &Path) -> Option<PathBuf> {
     let is_ours = |dir: &&Path| {
         let name = dir.file_name().and_then(OsStr::to_str);
@@ -348,14 +350,14 @@ fn own_group(dir: &Path) -> Option<PathBuf> {
         .map(Path::to_path_buf)
 }
 
-/// Removes a tree of empty cgroups; true once it is gone.
+/// Removes a tree of empty cgroups. Returns whether the tree is gone.
 fn remove_tree(group: &Path) -> bool {
     for entry in std::fs::read_dir(group).into_iter().flatten().flatten() {
         if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
             remove_tree(&entry.path());
         }
     }
-    // What is left is looked at below; a group that still holds a process is tried again.
+    // This fails while the cgroup contains a process. The caller retries.
     drop(std::fs::remove_dir(group));
     !group.exists()
 }

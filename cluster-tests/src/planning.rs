@@ -1,5 +1,5 @@
-//! What planning costs, in instructions: a count that does not depend on what else the machine
-//! does. Valgrind counts; without it there is no figure. Beside it processor time, which needs none.
+//! Measures the cost of planning in instructions, which do not depend on other load on the machine,
+//! and in CPU time. Counting instructions needs valgrind.
 
 use std::path::Path;
 use std::process::Command;
@@ -7,27 +7,24 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 
-/// Frontends of the service that is rolled over.
+/// The numbers of frontends of the service in the rolling update.
 pub const SIZES: [u32; 4] = [10, 100, 1_000, 10_000];
 
-/// Services whose signals changed, of [`SERVICES`] with ten frontends each.
+/// The numbers of services whose signals changed, out of [`SERVICES`] with ten frontends each.
 pub const CHANGED: [u32; 4] = [0, 100, 1_000, 10_000];
 pub const SERVICES: u32 = 10_000;
 
-/// Rounds of planning that are counted together.
+/// The number of plans per measurement.
 const ROUNDS: u32 = 20;
 
-/// Instructions of one plan of a program that is told sizes and a number of rounds; `None` when
-/// valgrind is not installed.
-///
-/// # Errors
-/// The program that plans is missing or failed, or what was counted cannot be read.
+/// Returns the instructions of one plan, or `None` if valgrind is not installed. `program` takes
+/// the sizes and the number of rounds as arguments.
 pub fn instructions(program: &Path, sizes: &[u32]) -> Result<Option<u64>> {
     let installed = Command::new("valgrind").arg("--version").output();
     if !installed.is_ok_and(|output| output.status.success()) {
         return Ok(None);
     }
-    // Getting there is counted apart and taken off.
+    // A run without rounds measures the setup, which is subtracted.
     let there = count(program, sizes, 0)?;
     let all = count(program, sizes, ROUNDS)?;
     Ok(Some(all.saturating_sub(there) / u64::from(ROUNDS)))
@@ -48,17 +45,15 @@ fn count(program: &Path, sizes: &[u32], rounds: u32) -> Result<u64> {
     counted.with_context(|| format!("no count in what valgrind said:\n{told}"))
 }
 
-/// Processor time of one plan.
-///
-/// # Errors
-/// The program that plans is missing or failed, or the kernel does not say what it took.
+/// Returns the CPU time of one plan.
 pub fn cpu(program: &Path, sizes: &[u32]) -> Result<Duration> {
     let there = spent(program, sizes, 0)?;
     let all = spent(program, sizes, ROUNDS)?;
     Ok(all.saturating_sub(there) / ROUNDS)
 }
 
-/// Processor time of a run: what all ended children of this process took is more by it than before.
+/// Returns the CPU time of one run, as the increase in the CPU time of this process's exited
+/// children.
 fn spent(program: &Path, sizes: &[u32], rounds: u32) -> Result<Duration> {
     let before = of_children()?;
     let mut run = Command::new(program);
@@ -72,8 +67,8 @@ fn spent(program: &Path, sizes: &[u32], rounds: u32) -> Result<Duration> {
 
 fn of_children() -> Result<Duration> {
     let stat = std::fs::read_to_string("/proc/self/stat").context("reading /proc/self/stat")?;
-    // The name in brackets may hold blanks; cutime and cstime are the 14th and 15th field behind it,
-    // in ticks of 10 ms (proc(5)).
+    // The name in parentheses may contain spaces. cutime and cstime are the 14th and 15th field
+    // after it, in ticks of 10 ms (proc(5)).
     let fields = stat
         .rsplit_once(')')
         .map(|(_, rest)| rest.split_whitespace());

@@ -1,9 +1,9 @@
-//! Ports for daemons that run beside each other and beside other test processes.
+//! Reserves ports for daemons that run at the same time as other daemons and tests.
 //!
-//! A daemon names its ports before it starts and keeps them over restarts, so "port 0" is not
-//! enough: between two runs somebody else could take them. A [`Block`] is a range that belongs to
-//! whoever holds the lock on its file; it lies below the ephemeral range, which the kernel hands to
-//! outgoing connections.
+//! A daemon gets its ports before it starts and keeps them across restarts. Binding port 0 is not
+//! enough, because another process could take the port during a restart. A [`Block`] is a range
+//! that belongs to the process that locks its file. All blocks are below the range of ephemeral
+//! ports.
 
 use std::fs::{File, OpenOptions, TryLockError};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
@@ -12,14 +12,14 @@ use std::path::PathBuf;
 
 use anyhow::{Context as _, Result, bail};
 
-/// First port of the first block, and where the last block ends (Linux hands out 32768 and above).
+/// The range of all blocks. Linux uses 32768 and above for ephemeral ports.
 const FIRST: u16 = 10_400;
 const LIMIT: u16 = 32_000;
 const BLOCK: u16 = 100;
-/// Ports of a block that are not for frontends.
+/// The number of ports in a block that are not for frontends.
 const FIXED: u16 = 10;
 
-/// A hundred ports of one node, ours until it is dropped.
+/// 100 ports for one node, reserved until the value is dropped.
 #[derive(Debug)]
 pub struct Block {
     base: u16,
@@ -27,10 +27,10 @@ pub struct Block {
 }
 
 impl Block {
-    /// Takes the first block that nobody holds and on whose fixed ports nobody listens.
+    /// Reserves the first block that is not locked and whose fixed ports are free.
     pub fn reserve() -> Result<Block> {
         let dir = lock_dir()?;
-        // Concurrent test processes start looking at different places.
+        // Concurrent test processes start their search at different blocks.
         let blocks = (LIMIT - FIRST) / BLOCK;
         let start = u16::try_from(std::process::id() % u32::from(blocks))?;
         for step in 0..blocks {
@@ -54,22 +54,22 @@ impl Block {
         bail!("all {blocks} port blocks between {FIRST} and {LIMIT} are in use")
     }
 
-    /// Where the control process listens.
+    /// Returns the address of the control process.
     pub fn api(&self) -> SocketAddr {
         local(self.base)
     }
 
-    /// Where the ingress listens.
+    /// Returns the HTTP address of the ingress.
     pub fn http(&self) -> SocketAddr {
         local(self.base + 1)
     }
 
-    /// Where the ingress speaks TLS.
+    /// Returns the HTTPS address of the ingress.
     pub fn https(&self) -> SocketAddr {
         local(self.base + 3)
     }
 
-    /// Where the ingress shows its metrics, and at the next port the control process.
+    /// Returns the metrics address of the ingress. The control process uses the next port.
     pub fn metrics(&self) -> SocketAddr {
         local(self.base + 4)
     }
@@ -78,18 +78,18 @@ impl Block {
         local(self.base + 6)
     }
 
-    /// A port for something of the test's own.
+    /// Returns an address for the test's own use.
     pub fn spare(&self) -> SocketAddr {
         local(self.base + 2)
     }
 
-    /// What the node's frontends may listen on.
+    /// Returns the ports for the node's frontends.
     pub fn frontends(&self) -> RangeInclusive<u16> {
         self.base + FIXED..=self.base + BLOCK - 1
     }
 
-    /// User ids for the node's frontends: nodes on one machine must not share them. The range is
-    /// the one that fleetd uses by default, divided by our ports.
+    /// Returns the user ids for the node's frontends. Nodes on one machine must not share them, so
+    /// the default range of fleetd is divided in the same way as the ports.
     pub fn uids(&self) -> RangeInclusive<u32> {
         let first = 1_900_000_000 + u32::from(self.base);
         first..=first + u32::from(BLOCK) - 1

@@ -1,5 +1,5 @@
-//! Processes as `/proc` shows them, named by pid *and* start time, so that a reused pid is never
-//! mistaken for the process that had it before.
+//! Processes from `/proc`. A process is identified by pid *and* start time, so a reused pid is
+//! never mistaken for an earlier process.
 
 use std::ffi::OsStr;
 use std::fs;
@@ -13,10 +13,10 @@ use rustix::process::{
     setpriority_process, setrlimit, setsid,
 };
 
-/// Some ten times the share of others.
+/// A nice value that gives about ten times the normal share of CPU time.
 const FAVOURED: i32 = -11;
 
-/// What a process of a node is for.
+/// The role of a process on a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Role {
     Agent,
@@ -24,22 +24,22 @@ pub enum Role {
     Control,
     Ingress,
     LogWriter,
-    /// Anything else that runs from or for the node's directory. For a container it is the keeper.
+    /// Any other process that refers to the node's directory. For a container, this is the keeper.
     Frontend,
 }
 
-/// One process, as it was when it was looked at.
+/// A snapshot of one process.
 #[derive(Debug, Clone)]
 pub struct Process {
     pub pid: i32,
-    /// Clock ticks since boot at which it started.
+    /// The start time in clock ticks since boot.
     pub started: u64,
     pub parent: i32,
     pub role: Role,
     pub argv: Vec<String>,
 }
 
-/// A process that goes before others.
+/// Restores the normal priority of a process when dropped.
 #[derive(Debug)]
 pub struct Favoured(Process);
 
@@ -49,7 +49,7 @@ impl Drop for Favoured {
     }
 }
 
-/// A process is known by its pid and start time; its parent changes when that one dies.
+/// Compares only pid and start time. The parent changes if the original parent exits.
 impl PartialEq for Process {
     fn eq(&self, other: &Self) -> bool {
         self.cmp(other).is_eq()
@@ -71,17 +71,17 @@ impl Ord for Process {
 }
 
 impl Process {
-    /// Whether the very same process still runs (a zombie does not).
+    /// Returns whether this process still runs. A zombie does not.
     pub fn is_alive(&self) -> bool {
         read_stat(self.pid).is_some_and(|stat| stat.started == self.started && stat.state != 'Z')
     }
 
-    /// Sends a signal to this process and to no successor of its pid.
+    /// Sends a signal to this process, and never to a later one with the same pid.
     pub fn signal(&self, signal: Signal) -> Result<()> {
         let pid = Pid::from_raw(self.pid).context("pid 0 is not a process")?;
         let descriptor = pidfd_open(pid, PidfdFlags::empty())
             .with_context(|| format!("opening process {}", self.pid))?;
-        // Between the descriptor and this look the pid cannot change hands.
+        // If the process is alive after the pidfd was opened, the pidfd refers to it.
         ensure!(
             self.is_alive(),
             "process {} ({:?}) is gone",
@@ -92,12 +92,12 @@ impl Process {
             .with_context(|| format!("signalling process {}", self.pid))
     }
 
-    /// `kill -9`.
+    /// Sends SIGKILL.
     pub fn kill(&self) -> Result<()> {
         self.signal(Signal::KILL)
     }
 
-    /// Processor time it has used in user and kernel mode, in the kernel's steps of 10 ms.
+    /// Returns the CPU time in user and kernel mode, with a resolution of 10 ms.
     pub fn cpu_time(&self) -> Result<Duration> {
         let text = fs::read_to_string(format!("/proc/{}/stat", self.pid))
             .with_context(|| format!("reading the times of process {}", self.pid))?;
@@ -107,15 +107,15 @@ impl Process {
         Ok(Duration::from_millis(10 * ticks.iter().sum::<u64>()))
     }
 
-    /// Gives it precedence over everything that was not given any, as far as this user may, until
-    /// the value is dropped.
+    /// Raises the priority of the process, if this user is permitted to, until the value is
+    /// dropped.
     pub fn favour(&self) -> Favoured {
         self.set_nice(FAVOURED);
         Favoured(self.clone())
     }
 
-    /// The kernel counts threads, so those that there are get it, and what they start inherits it.
-    /// What has ended meanwhile, or what this user may not change, stays as it is.
+    /// The nice value is per thread, so this sets it for all current threads; new threads inherit
+    /// it. Ignores threads that have exited or that this user may not change.
     fn set_nice(&self, nice: i32) {
         let threads = fs::read_dir(format!("/proc/{}/task", self.pid));
         for thread in threads.into_iter().flatten().flatten() {
@@ -123,8 +123,8 @@ impl Process {
             let thread = name.to_str().and_then(|name| name.parse().ok());
             let _ = setpriority_process(thread.and_then(Pid::from_raw), nice);
         }
-        // Where sessions share the processor first, the weight of its session counts too. One that it
-        // did not begin has others in it: a shell's has the compiler that runs beside a test.
+        // With autogroups, the scheduler first divides CPU time between sessions. Only a session
+        // that this process leads is changed: the session of a shell may also contain a compiler.
         if read_stat(self.pid).is_some_and(|stat| stat.session == self.pid) {
             drop(fs::write(
                 format!("/proc/{}/autogroup", self.pid),
@@ -133,7 +133,7 @@ impl Process {
         }
     }
 
-    /// A variable of its environment, as it was started with it.
+    /// Returns a variable from the environment that the process was started with.
     pub fn variable(&self, name: &str) -> Option<String> {
         let bytes = fs::read(format!("/proc/{}/environ", self.pid)).ok()?;
         let text = String::from_utf8_lossy(&bytes);
@@ -143,7 +143,7 @@ impl Process {
             .map(|(_, value)| value.to_owned())
     }
 
-    /// The cgroups it is in, as absolute directories under the mounted hierarchies.
+    /// Returns the directories of its cgroups in the mounted hierarchies.
     pub fn cgroups(&self) -> Vec<PathBuf> {
         let Ok(text) = fs::read_to_string(format!("/proc/{}/cgroup", self.pid)) else {
             return Vec::new();
@@ -155,15 +155,15 @@ impl Process {
     }
 }
 
-/// Lets others go before the process that asks, in a session of its own so that it does not weigh on
-/// whoever started it.
+/// Sets the nice value of this process. It first starts a new session, so that the value does not
+/// affect the autogroup of its parent.
 pub fn give_way(nice: i32) -> Result<()> {
     setsid().context("beginning a session")?;
     own()?.set_nice(nice);
     Ok(())
 }
 
-/// Lets this process open as many connections as it may at all.
+/// Raises this process's limit of open files to the maximum.
 pub fn take_descriptors() -> Result<()> {
     let Rlimit { maximum, .. } = getrlimit(Resource::Nofile);
     let all = Rlimit {
@@ -173,19 +173,19 @@ pub fn take_descriptors() -> Result<()> {
     setrlimit(Resource::Nofile, all).context("taking descriptors")
 }
 
-/// A child of this process.
+/// Returns the snapshot of a child process.
 pub fn of_child(child: &std::process::Child) -> Result<Process> {
     look(i32::try_from(child.id())?).context("the child has ended")
 }
 
-/// The process that asks.
+/// Returns the snapshot of this process.
 pub fn own() -> Result<Process> {
     let pid = i32::try_from(std::process::id())?;
     look(pid).context("this process runs")
 }
 
-/// Every process that was started for the node whose data lies in `dir`: its command line, working
-/// directory, program or environment names it.
+/// Returns every process whose command line, working directory, program or environment refers to
+/// the data directory `dir`.
 pub fn of_node(dir: &Path) -> Vec<Process> {
     let own = i32::try_from(std::process::id()).unwrap_or_default();
     let Ok(entries) = fs::read_dir("/proc") else {
@@ -201,7 +201,7 @@ pub fn of_node(dir: &Path) -> Vec<Process> {
     found
 }
 
-/// The processes in a cgroup and in those below it.
+/// Returns the processes in a cgroup and its descendants.
 pub fn in_cgroup(cgroup: &Path) -> Vec<Process> {
     let pids = fs::read_to_string(cgroup.join("cgroup.procs")).unwrap_or_default();
     let own = pids.lines().filter_map(|pid| look(pid.parse().ok()?));
@@ -211,7 +211,8 @@ pub fn in_cgroup(cgroup: &Path) -> Vec<Process> {
         .collect()
 }
 
-/// The processes of one role, without their children. The agent's probes of the machine are not frontends.
+/// Returns the processes with this role, without their children. The agent's probes of the machine
+/// do not count as frontends.
 pub fn with_role(all: &[Process], role: Role) -> Vec<Process> {
     let is_helper = |process: &Process| {
         let parent = all.iter().find(|other| other.pid == process.parent);
@@ -227,7 +228,7 @@ pub fn with_role(all: &[Process], role: Role) -> Vec<Process> {
         .collect()
 }
 
-/// The one process of `role`, or an error that says how many there are.
+/// Returns the process with this role, or an error unless there is exactly one.
 pub fn only(all: &[Process], role: Role) -> Result<Process> {
     match with_role(all, role).as_slice() {
         [one] => Ok(one.clone()),
@@ -292,12 +293,13 @@ fn belongs(pid: i32, dir: &Path) -> bool {
 struct Stat {
     state: char,
     parent: i32,
-    /// 0 where it was begun by a process that this one cannot see, as in a container.
+    /// 0 if the session leader is outside this PID namespace.
     session: i32,
     started: u64,
 }
 
-/// Fields 3, 4, 6 and 22 of `/proc/<pid>/stat`; the name in field 2 may hold spaces and parentheses.
+/// Reads fields 3, 4, 6 and 22 of `/proc/<pid>/stat`. The name in field 2 may contain spaces and
+/// parentheses.
 fn read_stat(pid: i32) -> Option<Stat> {
     let text = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
     let (_, rest) = text.rsplit_once(')')?;
@@ -310,7 +312,8 @@ fn read_stat(pid: i32) -> Option<Stat> {
     })
 }
 
-/// `7:cpu,cpuacct:/a/b` may be mounted under any of its controllers; `0::/a/b` is version 2.
+/// Returns the possible directories for a line of `/proc/<pid>/cgroup`. `7:cpu,cpuacct:/a/b` may be
+/// mounted under any of its controllers; `0::/a/b` is version 2.
 fn cgroup_dirs(line: &str) -> Vec<PathBuf> {
     let mut parts = line.splitn(3, ':').skip(1);
     let (Some(controllers), Some(path)) = (parts.next(), parts.next()) else {

@@ -1,4 +1,4 @@
-//! Python with packages that the system does not have, kept in the cache for the next run.
+//! Python virtual environments with extra packages, cached between runs.
 
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -6,24 +6,24 @@ use std::process::Stdio;
 use anyhow::{Context as _, Result, ensure};
 use tokio::process::Command;
 
-/// A virtual environment of its own for a set of packages.
+/// A virtual environment for a set of packages.
 #[derive(Clone, Copy, Debug)]
 pub struct Environment {
     pub name: &'static str,
-    /// As the package index calls them.
+    /// The names of the packages on PyPI.
     pub packages: &'static [&'static str],
-    /// As Python does.
+    /// The modules to import, comma-separated.
     pub modules: &'static str,
 }
 
-/// gRPC, with what asks a server what it offers.
+/// gRPC with server reflection.
 pub const GRPC: Environment = Environment {
     name: "python-grpc",
     packages: &["grpcio", "grpcio-reflection"],
     modules: "grpc, grpc_reflection",
 };
 
-/// What docs/api.md installs, and reflection.
+/// The packages that docs/api.md installs, and server reflection.
 pub const API_CLIENT: Environment = Environment {
     name: "python-api-client",
     packages: &[
@@ -35,7 +35,7 @@ pub const API_CLIENT: Environment = Environment {
     modules: "grpc, grpc_status, grpc_tools, grpc_reflection",
 };
 
-/// A client of WebSockets.
+/// A WebSocket client.
 pub const WEBSOCKETS: Environment = Environment {
     name: "python-websockets",
     packages: &["websockets"],
@@ -43,10 +43,10 @@ pub const WEBSOCKETS: Environment = Environment {
 };
 
 impl Environment {
-    /// The directories of bytecode, which is made anew wherever it is needed.
+    /// The name of bytecode directories. Python regenerates them, so they need not be copied.
     pub const COMPILED: &str = "__pycache__";
 
-    /// Its interpreter; made, and its packages fetched, if that has not been done yet.
+    /// Returns the interpreter. The first call creates the environment and downloads the packages.
     pub async fn python(&self) -> Result<PathBuf> {
         let dir = cache_dir()?.join(self.name);
         let python = dir.join("bin/python");

@@ -1,21 +1,21 @@
-//! A git repository with versions of an app, so that releases are named by real commits.
+//! A Git repository with versions of an app, so that releases are named after real commits.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context as _, Result, ensure};
 
-/// A working directory under git. Commits have fixed authors and dates, so that the same contents
-/// get the same names on every machine.
+/// A Git working directory. Commits have fixed authors and dates, so the same contents get the same
+/// hashes on every machine.
 #[derive(Debug)]
 pub struct Repository {
     pub dir: PathBuf,
-    /// How many were made here.
+    /// The number of commits so far.
     pub commits: u32,
 }
 
 impl Repository {
-    /// Makes an empty repository in `dir`.
+    /// Creates an empty repository in `dir`.
     pub fn create(dir: &Path) -> Result<Repository> {
         std::fs::create_dir_all(dir).with_context(|| format!("creating {}", dir.display()))?;
         let repository = Repository {
@@ -26,7 +26,7 @@ impl Repository {
         Ok(repository)
     }
 
-    /// Copies a tree into the working directory, over what is there.
+    /// Copies a tree into the working directory, overwriting existing files.
     pub fn copy_from(&self, source: &Path) -> Result<()> {
         copy_tree(source, &self.dir)
             .with_context(|| format!("copying {} to {}", source.display(), self.dir.display()))
@@ -41,7 +41,7 @@ impl Repository {
         std::fs::write(&path, contents).with_context(|| format!("writing {}", path.display()))
     }
 
-    /// Commits everything and returns the seven-digit name of the commit.
+    /// Commits all files and returns the seven-digit hash of the commit.
     pub fn commit(&mut self, message: &str) -> Result<String> {
         self.commits += 1;
         self.git(&["add", "--all"])?;

@@ -1,4 +1,4 @@
-//! Counts the frontends of a service again and again, as the cluster's own lists show them.
+//! Periodically counts the frontends of a service through the API.
 
 use std::time::Duration;
 
@@ -10,19 +10,18 @@ use tokio::time::MissedTickBehavior;
 
 use crate::api::Api;
 
-/// How often is looked.
+/// The sampling interval.
 pub const INTERVAL: Duration = Duration::from_millis(100);
 
-/// One look.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Sample {
-    /// In routing and healthy.
+    /// Frontends that are healthy and receive requests.
     pub healthy: usize,
-    /// All that are there, starting and stopping ones too.
+    /// All frontends, including those that are starting or stopping.
     pub total: usize,
 }
 
-/// Counting under way; ends with [`Sampler::stop`].
+/// Takes samples until [`Sampler::stop`] is called.
 #[derive(Debug)]
 pub struct Sampler {
     stop: watch::Sender<bool>,
@@ -30,7 +29,7 @@ pub struct Sampler {
 }
 
 impl Sampler {
-    /// Looks through any node of `apis` that answers; a look that nobody answers is left out.
+    /// Takes each sample from the first node in `apis` that responds, and skips it if none does.
     pub fn start(apis: Vec<Api>, app: &str, service: &str) -> Sampler {
         let (stop, mut stopped) = watch::channel(false);
         let (app, service) = (app.to_owned(), service.to_owned());
@@ -48,9 +47,9 @@ impl Sampler {
         Sampler { stop, looking }
     }
 
-    /// Everything that was seen.
+    /// Returns all samples.
     pub async fn stop(self) -> Result<Vec<Sample>> {
-        // The task may have ended by itself only by panicking, which the join tells.
+        // Sending fails only if the task has panicked, which the join reports.
         let _ = self.stop.send(true);
         Ok(self.looking.await?)
     }

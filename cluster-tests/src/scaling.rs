@@ -1,4 +1,4 @@
-//! A service that is scaled by its load, and what is seen of its count.
+//! An autoscaled service, and samples of its number of frontends.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -21,15 +21,15 @@ pub const SERVICE: &str = "www";
 pub const MIN: u32 = 2;
 pub const MAX: u32 = 10;
 
-/// Requests a second that each frontend is meant for.
+/// The target of requests per second per frontend.
 pub const RPS: u32 = 50;
 
-/// Six milliseconds at the till: a frontend serves 160 requests a second, so that a load that two
-/// cannot carry queues up visibly, costs no CPU, and is carried again once the count has followed.
+/// A page that holds a lock for 6 ms, so a frontend serves 160 requests per second with almost no
+/// CPU time. An overload shows as queueing, which ends when the service has scaled up.
 pub const PAGE: &str = "/till?ms=6";
 
-/// The shop, scaled by requests; CPU is a signal too, so that workers are listened to, but never the
-/// one that decides.
+/// The shop, scaled by request rate. CPU is a signal too, so that the autoscaler needs the reports
+/// of workers, but its target is too high to affect the count.
 pub const MANIFEST: &str = "\
 services:
   www:
@@ -43,7 +43,7 @@ services:
       autoscale: {cooldownPeriod: 10}
 ";
 
-/// Requests for [`PAGE`] through the ingresses of `nodes`.
+/// Starts requests for [`PAGE`] through the ingresses of `nodes`.
 pub fn load(cluster: &Cluster, nodes: &[usize], rate: u32) -> Running {
     let ingresses = nodes.iter().map(|node| cluster.nodes[*node].http());
     let load = Load {
@@ -55,7 +55,7 @@ pub fn load(cluster: &Cluster, nodes: &[usize], rate: u32) -> Running {
     load.start()
 }
 
-/// What the leader says of the service in the active release.
+/// Returns the autoscaling state of the service in the active release.
 pub async fn described(api: &Api) -> Result<v1::ScaledService> {
     let said = api.autoscaling(app::APP, "prod").await?;
     let active = said.releases.into_iter().find(|release| release.active);
@@ -64,7 +64,7 @@ pub async fn described(api: &Api) -> Result<v1::ScaledService> {
     service.with_context(|| format!("{SERVICE} is not scaled"))
 }
 
-/// Waits until the count that is wanted passes; `what` names it.
+/// Waits until the desired count satisfies `passes`.
 pub async fn wanted(
     api: &Api,
     what: &str,
@@ -84,20 +84,20 @@ pub async fn wanted(
     .await
 }
 
-/// One look at the service, over all loaded releases.
+/// One sample of the service, summed over all loaded releases.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Count {
     pub at: Instant,
-    /// Wanted of all releases together: of one, unless a rollout is under way.
+    /// The desired count of all releases together. Outside a rollout there is only one release.
     pub desired: u32,
     pub healthy: u32,
-    /// A rollout is under way.
+    /// Whether a rollout is in progress.
     pub rolling: bool,
 }
 
 impl Count {
-    /// Of one release no fewer than the minimum and no more than the maximum; while two share the
-    /// load, at least half of it and at most twice, for the manifest says nothing of `deployment`.
+    /// The count of one release must be between the minimum and the maximum. During a rollout, the
+    /// default deployment bounds allow half the minimum and twice the maximum.
     fn within_bounds(&self) -> bool {
         match self.rolling {
             false => (MIN..=MAX).contains(&self.desired),
@@ -106,7 +106,7 @@ impl Count {
     }
 }
 
-/// Looks every 100 ms; ends with [`Counts::stop`].
+/// Takes samples until [`Counts::stop`] is called.
 #[derive(Debug)]
 pub struct Counts {
     seen: Arc<Mutex<Vec<Count>>>,
@@ -114,11 +114,11 @@ pub struct Counts {
     looking: JoinHandle<()>,
 }
 
-/// How often is looked.
+/// The sampling interval.
 const INTERVAL: Duration = Duration::from_millis(100);
 
 impl Counts {
-    /// Looks through any node of `apis` that answers; a look that nobody answers is left out.
+    /// Takes each sample from the first node in `apis` that responds, and skips it if none does.
     pub fn watch(apis: Vec<Api>) -> Counts {
         let seen = Arc::<Mutex<Vec<Count>>>::default();
         let (stop, mut stopped) = watch::channel(false);
@@ -142,13 +142,13 @@ impl Counts {
         }
     }
 
-    /// What was seen until now.
+    /// Returns the samples so far.
     pub fn so_far(&self) -> Vec<Count> {
         let seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
         seen.clone()
     }
 
-    /// Everything that was seen; an error if it was nothing, or if a count was out of bounds.
+    /// Returns all samples. Fails if there are none, or if a count was out of bounds.
     pub async fn stop(self) -> Result<Vec<Count>> {
         self.stop.send_replace(true);
         self.looking.await?;
@@ -161,7 +161,7 @@ impl Counts {
     }
 }
 
-/// The counts wanted, one after another, without repetition.
+/// Returns the sequence of desired counts without consecutive duplicates.
 pub fn steps(seen: &[Count]) -> Vec<u32> {
     let mut steps: Vec<u32> = seen.iter().map(|count| count.desired).collect();
     steps.dedup();

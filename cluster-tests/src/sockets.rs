@@ -1,4 +1,4 @@
-//! WebSockets that are held open through whatever happens, and opened again when they are ended.
+//! Keeps WebSockets open during a test, and reopens them when the server closes them.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -11,26 +11,26 @@ use tokio::task::JoinSet;
 use crate::wait;
 use crate::websocket::{Heard, WebSocket};
 
-/// How often each says something.
+/// The interval between messages on each WebSocket.
 const PACE: Duration = Duration::from_millis(100);
 
-/// One from its opening to its end.
+/// The history of one WebSocket.
 #[derive(Clone, Debug)]
 pub struct Life {
     pub ingress: SocketAddr,
-    /// Before the connection was begun.
+    /// The time just before connecting.
     pub begun: Instant,
-    /// When the first answer on it had come.
+    /// When the first reply arrived.
     pub opened: Instant,
-    /// Who answered, the first time and ever after.
+    /// The version that sent the replies. It must not change.
     pub answered_by: String,
-    /// Answers on it.
+    /// The number of replies.
     pub answers: usize,
-    /// When it ended, and how; `None` while it lives, or if it lived to the end of the test.
+    /// When and how it was closed. `None` if it is still open, or was open at the end of the test.
     pub ended: Option<(Instant, Heard)>,
 }
 
-/// Sockets at work; ends with [`Sockets::stop`].
+/// Runs WebSocket clients until [`Sockets::stop`] is called.
 #[derive(Debug)]
 pub struct Sockets {
     lives: Arc<Mutex<Vec<Life>>>,
@@ -39,7 +39,7 @@ pub struct Sockets {
 }
 
 impl Sockets {
-    /// Holds so many at each ingress.
+    /// Keeps `each` WebSockets open at every ingress.
     pub fn hold(ingresses: &[SocketAddr], each: usize, host: &str, path: &str) -> Sockets {
         let lives = Arc::new(Mutex::new(Vec::new()));
         let stop = watch::Sender::new(false);
@@ -66,7 +66,7 @@ impl Sockets {
         }
     }
 
-    /// What was seen until now.
+    /// Returns the records so far.
     pub fn so_far(&self) -> Vec<Life> {
         self.lives
             .lock()
@@ -74,7 +74,8 @@ impl Sockets {
             .clone()
     }
 
-    /// Ends all and returns everything; an error if one was refused, broke off or told nonsense.
+    /// Closes all WebSockets and returns their records. Fails if one was refused or reset, or
+    /// received an unexpected message.
     pub async fn stop(mut self) -> Result<Vec<Life>> {
         self.stop.send_replace(true);
         while let Some(held) = self.holders.join_next().await {
@@ -84,7 +85,7 @@ impl Sockets {
     }
 }
 
-/// From an opening to the end.
+/// Runs one WebSocket until it is closed.
 async fn live(
     ingress: SocketAddr,
     (host, path): (&str, &str),
@@ -99,7 +100,7 @@ async fn live(
         let heard = tokio::select! {
             heard = socket.hear() => heard?,
             _ = pace.tick() => {
-                // The other side may be about to end it; what it says then is heard next.
+                // Sending can fail if the server is closing. The next read reports that.
                 drop(socket.say("who?").await);
                 continue;
             }
@@ -134,7 +135,7 @@ async fn live(
     }
 }
 
-/// Waits until so many live.
+/// Waits until at least `count` WebSockets are open.
 pub async fn living(sockets: &Sockets, count: usize) -> Result<()> {
     wait::until("WebSockets to live", wait::GENEROUS, async || {
         let living = sockets

@@ -1,4 +1,4 @@
-//! A user of OpenSSH's programs, with a key and a configuration of their own.
+//! An OpenSSH client with its own key and configuration.
 
 use std::path::PathBuf;
 use std::process::{Output, Stdio};
@@ -16,7 +16,8 @@ scp() { command scp -F config "$@"; }
 sftp() { command sftp -F config "$@"; }
 "#;
 
-/// Knows the nodes as `node0`, `node1` and so on, and accepts only the key of `fleet key host`.
+/// Its configuration names the nodes `node0`, `node1` and so on, and accepts only the key from
+/// `fleet key host`.
 pub struct SshClient {
     /// Contains `config`, `key` and `key.pub`.
     pub dir: PathBuf,
@@ -69,12 +70,12 @@ impl SshClient {
         Ok(client)
     }
 
-    /// For `GIT_SSH_COMMAND`.
+    /// Returns the value for `GIT_SSH_COMMAND`.
     pub fn ssh_command(&self) -> String {
         format!("ssh -F {}/config", self.dir.display())
     }
 
-    /// A script in which `ssh`, `scp` and `sftp` use this configuration.
+    /// Returns a script in which `ssh`, `scp` and `sftp` use this configuration.
     pub fn script(&self, script: &str) -> Command {
         let mut command = Command::new("bash");
         command

@@ -1,4 +1,4 @@
-//! What a surge of load did to a count, second by second, as bars.
+//! A bar chart of the load and the number of frontends, with one bar per second.
 
 use std::time::{Duration, Instant};
 
@@ -7,17 +7,17 @@ use fleet_client::sparkline;
 use crate::history::History;
 use crate::scaling::Count;
 
-/// Load and count over some seconds.
 #[derive(Debug, Default, PartialEq)]
 pub struct Surge {
-    /// Requests that were due in each second.
+    /// The number of requests that were scheduled in each second.
     pub load: Vec<usize>,
-    /// The most frontends that were healthy in each second; `None` where nobody looked.
+    /// The maximum number of healthy frontends in each second, or `None` if there is no sample.
     pub count: Vec<Option<u32>>,
 }
 
 impl Surge {
-    /// Every whole second from `began` to `ended`: the last one would show a part.
+    /// Covers the whole seconds from `began` to `ended`. A partial second would show too few
+    /// requests.
     pub fn between(began: Instant, ended: Instant, history: &History, seen: &[Count]) -> Surge {
         let seconds = ended.duration_since(began).as_secs();
         let mut surge = Surge::default();
@@ -33,7 +33,7 @@ impl Surge {
         surge
     }
 
-    /// Two lines of one bar a second, each from nothing to its most.
+    /// Returns one line for the load and one for the count, each scaled from zero to its maximum.
     pub fn lines(&self) -> [String; 2] {
         let load = self.load.iter().map(|load| Some(as_number(*load)));
         let count = self.count.iter().map(|count| count.map(f64::from));
@@ -51,7 +51,7 @@ impl Surge {
     }
 }
 
-/// A second has far fewer requests than a float has whole numbers.
+/// The conversion is exact for any realistic number of requests per second.
 fn as_number(count: usize) -> f64 {
     count as f64
 }

@@ -1,38 +1,38 @@
-//! Which release may answer when, judged by the switches that the cluster has acknowledged.
+//! Checks that each response came from a release that could be active at that time.
 //!
-//! A switch happens somewhere between the command and its acknowledgement, at each ingress at a
-//! moment of its own. So a request that was sent after an acknowledgement is answered by that
-//! release or a later one, and nobody answers as a release whose activation was not asked for yet.
-//! Between the two moments both may answer.
+//! Each ingress switches at some moment between the command and its acknowledgement. A request that
+//! was sent after an acknowledgement must be served by that release or a later one. No request may
+//! be served by a release before its activation was requested. Between the command and the
+//! acknowledgement, both releases are valid.
 
 use std::time::Instant;
 
-/// One release became the active one.
+/// The activation of one release.
 #[derive(Clone, Debug)]
 pub struct Switch {
     pub release: String,
-    /// Before its command was sent.
+    /// The time just before the command was sent.
     pub asked: Instant,
-    /// When the last ingress had confirmed, as the cluster said.
+    /// When the cluster reported that the last ingress had confirmed.
     pub acknowledged: Instant,
 }
 
-/// All switches of an environment, in their order.
+/// All switches of an environment, in order.
 #[derive(Clone, Debug, Default)]
 pub struct Switches(pub Vec<Switch>);
 
-/// What was found.
+/// The result of [`Switches::judge`].
 #[derive(Clone, Debug, Default)]
 pub struct Verdict {
     pub answers: usize,
-    /// Of these, how many only one release could have given rightly.
+    /// The number of responses for which only one release was valid.
     pub certain: usize,
-    /// Wrong ones, each with the releases that could have answered.
+    /// A description of each invalid response.
     pub wrong: Vec<String>,
 }
 
 impl Switches {
-    /// Who may have answered a request that was sent, and whose answer had come, at these moments.
+    /// Returns the switches whose release may serve a request with these start and end times.
     pub fn allowed(&self, sent: Instant, answered: Instant) -> &[Switch] {
         let acknowledged = |switch: &Switch| switch.acknowledged <= sent;
         let first = self.0.iter().rposition(acknowledged).unwrap_or(0);
@@ -40,7 +40,7 @@ impl Switches {
         self.0.get(first..asked.count()).unwrap_or_default()
     }
 
-    /// The switch by which a release answered at these moments, and the one that ended it.
+    /// Returns the switch that activated `release` for such a request, and the next switch.
     pub fn reign(
         &self,
         release: &str,
@@ -53,7 +53,8 @@ impl Switches {
         Some((by, end))
     }
 
-    /// Judges answers: when each was sent, when it had come, and which release gave it.
+    /// Checks responses, each given as the time of the request, the time of the response and the
+    /// release.
     pub fn judge<'a>(&self, answers: impl Iterator<Item = (Instant, Instant, &'a str)>) -> Verdict {
         let mut verdict = Verdict::default();
         for (sent, answered, release) in answers {
@@ -77,7 +78,7 @@ mod tests {
     use super::*;
     use std::time::Duration;
 
-    /// Three releases in turn, asked for at 100, 200 ... ms and acknowledged 10 ms later.
+    /// Returns switches that are requested every 100 ms and acknowledged 10 ms later.
     fn history(began: Instant) -> Switches {
         let switch = |(turn, release): (u64, &str)| Switch {
             release: release.to_owned(),
@@ -93,22 +94,22 @@ mod tests {
         let began = Instant::now();
         let switches = history(began);
         let cases = [
-            // Between switches there is one answer.
+            // Between switches, only one release is valid.
             (50, 60, "one", true),
             (50, 60, "two", false),
             (150, 160, "two", true),
-            // Older than the acknowledged switch.
+            // The release is older than the acknowledged switch.
             (111, 120, "one", false),
             (211, 220, "two", false),
-            // While a switch is under way, and for a request that was sent before it.
+            // During a switch, and for a request that was sent before it, both are valid.
             (105, 106, "one", true),
             (105, 106, "two", true),
             (90, 190, "two", true),
             (90, 190, "one", true),
-            // Not even asked for.
+            // The activation was not requested yet.
             (90, 99, "two", false),
             (105, 150, "three", false),
-            // The same release a second time.
+            // A release is activated a second time.
             (320, 330, "one", true),
             (220, 250, "one", false),
         ];

@@ -16,7 +16,7 @@ pub struct Terminal {
     master: File,
     slave: OwnedFd,
     child: Child,
-    /// Output after the last match.
+    /// The output after the last match.
     output: Vec<u8>,
 }
 
@@ -47,7 +47,7 @@ impl Terminal {
         tcgetattr(&self.slave).is_ok_and(|modes| !modes.local_modes.contains(LocalModes::ICANON))
     }
 
-    /// Types once the program has switched to raw mode.
+    /// Types the keys after the program has switched to raw mode.
     pub async fn press(&mut self, keys: &str) -> Result<()> {
         wait::until_true("raw mode", async || self.is_raw()).await?;
         Ok(self.master.write_all(keys.as_bytes())?)

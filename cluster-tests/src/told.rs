@@ -1,4 +1,4 @@
-//! What a command that still runs has said until now.
+//! Captures the output of a command while it runs.
 
 use std::time::Duration;
 
@@ -7,10 +7,11 @@ use tokio::io::{AsyncBufReadExt as _, AsyncRead, BufReader};
 use tokio::process::Child;
 use tokio::sync::watch;
 
-/// Longest that a rollout of a few seconds may take with somebody dying in it.
+/// The deadline for a short rollout during which a process is killed.
 const PATIENCE: Duration = Duration::from_secs(120);
 
-/// Reads along with both outputs of a command, so that it never waits for a reader.
+/// Reads standard output and standard error continuously, so that the command never blocks on a
+/// pipe.
 #[derive(Debug)]
 pub struct Told {
     out: watch::Receiver<String>,
@@ -18,7 +19,7 @@ pub struct Told {
 }
 
 impl Told {
-    /// Listens from now on to a command that was started with both outputs piped.
+    /// Starts to capture a command that was spawned with both outputs piped.
     pub fn by(command: &mut Child) -> Result<Told> {
         Ok(Told {
             out: hear(command.stdout.take().context("it has a standard output")?),
@@ -26,10 +27,7 @@ impl Told {
         })
     }
 
-    /// Waits until `text` was said on the standard output.
-    ///
-    /// # Errors
-    /// With everything that was said, if it was not said in time or the output ended without it.
+    /// Waits until standard output contains `text`. The error includes the output so far.
     pub async fn until(&mut self, text: &str) -> Result<()> {
         let said = self.out.wait_for(|out| out.contains(text));
         let outcome = match tokio::time::timeout(PATIENCE, said).await {
@@ -40,10 +38,7 @@ impl Told {
         Err(anyhow!("{outcome} {text:?}:\n{}", self.so_far()))
     }
 
-    /// The standard output, once it has ended.
-    ///
-    /// # Errors
-    /// With everything that was said, if it does not end in time.
+    /// Waits for the end of standard output and returns it. The error includes the output so far.
     pub async fn to_the_end(&mut self) -> Result<String> {
         let ended = async { while self.out.changed().await.is_ok() {} };
         match tokio::time::timeout(PATIENCE, ended).await {
@@ -52,7 +47,7 @@ impl Told {
         }
     }
 
-    /// Both outputs, the standard one first.
+    /// Returns standard output, followed by standard error.
     pub fn so_far(&self) -> String {
         format!("{}{}", *self.out.borrow(), *self.err.borrow())
     }

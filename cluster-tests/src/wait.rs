@@ -1,24 +1,24 @@
-//! Waiting for a condition with a deadline: the only sleep that tests have.
+//! Waits for conditions with a deadline. This is the only module of the tests that sleeps.
 
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow};
 
-/// How often a condition is looked at. Short against everything fleet does in a second, long enough
-/// not to take the processor from the daemons that are being waited for.
+/// The polling interval. It is short compared with fleet's timers, and long enough to leave the CPU
+/// to the daemons.
 const POLL: Duration = Duration::from_millis(40);
 
-/// Long enough for anything that happens within seconds on an idle machine to happen on one that is
-/// shared with a compiler.
+/// The default deadline. It allows an operation of a few seconds to finish on a machine that also
+/// runs a compiler.
 pub const GENEROUS: Duration = Duration::from_secs(60);
 
-/// No scheduler keeps a process waiting for so long that wants to run for a moment.
+/// A longer delay than a scheduler causes. It indicates that the whole machine was paused.
 const STILL: Duration = Duration::from_secs(1);
 
-/// Repeats `check` until it answers `Ok`, at most for `within`.
+/// Repeats `check` until it returns `Ok`, for at most `within`.
 ///
-/// `Err` means "not yet"; the last one becomes the cause of the error when time is up, so that a
-/// failed test says what it saw and not only what it wanted.
+/// `Err` means "not yet". The last error becomes the cause of the timeout, so a failed test reports
+/// both what it expected and what it observed.
 pub async fn until<T>(
     what: &str,
     within: Duration,
@@ -36,7 +36,7 @@ pub async fn until<T>(
     }
 }
 
-/// [`until`] for a condition without a value, with the default deadline.
+/// Like [`until`], for a boolean condition.
 pub async fn until_true(what: &str, mut check: impl AsyncFnMut() -> bool) -> Result<()> {
     until(what, GENEROUS, async || {
         if check().await {
@@ -48,8 +48,8 @@ pub async fn until_true(what: &str, mut check: impl AsyncFnMut() -> bool) -> Res
     .await
 }
 
-/// Looks again and again until `check` is true or time is up, on this thread: for teardown, which
-/// also happens where nothing can be awaited.
+/// Blocks the thread until `check` is true or `within` has passed. For teardown, which also runs
+/// outside async code.
 pub fn blocking(within: Duration, mut check: impl FnMut() -> bool) -> bool {
     let began = Instant::now();
     while !check() {
@@ -61,7 +61,7 @@ pub fn blocking(within: Duration, mut check: impl FnMut() -> bool) -> bool {
     true
 }
 
-/// Watches for the whole of `span` that `check` stays `Ok`: for things that must *not* happen.
+/// Checks that `check` returns `Ok` during the whole of `span`, for things that must *not* happen.
 pub async fn holds_for(
     what: &str,
     span: Duration,
@@ -77,9 +77,9 @@ pub async fn holds_for(
     Ok(())
 }
 
-/// Repeats what a machine that stood still has spoiled, twice at most: what is promised of a busy one is not
-/// promised of one that nobody runs.
-#[allow(clippy::print_stderr)] // beside a test's own output, which tells of it when the test fails
+/// Repeats a failed attempt at most twice if the machine was paused during it. Timing guarantees
+/// apply to a busy machine, but not to a paused one.
+#[allow(clippy::print_stderr)] // the retry is part of the test's output
 pub async fn undisturbed(mut attempt: impl AsyncFnMut() -> Result<()>) -> Result<()> {
     for _ in 0..2 {
         let mut stood_still = Duration::ZERO;

@@ -1,4 +1,4 @@
-//! A client of a WebSocket (RFC 6455) that says short texts and hears short answers.
+//! A minimal WebSocket client (RFC 6455) for short text messages.
 
 use std::net::SocketAddr;
 
@@ -8,19 +8,19 @@ use tokio::net::TcpStream;
 
 use crate::wait;
 
-/// An open one.
+/// An open connection.
 #[derive(Debug)]
 pub struct WebSocket {
     stream: TcpStream,
 }
 
-/// What the other side said.
+/// A message from the server, or the end of the connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Heard {
     Text(String),
-    /// It closes, with this code, if it said one.
+    /// A close frame, with its status code if it has one.
     Closed(Option<u16>),
-    /// The connection ended without a word.
+    /// The connection ended without a close frame.
     Ended,
 }
 
@@ -28,10 +28,7 @@ const TEXT: u8 = 0x81;
 const CLOSE: u8 = 0x88;
 
 impl WebSocket {
-    /// Opens one at a page of a host.
-    ///
-    /// # Errors
-    /// When there is no connection, or no upgrade.
+    /// Connects and performs the upgrade.
     pub async fn open(ingress: SocketAddr, host: &str, path: &str) -> Result<Self> {
         let mut stream = TcpStream::connect(ingress).await.context("connecting")?;
         stream.set_nodelay(true)?;
@@ -50,7 +47,7 @@ impl WebSocket {
         }
         let head = String::from_utf8_lossy(&head).to_lowercase();
         ensure!(head.starts_with("http/1.1 101"), "no upgrade: {head}");
-        // That of the key above, as the RFC has it.
+        // The accept value for the key above, from the example in the RFC.
         ensure!(
             head.contains("sec-websocket-accept: s3pplmbitxaq9kygzzhzrbk+xoo="),
             "not this upgrade: {head}"
@@ -58,12 +55,12 @@ impl WebSocket {
         Ok(Self { stream })
     }
 
-    /// Says a text of at most 125 bytes.
+    /// Sends a text of at most 125 bytes.
     pub async fn say(&mut self, text: &str) -> Result<()> {
         self.send(TEXT, text.as_bytes()).await
     }
 
-    /// The next text or end. To a close it answers in kind.
+    /// Receives the next message. Replies to a close frame with a close frame.
     pub async fn hear(&mut self) -> Result<Heard> {
         let mut head = [0; 2];
         match self.stream.read_exact(&mut head).await {
@@ -79,7 +76,7 @@ impl WebSocket {
         match head[0] {
             TEXT => Ok(Heard::Text(String::from_utf8(payload)?)),
             CLOSE => {
-                // It may have gone already.
+                // The server may have closed the connection already.
                 drop(self.send(CLOSE, &payload).await);
                 let code = payload.first_chunk().copied().map(u16::from_be_bytes);
                 Ok(Heard::Closed(code))
@@ -93,7 +90,8 @@ impl WebSocket {
             .ok()
             .filter(|length| *length < 126);
         let length = length.context("too long a frame")?;
-        // A mask of zeros leaves everything as it is; nothing here caches what it forwards.
+        // A mask of zeros leaves the payload unchanged. Masks protect caching proxies, and there
+        // are none here.
         let mut frame = vec![kind, 0x80 | length, 0, 0, 0, 0];
         frame.extend(payload);
         Ok(self.stream.write_all(&frame).await?)

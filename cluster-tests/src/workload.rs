@@ -1,8 +1,8 @@
-//! Steady HTTP load through several ingresses.
+//! HTTP load at a constant rate through several ingresses.
 //!
-//! Open loop: requests are due at a fixed rate whether or not earlier ones were answered, and
-//! latency counts from the moment a request was due, so a stall is seen by everyone who would have
-//! suffered from it. How clients connect is a [`Manner`].
+//! The generator is open-loop: it schedules requests at a fixed rate without waiting for responses,
+//! and measures latency from the scheduled time. A stall therefore affects every request that a
+//! real user would have sent during it. [`Manner`] selects how clients connect.
 
 mod multiplexed;
 
@@ -28,19 +28,19 @@ use self::multiplexed::Multiplexed;
 use crate::history::{Exchange, History, Outcome};
 use crate::{process, wait};
 
-/// A request without a complete answer after this long has failed: as long as browsers and proxies wait,
-/// so that a machine that stands still for a moment is no failure of the ingress.
+/// The timeout of one request. It matches that of browsers and proxies, so a short pause of the
+/// machine does not count as a failure of the ingress.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Answers longer than this are not the sample app's.
+/// The maximum size of a response body. The sample apps send less.
 const BODY_LIMIT: usize = 64 * 1024;
 
-/// What is sent, where, and how often.
+/// The target and the rate of the requests.
 #[derive(Debug, Clone)]
 pub struct Load {
     pub host: String,
     pub path: String,
-    /// Taken in turn.
+    /// Used in round-robin order.
     pub ingresses: Vec<SocketAddr>,
     /// Requests per second over all ingresses.
     pub rate: u32,
@@ -49,17 +49,17 @@ pub struct Load {
 /// How clients connect.
 #[derive(Debug, Clone)]
 pub enum Manner {
-    /// HTTP/1.1 on connections that are kept and used again, as browsers and proxies do.
+    /// HTTP/1.1 with keep-alive connections, as browsers and proxies use.
     Kept,
-    /// A connection for each request.
+    /// A new connection for each request.
     New,
-    /// HTTP/2 from the first byte, all requests on one connection to each ingress.
+    /// HTTP/2 with prior knowledge, on one connection per ingress.
     Http2,
-    /// The same over TLS, where clients believe this; the addresses are those of HTTPS.
+    /// HTTP/2 over TLS with this configuration. The addresses must be the HTTPS ones.
     Http2OverTls(Arc<ClientConfig>),
 }
 
-/// Load under way; ends with [`Running::stop`].
+/// Sends requests until [`Running::stop`] is called.
 #[derive(Debug)]
 pub struct Running {
     history: Arc<Mutex<History>>,
@@ -73,7 +73,7 @@ impl Load {
         self.start_in(Manner::Kept)
     }
 
-    /// Starts it with clients that connect in this manner.
+    /// Starts the load with the given kind of connections.
     pub fn start_in(self, manner: Manner) -> Running {
         let history = Arc::new(Mutex::new(History::default()));
         let (stop, stopped) = watch::channel(false);
@@ -82,7 +82,8 @@ impl Load {
         let doors = doors.map(|address| Arc::new(Door::to(*address, manner.clone())));
         let doors = doors.collect();
         let generator = generate(self, doors, Arc::clone(&history), rates, stopped);
-        // Requests that wait have a connection each. Without more, some of them fail, and say why.
+        // Each pending request needs a connection. If the limit cannot be raised, requests fail
+        // with that reason.
         drop(process::take_descriptors());
         let generator = tokio::spawn(generator);
         Running {
@@ -95,7 +96,7 @@ impl Load {
 }
 
 impl Running {
-    /// What has been answered, or has failed, until now.
+    /// Returns the requests that have finished so far.
     pub fn so_far(&self) -> History {
         self.history
             .lock()
@@ -108,18 +109,18 @@ impl Running {
         self.rate.send_replace(rate);
     }
 
-    /// What was due at or after `moment` and has ended.
+    /// Returns the finished requests that were scheduled at or after `moment`.
     pub fn since(&self, moment: Instant) -> History {
         let history = self.history.lock().unwrap_or_else(PoisonError::into_inner);
         history.since(moment)
     }
 
-    /// Waits until `count` more requests have ended: for load that must be seen before a fault.
+    /// Waits until `count` more requests have finished.
     pub async fn more(&self, count: usize) -> Result<()> {
         self.more_within(count, wait::GENEROUS).await
     }
 
-    /// [`Running::more`] with a deadline of its own.
+    /// Like [`Running::more`], with another deadline.
     pub async fn more_within(&self, count: usize, within: Duration) -> Result<()> {
         let goal = self.count() + count;
         wait::until(&format!("{count} more requests"), within, async || {
@@ -141,7 +142,7 @@ impl Running {
             .len()
     }
 
-    /// Sends no more, waits for what is under way, and returns everything.
+    /// Stops sending, waits for the requests in flight, and returns the history.
     pub async fn stop(self) -> Result<History> {
         self.stop.send_replace(true);
         self.generator
@@ -191,13 +192,13 @@ async fn generate(
 
 fn ticks(rate: u32) -> Interval {
     let mut clock = tokio::time::interval(Duration::from_secs(1) / rate.max(1));
-    // What a busy processor made us miss is sent at once: the rate is a promise.
+    // Requests that a busy machine delayed are sent in a burst, to keep the average rate.
     clock.set_missed_tick_behavior(MissedTickBehavior::Burst);
     clock
 }
 
-/// Sends `requests` as fast as `connections` kept connections are answered: for figures of cost per
-/// request, where the rate does not matter.
+/// Sends `requests` requests as fast as possible on `connections` keep-alive connections, to
+/// measure the cost per request.
 pub async fn burst(
     ingress: SocketAddr,
     host: &str,
@@ -227,14 +228,14 @@ pub async fn burst(
     History { exchanges }
 }
 
-/// Sends one request on a connection of its own.
+/// Sends one request on a new connection.
 pub async fn get(ingress: SocketAddr, host: &str, path: &str) -> Exchange {
     Door::to(ingress, Manner::New)
         .exchange(Instant::now(), host, path)
         .await
 }
 
-/// One ingress, and the connections to it that wait for their next request.
+/// A client of one ingress, with a pool of idle connections.
 #[derive(Debug)]
 struct Door {
     address: SocketAddr,
@@ -285,7 +286,7 @@ impl Door {
         }
         if let Some(connection) = self.take_idle() {
             match self.send_on(connection, host, path).await {
-                // Closed before a byte of an answer: the server had given the connection up.
+                // The server closed the idle connection before it sent any byte of a response.
                 Err(cause) if closed_early(&cause) => *resent = true,
                 other => return other,
             }
@@ -324,7 +325,7 @@ impl Door {
         let stream = dial(self.address).await?;
         let (sender, connection) =
             hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
-        // Its errors reach whoever waits for an answer on it.
+        // Errors of the connection are reported to the pending request.
         tokio::spawn(async move { drop(connection.await) });
         Ok(sender)
     }
@@ -340,7 +341,7 @@ async fn read(answer: Response<Incoming>) -> Result<(u16, String)> {
     Ok((status, String::from_utf8_lossy(&body).trim().to_owned()))
 }
 
-/// A connection without Nagle's wait.
+/// Connects and disables Nagle's algorithm.
 async fn dial(address: SocketAddr) -> Result<TcpStream> {
     let stream = TcpStream::connect(address).await?;
     stream.set_nodelay(true)?;

@@ -1,4 +1,4 @@
-//! All traces times all contenders times some seeds.
+//! Runs every combination of trace, autoscaler and seed.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -9,29 +9,30 @@ use crate::load::{self, Trace};
 use crate::score::{Run, Score};
 use crate::world;
 
-/// The seed of docs/autoscaling.md. The numbers of `target` were chosen on the seeds 1 to 3.
+/// The first seed of the table in docs/autoscaling.md. The parameters of `target` were tuned on the
+/// seeds 1 to 3.
 pub const SEED: u64 = 101;
 
-/// Ten times as many others, to see how much of its figures is luck.
+/// Ten times as many other seeds, to show how much the results vary.
 pub const MANY: std::ops::RangeInclusive<u64> = 401..=430;
 
-/// The seeds of a campaign: what single runs show is luck to a minute or two.
+/// Returns the three seeds of a campaign. The result of a single run varies by one or two minutes.
 pub fn seeds(seed: u64) -> [u64; 3] {
     [0, 1, 2].map(|more| seed.wrapping_add(more))
 }
 
-/// What came of one trace of one seed under one contender.
+/// The result of one autoscaler on one trace with one seed.
 #[derive(Clone, Debug)]
 pub struct Result {
     pub seed: u64,
     pub trace: &'static str,
     pub contender: Contender,
     pub run: Run,
-    /// Seconds from the leap of the load until more was asked for, where it leaps.
+    /// Seconds from the step in the load until the first scale-up, if the trace has a step.
     pub reaction: Option<u32>,
 }
 
-/// The results in a fixed order: by seed, then by trace, then by contender as given.
+/// The results, ordered by seed, then by trace, then by autoscaler.
 #[derive(Clone, Debug)]
 pub struct Campaign {
     pub seeds: Vec<u64>,
@@ -40,7 +41,7 @@ pub struct Campaign {
 }
 
 impl Campaign {
-    /// Runs it on all processors. Their number changes how long it takes and nothing else.
+    /// Runs the campaign on all cores. The results do not depend on their number.
     pub fn run(seeds: &[u64], contenders: &[Contender]) -> Campaign {
         let traces: Vec<Trace> = seeds.iter().copied().flat_map(load::traces).collect();
         let tasks: Vec<(&Trace, Contender)> = traces
@@ -72,7 +73,7 @@ impl Campaign {
         }
     }
 
-    /// What came of some of the seeds.
+    /// Returns the results for a subset of the seeds.
     #[must_use]
     pub fn of(&self, seeds: &[u64]) -> Campaign {
         let results = self.results.iter();
@@ -84,7 +85,7 @@ impl Campaign {
         }
     }
 
-    /// The sum over the seeds.
+    /// Returns the sum over the seeds.
     pub fn score(&self, trace: &str, contender: Contender) -> Score {
         let results = self.results.iter();
         results
@@ -93,7 +94,7 @@ impl Campaign {
             .sum()
     }
 
-    /// The sum over all traces and seeds.
+    /// Returns the sum over all traces and seeds.
     pub fn total(&self, contender: Contender) -> Score {
         let results = self.results.iter();
         results
@@ -102,7 +103,8 @@ impl Campaign {
             .sum()
     }
 
-    /// The longest reaction to a leap over all seeds; `None` when one was never reacted to.
+    /// Returns the longest reaction time to the step over all seeds, or `None` if one run never
+    /// scaled up.
     pub fn reaction(&self, contender: Contender) -> Option<u32> {
         let results = self.results.iter();
         let of_leaps = results.filter(|r| r.contender == contender && r.trace == "step");
@@ -112,7 +114,7 @@ impl Campaign {
     }
 }
 
-/// A worker that panicked ends the scope with its panic; what it held is of no use to anybody.
+/// Poisoning can be ignored, because the scope propagates the panic of a worker.
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

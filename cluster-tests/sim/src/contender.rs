@@ -1,8 +1,8 @@
-//! Who takes part: an autoscaler, its name, and the set point it aims at.
+//! The compared autoscalers and their set points.
 //!
-//! All aim at the same share of a frontend's processors, [`SAFE_PERCENT`]; for the KPA, which counts
-//! requests in flight, that is the number in flight at this share. So nobody wins by a set point; what
-//! other set points give is asked separately (`ladder`).
+//! All of them target the same CPU utilisation, [`SAFE_PERCENT`], so that none wins because of its
+//! set point. The KPA counts requests in flight, so it targets the concurrency at that utilisation.
+//! [`Contender::ladder`] lists other set points.
 
 use fleet_model::scaling::{Policy, Step, Target};
 
@@ -15,22 +15,22 @@ use crate::scaler::kpa::Kpa;
 use crate::scaler::oracle::Oracle;
 use crate::world::SAFE;
 
-/// Percent of its processors that a frontend can use and answer in time.
+/// The CPU utilisation at which a frontend still meets the latency goal.
 pub const SAFE_PERCENT: u32 = (SAFE * 100.0) as u32;
 
 /// An autoscaler with its set point.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Contender {
-    /// As many as the peak needs, all the time.
+    /// A fixed count that is enough for the peak load.
     Peak,
     Oracle,
-    /// Percent of a pod's request of CPU.
+    /// The target in percent of a pod's CPU request.
     Hpa(u32),
-    /// Hundredths of a request in flight per pod.
+    /// The target in hundredths of a request in flight per pod.
     Kpa(u32),
-    /// Fleet's thresholds, with their defaults.
+    /// Fleet's `step` policy with its default thresholds.
     Step,
-    /// Percent of a frontend's request of CPU, with our defaults for all else.
+    /// Fleet's `target` policy with this percentage of the CPU request, and defaults otherwise.
     Target(u32),
 }
 
@@ -40,7 +40,7 @@ impl Contender {
     pub const STEP: Contender = Contender::Step;
     pub const TARGET: Contender = Contender::Target(SAFE_PERCENT);
 
-    /// One of each, at the common set point.
+    /// Every autoscaler, at the common set point.
     pub const FIELD: [Contender; 6] = [
         Contender::Peak,
         Contender::Oracle,
@@ -50,7 +50,7 @@ impl Contender {
         Contender::TARGET,
     ];
 
-    /// Set points below and above the common one, for those that have one.
+    /// Returns the autoscalers that have a set point, each with set points around the common one.
     pub fn ladder() -> Vec<Contender> {
         let percents = [40, 50, 60, 70, 80];
         let of = |make: fn(u32) -> Contender| percents.into_iter().map(make);
@@ -60,7 +60,7 @@ impl Contender {
             .collect()
     }
 
-    /// The name in tables.
+    /// Returns the name for tables.
     pub fn name(self) -> String {
         match self {
             Contender::Peak => "peak".to_owned(),
@@ -76,7 +76,7 @@ impl Contender {
         }
     }
 
-    /// A fresh autoscaler for a trace.
+    /// Creates the autoscaler for one run of a trace.
     pub fn scaler(self, trace: &Trace) -> Box<dyn Autoscaler> {
         match self {
             Contender::Peak => Box::new(Fixed::at_peak_of(trace)),
@@ -99,8 +99,9 @@ fn fleet(policy: Policy) -> Box<dyn Autoscaler> {
     Box::new(Fleet::new(policy).expect("shop, prod and www are names"))
 }
 
-/// Hundredths of a request in flight in a frontend that uses `percent` of its processors, among four
-/// behind our balancing. There is no formula for that; these are simulated, and a test does it again.
+/// For each CPU utilisation in percent, the hundredths of a request in flight in each of four
+/// balanced frontends. There is no formula for this, so the values are simulated, and a test
+/// verifies them.
 const IN_FLIGHT: [(u32, u32); 5] = [(40, 89), (50, 120), (60, 158), (70, 211), (80, 292)];
 
 const fn in_flight_at(percent: u32) -> u32 {
@@ -121,7 +122,7 @@ mod tests {
     use crate::scaler::View;
     use crate::world::{self, CORES, WORK};
 
-    /// Four frontends all the time; notes what is in flight in each.
+    /// Keeps four frontends, and records the mean number of requests in flight in each.
     #[derive(Default)]
     struct Watched(f64);
 
@@ -156,8 +157,8 @@ mod tests {
         }
     }
 
-    /// At the common set point responses are in time, with something to spare; at twice the way to
-    /// saturation they are not.
+    /// The common set point meets the latency goal with a margin. Halfway from there to saturation,
+    /// the goal is missed.
     #[test]
     fn a_service_at_its_safe_share_is_just_fast_enough() {
         let missed = |percent| {

@@ -1,25 +1,25 @@
 //! One frontend as a queue: M/G/k with processor sharing and a bounded number of requests.
 //!
-//! A frontend has `cores`; n requests in it each progress at `min(1, cores / n)` of a core, which is
-//! what threads on cores, or a cgroup's share of them, do to one another (egalitarian processor
-//! sharing: Kleinrock, "Queueing Systems" II, 1976, chapter 4; with several cores Cohen, "The
-//! multiple phase service network with generalized processor sharing", Acta Informatica 12, 1979).
-//! Beyond `backlog` requests it refuses.
+//! With n requests in a frontend, each progresses at `min(1, cores / n)` of a core, as threads do
+//! that share cores or a cgroup's quota (egalitarian processor sharing: Kleinrock, "Queueing
+//! Systems" II, 1976, chapter 4; with several cores Cohen, "The multiple phase service network with
+//! generalized processor sharing", Acta Informatica 12, 1979). The frontend refuses requests beyond
+//! `backlog`.
 //!
-//! All requests progress at one rate, so a common clock of work done per request orders their ends:
-//! a request of work w that arrives when the clock says v ends when it says v + w. Nothing happens
-//! between arrivals but ends, so a frontend is advanced only when somebody looks at it.
+//! All requests progress at the same rate, so a virtual clock of the work done per request orders
+//! their completions: a request with work w that arrives at virtual time v ends at v + w. Only
+//! completions happen between arrivals, so a queue is advanced lazily.
 
 use std::cmp::Ordering;
 use std::collections::BinaryHeap;
 
-/// A request that has ended, or was cut short by nobody: every accepted one ends.
+/// A completed request. Every accepted request completes.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Ended {
     /// Seconds from the start of the trace.
     pub arrived: f64,
     pub ended: f64,
-    /// The ingress that had routed it.
+    /// The ingress that routed it.
     pub ingress: u8,
 }
 
@@ -28,16 +28,16 @@ pub struct Ended {
 pub struct Queue {
     cores: f64,
     backlog: usize,
-    /// Of full speed; below 1 while caches are cold.
+    /// The fraction of full speed. It is below 1 while caches are cold.
     pub speed: f64,
-    /// What is advanced to, in seconds.
+    /// The time that the queue has been advanced to, in seconds.
     now: f64,
-    /// Work done for each request that has been here all along, in seconds of one core.
+    /// The virtual clock: the work done per request, in core-seconds.
     done: f64,
     inside: BinaryHeap<Inside>,
-    /// Seconds of one core used so far.
+    /// The core-seconds used so far.
     used: f64,
-    /// Integral of the requests inside over time.
+    /// The integral of the requests in flight over time.
     occupied: f64,
 }
 
@@ -55,22 +55,22 @@ impl Queue {
         }
     }
 
-    /// Requests inside at the moment the queue was advanced to.
+    /// Returns the number of requests in flight at the current time of the queue.
     pub fn in_flight(&self) -> usize {
         self.inside.len()
     }
 
-    /// Seconds of one core used since the beginning.
+    /// Returns the core-seconds used so far.
     pub fn used(&self) -> f64 {
         self.used
     }
 
-    /// Integral of the requests inside over time since the beginning, in request seconds.
+    /// Returns the integral of the requests in flight over time, in request-seconds.
     pub fn occupied(&self) -> f64 {
         self.occupied
     }
 
-    /// Lets time pass until `until`, and tells of every request that ends on the way.
+    /// Advances the time to `until`, and calls `ended` for every request that completes meanwhile.
     pub fn advance(&mut self, until: f64, mut ended: impl FnMut(Ended)) {
         while let Some(next) = self.inside.peek() {
             let count = self.inside.len() as f64;
@@ -96,13 +96,13 @@ impl Queue {
         }
         self.now = until;
         if self.inside.is_empty() {
-            // Small numbers keep their precision.
+            // Resetting the virtual clock preserves floating-point precision.
             self.done = 0.0;
         }
     }
 
-    /// A request of `work` seconds of one core, at the moment the queue was advanced to; false when
-    /// the backlog is full.
+    /// Adds a request of `work` core-seconds at the current time. Returns `false` if the backlog is
+    /// full.
     #[must_use]
     pub fn accept(&mut self, work: f64, ingress: u8) -> bool {
         if self.inside.len() >= self.backlog {
@@ -116,7 +116,7 @@ impl Queue {
         true
     }
 
-    /// Uses the processor without serving anybody: what starting costs.
+    /// Uses CPU time without serving a request, as a starting frontend does.
     pub fn burn(&mut self, seconds: f64) {
         self.used += seconds;
     }
@@ -124,13 +124,13 @@ impl Queue {
 
 #[derive(Clone, Copy, Debug)]
 struct Inside {
-    /// What the common clock says when it ends.
+    /// The virtual time at which it completes.
     ends: f64,
     arrived: f64,
     ingress: u8,
 }
 
-/// The next to end is the greatest: `BinaryHeap` pops that first.
+/// The request that completes next is the greatest, because `BinaryHeap` is a max-heap.
 impl Ord for Inside {
     fn cmp(&self, other: &Inside) -> Ordering {
         let by_end = other.ends.total_cmp(&self.ends);
@@ -157,7 +157,7 @@ mod tests {
     use super::*;
     use crate::random::{Random, Stream};
 
-    /// Mean time in the system under Poisson arrivals, by simulation.
+    /// Simulates the mean time in the system under Poisson arrivals.
     fn mean_time(cores: f64, rate: f64, work: impl Fn(&mut Random) -> f64) -> f64 {
         let mut random = Random::new(7, Stream::Requests, 0);
         let mut queue = Queue::new(cores, usize::MAX, 0.0);
@@ -203,7 +203,7 @@ mod tests {
         }
         let mut ends = Vec::new();
         queue.advance(10.0, |end| ends.push(end.ended));
-        // Four seconds of work on two cores, all four at half a core each.
+        // Four requests of one core-second share two cores, so each gets half a core.
         assert_eq!(ends, [2.0; 4]);
         assert_eq!((queue.used(), queue.occupied()), (4.0, 8.0));
     }

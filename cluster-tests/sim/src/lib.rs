@@ -1,10 +1,12 @@
-//! Autoscalers under seeded load, in a model of frontends: what they cost and what they miss.
+//! Simulates autoscalers under seeded load, and compares their cost and their missed latency goals.
 //!
-//! [`load`] makes requests per second from a seed, [`frontend`] is a frontend as a queue, [`world`]
-//! puts requests through ingresses to frontends and lets a [`scaler`] say how many there are, and
-//! [`score`] counts minutes in which the goal was missed and hours of instances. A [`campaign`] lets
-//! every [`contender`] meet every load, and [`report`] tells of it. Every figure is a function of the
-//! seed, on every machine: no clock, no hash order, and no arithmetic that IEEE 754 does not fix.
+//! [`load`] generates request rates from a seed, and [`frontend`] models a frontend as a queue.
+//! [`world`] routes requests through ingresses to frontends, whose number a [`scaler`] sets.
+//! [`score`] counts instance-hours and the minutes in which the goal was missed. A [`campaign`]
+//! runs every [`contender`] on every load, and [`report`] formats the results.
+//!
+//! The results depend only on the seed, on every machine: the simulator uses no clock, no hash
+//! order, and only arithmetic that IEEE 754 defines exactly.
 
 pub mod campaign;
 pub mod contender;

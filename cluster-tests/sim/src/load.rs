@@ -1,39 +1,40 @@
-//! Loads to scale by: requests per second, second by second, with what else makes it hard.
+//! Load traces: the request rate for each second, the start-up behaviour of frontends, and faults
+//! in the metrics.
 //!
-//! Real traces are large and not ours to redistribute, so their shapes are made anew from a seed: the
-//! daily wave with noise, the flash crowd of the 1998 World Cup site (ten to twenty times within
-//! minutes, then decay; the numbers are ours), and shapes meant to be nasty.
+//! Real traces are large and cannot be redistributed, so similar shapes are generated from a seed:
+//! a daily wave with noise, a flash crowd like that of the 1998 World Cup site (10 to 20 times the
+//! load within minutes, then decay; the parameters are chosen here), and adversarial shapes.
 
 mod shapes;
 
 use crate::random::{Random, Stream};
 
-/// A load and its circumstances.
+/// A load and the conditions under which it is served.
 #[derive(Clone, Debug)]
 pub struct Trace {
-    /// One word, as in tables and file names.
+    /// One word, for tables and file names.
     pub name: &'static str,
-    /// What it is, in one line.
+    /// A description in one line.
     pub title: &'static str,
     pub seed: u64,
     /// Requests per second, for each second.
     pub rate: Vec<f64>,
     pub start: Start,
-    /// Times at which samples lie.
+    /// The periods in which samples are faulty.
     pub lies: Vec<LyingTime>,
-    /// The second in which the load leaps, where it does so once and at once.
+    /// The second of the step in the load, if the trace has a single step.
     pub leaps: Option<u32>,
 }
 
-/// How frontends begin.
+/// The start-up behaviour of frontends.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Start {
-    /// From the order to the first request it can take: uniform between these, in seconds.
+    /// The start-up time in seconds is uniformly distributed between `from` and `to`.
     pub from: f64,
     pub to: f64,
-    /// Whether starting takes all of its processors, as compiling and filling caches does.
+    /// Whether a starting frontend uses all its cores, for example to compile or to fill caches.
     pub busy: bool,
-    /// For so many seconds after it is ready a frontend works at half its speed.
+    /// The number of seconds for which a frontend runs at half speed after it becomes ready.
     pub cold: f64,
 }
 
@@ -45,7 +46,7 @@ pub const QUICK: Start = Start {
     cold: 0.0,
 };
 
-/// A large one that compiles itself as it starts.
+/// A large application with a JIT compiler.
 pub const SLOW: Start = Start {
     from: 45.0,
     to: 75.0,
@@ -53,18 +54,18 @@ pub const SLOW: Start = Start {
     cold: 30.0,
 };
 
-/// How a sample lies.
+/// A fault in a sample.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Lie {
-    /// It does not come.
+    /// The sample is lost.
     Missing,
-    /// The last one comes again, with its old time.
+    /// The previous sample is repeated, with its old timestamp.
     Stale,
-    /// It is not a number, or a counter that runs backwards where numbers are whole.
+    /// The value is NaN or, for integer counters, decreases.
     Nonsense,
 }
 
-/// From second `from` until `until`, `percent` of the frontends' samples lie.
+/// From second `from` to `until`, the samples of `percent` of the frontends are faulty.
 #[derive(Clone, Copy, Debug)]
 pub struct LyingTime {
     pub from: u32,
@@ -82,14 +83,14 @@ impl Trace {
         self.rate.iter().copied().fold(0.0, f64::max)
     }
 
-    /// Whether nothing at all is heard in this second, of ingresses neither.
+    /// Returns whether all reports are lost in this second, including those of the ingresses.
     pub fn is_silent(&self, second: u32) -> bool {
         let mut lies = self.lies.iter();
         lies.any(|time| time.percent == 100 && (time.from..time.until).contains(&second))
     }
 
-    /// How the sample of a frontend of this second lies, if it does. A frontend that is chosen lies
-    /// for ten seconds: what mutes an agent mutes it for longer than one sample.
+    /// Returns the fault in a frontend's sample for this second, if there is one. A fault lasts ten
+    /// seconds, because an outage of an agent lasts longer than one sample.
     pub fn lie(&self, second: u32, frontend: u32) -> Option<Lie> {
         let time = self
             .lies
@@ -101,7 +102,7 @@ impl Trace {
     }
 }
 
-/// All traces of a seed, in the order of the tables.
+/// Returns all traces for a seed, in the order of the tables.
 pub fn traces(seed: u64) -> Vec<Trace> {
     vec![
         shapes::diurnal(seed),

@@ -1,25 +1,25 @@
-//! Chance that is the same on every machine.
+//! Random numbers that are identical on every machine.
 //!
-//! The generator is xoshiro256++ seeded by splitmix64, integers throughout. What is made of it uses
-//! comparisons and the four operations only, which IEEE 754 fixes to the last bit; logarithm and
-//! sine differ between libraries, so nothing here calls them.
+//! The generator is xoshiro256++ seeded by splitmix64, which uses only integers. The distributions
+//! use only comparisons and the four basic operations, which IEEE 754 defines exactly. Logarithm
+//! and sine differ between libraries, so they are not used.
 
 use rand_xoshiro::Xoshiro256PlusPlus;
 use rand_xoshiro::rand_core::{RngCore as _, SeedableRng as _};
 
-/// What a stream of numbers is for. Streams are independent, so that a scaler which draws more of
-/// one kind does not change what the others meet.
+/// The purpose of a stream of numbers. Streams are independent, so an autoscaler that causes more
+/// draws from one stream does not change the others.
 #[derive(Clone, Copy, Debug)]
 pub enum Stream {
-    /// The shape of the load: when the flash comes, noise from minute to minute.
+    /// The shape of the load: the times of changes, and the noise.
     Shape = 1,
-    /// When requests come and how much work each is.
+    /// The arrival time and the work of each request.
     Requests = 2,
-    /// How long each frontend takes to start.
+    /// The start-up time of each frontend.
     Starts = 3,
-    /// Which two frontends an ingress looks at.
+    /// The two frontends that an ingress compares.
     Balancing = 4,
-    /// Which samples lie.
+    /// Which samples are faulty.
     Lies = 5,
 }
 
@@ -28,9 +28,11 @@ pub enum Stream {
 pub struct Random(Xoshiro256PlusPlus);
 
 impl Random {
-    /// The stream of one kind that belongs to a seed; `part` tells apart what shares a kind.
+    /// Creates the stream for a seed and a purpose. `part` distinguishes streams with the same
+    /// purpose.
     pub fn new(seed: u64, stream: Stream, part: u64) -> Random {
-        // An odd constant each, so that neighbouring seeds, kinds and parts do not meet.
+        // Different odd multipliers prevent collisions between neighbouring seeds, purposes and
+        // parts.
         let mixed = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15)
             ^ (stream as u64).wrapping_mul(0xbf58_476d_1ce4_e5b9)
             ^ part.wrapping_mul(0x94d0_49bb_1331_11eb);
@@ -56,9 +58,9 @@ impl Random {
         low + (high - low) * self.unit()
     }
 
-    /// Exponential with mean 1, by comparisons alone: J. von Neumann, "Various techniques used in
-    /// connection with random digits", 1951. A run of falling uniforms of odd length accepts its
-    /// first as the fraction; each run rejected adds one to the whole part.
+    /// Exponential with mean 1, using only comparisons: J. von Neumann, "Various techniques used in
+    /// connection with random digits", 1951. If a descending run of uniforms has odd length, its
+    /// first value is the fraction. Each rejected run adds one to the integer part.
     pub fn exponential(&mut self) -> f64 {
         let mut whole = 0.0;
         loop {
@@ -80,8 +82,8 @@ impl Random {
         }
     }
 
-    /// Nearly normal with mean 0 and deviation 1: twelve uniforms less six. Its tails end at 6,
-    /// which for noise of a load is no loss.
+    /// Approximately normal with mean 0 and deviation 1: the sum of twelve uniforms minus six. The
+    /// tails end at 6, which is enough for noise.
     pub fn normal(&mut self) -> f64 {
         (0..12).map(|_| self.unit()).sum::<f64>() - 6.0
     }
@@ -134,7 +136,7 @@ mod tests {
         assert_eq!(first.len(), all);
     }
 
-    /// The first numbers of seed 1, so that a change of generator is noticed where it happens.
+    /// Pins the first numbers of seed 1, to detect a change of the generator directly.
     #[test]
     fn the_sequence_is_fixed() {
         let mut random = Random::new(1, Stream::Shape, 0);

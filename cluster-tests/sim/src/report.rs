@@ -1,4 +1,4 @@
-//! A campaign as people read it: tables in Markdown, and what became of the goals.
+//! Formats the results of a campaign as Markdown.
 
 pub mod goals;
 pub mod luck;
@@ -12,7 +12,7 @@ use crate::load;
 use crate::score::Score;
 use goals::{Ratio, geometric_mean};
 
-/// The section "Measured" of docs/autoscaling.md, without its heading.
+/// Returns a table for each trace, their sum, and the status of the goals.
 pub fn measured(campaign: &Campaign) -> String {
     let mut text = String::new();
     let minutes: usize = load::traces(0).iter().map(|t| t.rate.len() / 60).sum();
@@ -37,7 +37,8 @@ pub fn measured(campaign: &Campaign) -> String {
     text
 }
 
-/// What other set points give: each autoscaler's way between cost and violations.
+/// Returns the cost and the missed minutes of each autoscaler at other set points, and marks the
+/// Pareto front.
 pub fn ladder(campaign: &Campaign) -> String {
     let mut text = String::new();
     let scores: Vec<Score> = campaign
@@ -94,15 +95,15 @@ fn list(seeds: &[u64]) -> String {
     seeds.join(", ")
 }
 
-/// One contender's figures against another's over all traces.
+/// Returns the ratio between the results of two autoscalers over all traces.
 pub fn ratio(campaign: &Campaign, one: Contender, other: Contender) -> Ratio {
     let names: Vec<&str> = load::traces(0).iter().map(|trace| trace.name).collect();
     let pairs: Vec<(Score, Score)> = names
         .iter()
         .map(|name| (campaign.score(name, one), campaign.score(name, other)))
         .collect();
-    // A trace in which neither missed a minute says nothing of missing; where one of them missed none,
-    // a minute is added to both, since nothing can be divided by nothing.
+    // A trace in which neither missed a minute is skipped. If only one of them missed none, a
+    // minute is added to both, to avoid a zero in the ratio.
     let missed: Vec<f64> = pairs
         .iter()
         .map(|(one, other)| (one.violated_minutes, other.violated_minutes))

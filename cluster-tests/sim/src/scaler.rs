@@ -1,5 +1,5 @@
-//! Autoscalers behind one trait: ours, by the code the leader runs, and those we compare with, written
-//! anew from their published descriptions.
+//! The autoscalers. Fleet's uses the code that the leader runs. The others are reimplemented from
+//! their published descriptions.
 
 pub mod fixed;
 pub mod fleet;
@@ -9,34 +9,34 @@ pub mod oracle;
 
 use crate::world::{Report, Sample};
 
-/// Says how many frontends there should be.
+/// Decides the number of frontends.
 pub trait Autoscaler {
-    /// Asked once a second, after what was measured has been heard.
+    /// Returns the desired count. Called once per second, after the samples have arrived.
     fn wanted(&mut self, view: &View<'_>) -> u32;
 }
 
-/// What an autoscaler sees of the service.
+/// The input of an autoscaler.
 #[derive(Clone, Copy, Debug)]
 pub struct View<'a> {
     /// Seconds from the start of the trace.
     pub now: u32,
-    /// The count asked for at present.
+    /// The current desired count.
     pub desired: u32,
-    /// Starting and ready frontends; those that leave are not told of.
+    /// The starting and ready frontends, without those that are stopping.
     pub frontends: &'a [Seen],
-    /// What arrived in this second.
+    /// The samples that arrived in this second.
     pub samples: &'a [Sample],
-    /// What ingresses said in this second.
+    /// The reports of ingresses that arrived in this second.
     pub reports: &'a [Report],
 }
 
-/// A frontend as its orders and its health show it.
+/// The state of a frontend.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Seen {
     pub id: u32,
-    /// When it was ordered.
+    /// The second in which it was created.
     pub ordered: u32,
-    /// Since when it takes requests.
+    /// The second in which it became ready.
     pub ready: Option<u32>,
 }
 

@@ -1,20 +1,21 @@
-//! What a run is worth: minutes in which the goal was missed, instance-hours, and changes.
+//! The measures of a run: minutes in which the goal was missed, instance-hours, and changes of the
+//! count.
 
-/// What came in within one minute, and how it fared.
+/// The statistics of the requests that arrived in one minute.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Minute {
     pub requests: u64,
-    /// Answered later than the goal.
+    /// The number of responses that exceeded the latency goal.
     pub slow: u64,
     pub refused: u64,
-    /// Seconds of all instances, starting and leaving ones too.
+    /// Includes starting and stopping instances.
     pub instance_seconds: u64,
-    /// The most frontends that took requests.
+    /// The maximum number of ready frontends.
     pub ready: u64,
 }
 
 impl Minute {
-    /// Whether p95 was over the goal, or something was refused.
+    /// Returns whether the 95th percentile exceeded the goal or a request was refused.
     pub fn is_violated(&self) -> bool {
         self.refused > 0 || self.slow * 20 > self.requests
     }
@@ -29,7 +30,7 @@ pub struct Change {
     pub to: u32,
 }
 
-/// All that is kept of a run.
+/// The record of one run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Run {
     pub minutes: Vec<Minute>,
@@ -55,7 +56,7 @@ impl Run {
         }
     }
 
-    /// The minute of a moment, in seconds from the start.
+    /// Returns the minute that contains `at`, which is in seconds from the start.
     pub(crate) fn minute(&mut self, at: f64) -> &mut Minute {
         let last = self.minutes.len() - 1;
         &mut self.minutes[((at / 60.0) as usize).min(last)]
@@ -71,7 +72,7 @@ impl Run {
         self.changes.push(Change { at, from, to });
     }
 
-    /// Seconds from `moment` until more frontends were asked for.
+    /// Returns the seconds from `moment` until the next scale-up.
     pub fn reaction(&self, moment: u32) -> Option<u32> {
         let grew = |change: &&Change| change.at >= moment && change.to > change.from;
         self.changes
@@ -101,14 +102,14 @@ impl Score {
         self.instance_seconds as f64 / 3600.0
     }
 
-    /// Whether `other` has both fewer minutes missed and fewer instance-hours.
+    /// Returns whether `other` has both fewer missed minutes and fewer instance-hours.
     pub fn is_worse_in_both_than(&self, other: &Score) -> bool {
         other.violated_minutes < self.violated_minutes
             && other.instance_seconds < self.instance_seconds
     }
 
-    /// Whether `other` is at least as good in both and better in one: what keeps a point off the
-    /// Pareto front.
+    /// Returns whether `other` is at least as good in both measures and better in one, so that this
+    /// score is not on the Pareto front.
     pub fn is_dominated_by(&self, other: &Score) -> bool {
         let no_worse = other.violated_minutes <= self.violated_minutes
             && other.instance_seconds <= self.instance_seconds;

@@ -1,14 +1,14 @@
-//! A service under load: ingresses, frontends that come and go, and an autoscaler that says how many.
+//! Simulates a service under load: ingresses, frontends, and an autoscaler that sets their number.
 //!
-//! Requests come as a Poisson process whose rate is the trace's, each to one of three ingresses at
-//! random; the ingress takes the less loaded, by its own count, of two ready frontends drawn at random,
-//! as ours does (`ingress/src/balancer.rs`; M. Mitzenmacher, "The power of two choices in
-//! randomized load balancing", 2001). A frontend that is full refuses, and what it refuses is not
-//! sent again. The work and the moments of all requests are the same for every autoscaler.
+//! Requests arrive as a Poisson process with the rate of the trace, each at one of three ingresses
+//! chosen at random. Like fleet's ingress, it picks two ready frontends at random and uses the one
+//! to which it has fewer requests in flight (M. Mitzenmacher, "The power of two choices in
+//! randomized load balancing", 2001). A full frontend refuses a request, and the request is not
+//! retried. The arrival times and the work of the requests are the same for every autoscaler.
 //!
-//! Once a second every frontend is sampled; the autoscaler hears of it a second later, which is more
-//! than a network and a log entry take. A frontend costs from the order to start it until its last
-//! request has ended.
+//! Every frontend is sampled once per second. The autoscaler receives the sample one second later,
+//! which is longer than the network and a commit take. A frontend is billed from its creation until
+//! its last request has completed.
 
 mod member;
 mod sampling;
@@ -22,28 +22,28 @@ use member::{Member, Phase};
 use sampling::Sampler;
 pub use sampling::{Report, Sample, Traffic};
 
-/// Ingresses in front of the service.
+/// The number of ingresses.
 pub const INGRESSES: usize = 3;
-/// Processors of a frontend.
+/// The number of cores of a frontend.
 pub const CORES: f64 = 2.0;
-/// Requests a frontend holds before it refuses: a second and a half of its full speed.
+/// The maximum number of requests in a frontend. They are 1.5 s of work at full speed.
 pub const BACKLOG: usize = 64;
-/// Mean work of a request, in seconds of one core: nine in ten are light, one in ten is heavy.
+/// The mean work of a request in core-seconds. Nine in ten requests are light, and one is heavy.
 pub const WORK: f64 = 0.9 * LIGHT + 0.1 * HEAVY;
 const LIGHT: f64 = 0.035;
 const HEAVY: f64 = 0.160;
-/// A response later than this is slow.
+/// The latency goal in seconds.
 pub const SLOW: f64 = 0.250;
 
-/// Bounds of the count, for every autoscaler.
+/// The bounds of the count, for every autoscaler.
 pub const MIN: u32 = 2;
 pub const MAX: u32 = 40;
 
-/// The share of its processors that a frontend can use while 95 of 100 responses stay well within
-/// `SLOW`, found by simulation (`a_service_at_its_safe_share_is_just_fast_enough`).
+/// The CPU utilisation at which 95 % of the responses stay well below `SLOW`. It was found by
+/// simulation, and a test in `contender` verifies it.
 pub const SAFE: f64 = 0.60;
 
-/// Frontends that carry `rate` requests per second safely.
+/// Returns the number of frontends that serve `rate` requests per second safely.
 pub fn needed(rate: f64) -> u32 {
     let each = SAFE * CORES / WORK;
     ((rate / each).ceil() as u32).clamp(MIN, MAX)
@@ -65,10 +65,10 @@ struct World<'a> {
     requests: Random,
     balancing: Random,
     members: Vec<Member>,
-    /// Indices of `members` that take requests.
+    /// The indices of the ready `members`.
     ready: Vec<usize>,
     sampler: Sampler,
-    /// Taken a second ago, heard now.
+    /// The samples and reports of the previous second, which the autoscaler receives next.
     on_the_way: (Vec<Sample>, Vec<Report>),
     desired: u32,
     next_id: u32,
@@ -98,7 +98,7 @@ impl<'a> World<'a> {
         world
     }
 
-    /// Who has started takes requests; who has served his last one is gone.
+    /// Marks started frontends as ready, and removes stopping ones that have no requests left.
     fn begin_second(&mut self, second: u32) {
         for member in &mut self.members {
             member.begin_second(second, self.trace.start);
@@ -122,7 +122,8 @@ impl<'a> World<'a> {
         let mut at = f64::from(second);
         let end = at + 1.0;
         loop {
-            // Poisson has no memory: what is left of the gap at the end of a second is drawn anew.
+            // A Poisson process is memoryless, so the gap can be drawn again at the start of each
+            // second.
             at += self.requests.exponential() / rate;
             if at >= end {
                 return;
@@ -156,7 +157,7 @@ impl<'a> World<'a> {
         self.run.minute(at).requests += 1;
     }
 
-    /// The less loaded of two, by what this ingress has sent and has not seen end.
+    /// Picks two frontends and returns the one to which this ingress has fewer requests in flight.
     fn choose(&mut self, ingress: usize) -> Option<usize> {
         let count = self.ready.len();
         if count < 2 {
@@ -197,7 +198,8 @@ impl<'a> World<'a> {
         }
     }
 
-    /// Starts what is missing. What is too much leaves: who is not ready yet first, then the newest.
+    /// Starts or stops frontends to reach `wanted`. Starting frontends are stopped first, then the
+    /// newest.
     fn resize(&mut self, wanted: u32, now: u32) {
         let staying = |m: &&mut Member| !m.is_leaving();
         let present = self.members.iter_mut().filter(staying).count();
@@ -220,7 +222,7 @@ impl<'a> World<'a> {
     }
 
     fn finish(mut self) -> Run {
-        // Whatever is inside is served within the backlog's time.
+        // An hour is more than enough to complete the remaining requests.
         let end = f64::from(self.trace.seconds()) + 3600.0;
         for member in &mut self.members {
             member.advance(end, &mut self.run);
@@ -229,7 +231,7 @@ impl<'a> World<'a> {
     }
 }
 
-/// Traces of one seed have requests of their own.
+/// Gives each trace of a seed its own streams of requests.
 fn name_part(trace: &Trace) -> u64 {
     trace
         .name
@@ -237,7 +239,7 @@ fn name_part(trace: &Trace) -> u64 {
         .fold(0, |sum, byte| sum * 31 + u64::from(byte))
 }
 
-/// Books the end of a request on the minute it came in.
+/// Records a completed request in the minute of its arrival.
 fn book(run: &mut Run, end: Ended) {
     if end.ended - end.arrived > SLOW {
         let minute: &mut Minute = run.minute(end.arrived);

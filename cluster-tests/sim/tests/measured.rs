@@ -1,7 +1,7 @@
-//! The figures of docs/autoscaling.md, and the goals they are for.
+//! Checks the results in docs/autoscaling.md and the goals for the `target` policy.
 //!
-//! The numbers of `target` were chosen on the seeds 1, 2 and 3; what is asserted and printed here is
-//! of seeds that were not looked at for that. `UPDATE_DOCS=1` rewrites the document and its pictures.
+//! The parameters of `target` were tuned on the seeds 1, 2 and 3; these tests use other seeds.
+//! `UPDATE_DOCS=1` rewrites the table in the document.
 
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
@@ -109,8 +109,8 @@ fn target_reacts_to_a_leap_within_three_seconds() {
     );
 }
 
-/// A load that comes and goes at the control periods: twenty times an hour is no flapping, and KPA
-/// shows that the trace can make one flap.
+/// The load oscillates at the control periods. Twenty changes per hour do not count as flapping.
+/// The KPA shows that this trace can cause flapping.
 #[test]
 fn target_does_not_flap() {
     let seeds = CAMPAIGN.seeds.len() as u64;
@@ -120,7 +120,7 @@ fn target_does_not_flap() {
     assert!(kpa > 100 * seeds, "{kpa}");
 }
 
-/// Who knows everything sets the scale; if it missed minutes, they would be the model's fault.
+/// If the oracle missed many minutes, the simulation itself would be at fault.
 #[test]
 fn the_oracle_hardly_misses_and_the_peak_never_does() {
     let minutes: u64 = load::traces(0)
@@ -137,7 +137,6 @@ fn the_oracle_hardly_misses_and_the_peak_never_does() {
     assert_eq!(missed(Contender::Peak), 0);
 }
 
-/// Nothing that a machine or a run could change goes into a figure.
 #[test]
 fn a_run_is_the_same_again() {
     let trace = &load::traces(7)[2];

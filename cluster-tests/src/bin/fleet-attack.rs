@@ -1,5 +1,5 @@
-//! `fleet-attack ATTACK ADDRESS HOST`: one attack, until standard input ends. Says `standing` once all its
-//! connections have come about.
+//! `fleet-attack ATTACK ADDRESS HOST` runs one attack until standard input ends. It prints
+//! `established` when all its connections are open.
 
 use std::io::Write as _;
 use std::net::SocketAddr;
@@ -24,7 +24,7 @@ fn main() -> Result<()> {
         .enable_all()
         .build()?;
     let ended = runtime.block_on(until_told(attack, address, host));
-    // A runtime waits for its read of standard input otherwise, which may not end.
+    // A normal shutdown would wait for the read of standard input, which may never end.
     runtime.shutdown_background();
     ended
 }

@@ -1,15 +1,16 @@
-//! `./dev bench`: what a request costs in our ingress, beside the proxies found on this machine, how
-//! long acknowledged commands take, and what planning costs. `./dev bench planning` is the last alone;
-//! `./dev bench failover [TRIALS]` is how long a dead leader is noticed, beside etcd, `./dev bench
-//! autoscale [--seed N]` what autoscalers cost and miss under simulated load (the same bytes everywhere),
-//! and `./dev bench ingress [WORD]` what requests of all kinds cost, beside haproxy and nginx; with a
-//! word only the rows whose name contains it. `./dev bench images [WORD]` measures container images.
-//! `./dev bench commits [ROW]` compares the cost of a commit with etcd.
-//! `./dev bench logs [LINES]` compares the cost of storing output with journald and a JSON file.
+//! `./dev bench` measures the CPU time per request of the ingress and of the installed proxies, the
+//! latency of commands, and the cost of planning. Subcommands:
 //!
-//! Wall time means little on a shared machine, so the figure is processor time of the proxy per
-//! request, all proxies in front of the same frontends, in legs that alternate (A B B A). What has no
-//! peer here is printed without a ratio.
+//! - `planning`: only the cost of planning.
+//! - `failover [TRIALS]`: the time to recover from the loss of the leader, compared with etcd.
+//! - `autoscale [--seed N]`: autoscalers under simulated load. The output is deterministic.
+//! - `ingress [WORD]`: all kinds of requests, compared with haproxy and nginx. `WORD` selects rows.
+//! - `images [WORD]`: container images.
+//! - `commits [ROW]`: the cost of a commit, compared with etcd.
+//! - `logs [LINES]`: the cost of storing output, compared with journald and a JSON file.
+//!
+//! Wall time is unreliable on a shared machine, so proxies are compared by CPU time per request.
+//! They serve the same frontends in alternating runs (A B B A).
 
 #![allow(
     clippy::print_stdout,
@@ -36,15 +37,16 @@ use fleet_sim::campaign::{self, Campaign};
 use fleet_sim::contender::Contender;
 use fleet_sim::report;
 
-/// Requests per leg: at some 30 us each, a hundred of the kernel's 10 ms steps.
+/// Requests per run. At about 30 us each, a run spans dozens of the kernel's 10 ms accounting
+/// ticks.
 const REQUESTS: usize = 20_000;
 const CONNECTIONS: usize = 32;
-/// Legs of each proxy: two rounds of A B B A.
+/// The number of A B B A rounds.
 const ROUNDS: usize = 2;
 const COMMANDS: u32 = 200;
 /// The last row of `ingress`.
 const SWITCHING: &str = "1,000 route switches a minute";
-/// Leaders killed by `failover`.
+/// The default number of trials of `failover`.
 const TRIALS: usize = 30;
 
 #[tokio::main]
@@ -91,7 +93,7 @@ async fn logs() -> Result<()> {
     .await
 }
 
-/// Growth is what matters: ten times the frontends, how many times the instructions?
+/// Prints how the instruction count of a plan grows with the number of frontends.
 fn plans() -> Result<()> {
     let found = binaries::binaries()?;
     let program = found.fleetd.with_file_name("examples").join("plan_cost");
@@ -112,7 +114,7 @@ fn plans() -> Result<()> {
     counts(&program.with_file_name("scaling_cost"))
 }
 
-/// What autoscaling has to look at grows with the services that there is news of.
+/// Prints how the cost of autoscaling grows with the number of services whose signals changed.
 fn counts(program: &Path) -> Result<()> {
     let services = planning::SERVICES;
     println!(
@@ -137,7 +139,7 @@ fn counts(program: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Every autoscaler under every load, as docs/autoscaling.md shows it, and then with other set points.
+/// Prints the full report of the simulator.
 fn autoscale() -> Result<()> {
     let mut arguments = std::env::args().skip(2);
     let seed = match (arguments.next().as_deref(), arguments.next()) {
@@ -153,8 +155,8 @@ fn autoscale() -> Result<()> {
     Ok(())
 }
 
-/// Wall time, for once: it is what users wait for. So it says when the machine was busy, and the
-/// contenders take turns.
+/// Measures wall time, because that is what users wait for. The clusters alternate, and the load
+/// average is printed with the result.
 async fn failovers() -> Result<()> {
     let trials = match std::env::args().nth(2) {
         Some(number) => number.parse().context("the number of trials")?,
@@ -182,7 +184,7 @@ async fn failovers() -> Result<()> {
     Ok(())
 }
 
-/// Medians, and in brackets how many times the better of the peers ours is.
+/// Prints medians and, in parentheses, the ratio of fleet to the best other proxy.
 async fn ingress() -> Result<()> {
     let only = std::env::args().nth(2).unwrap_or_default();
     println!("ingress: ./dev bench ingress {only}");
@@ -290,7 +292,7 @@ async fn proxies(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-/// One client, one command after the other, each acknowledged by a majority that has synced it.
+/// Measures sequential commands of one client. Each is acknowledged after a majority has synced it.
 async fn commands(cluster: &Cluster) -> Result<()> {
     let api = cluster.api(cluster.leader().await?)?;
     let mut times = Vec::new();
@@ -314,7 +316,7 @@ async fn commands(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-/// A proxy in front of the frontends, and the processes that do its work.
+/// A proxy in front of the frontends, with its processes.
 struct Proxy {
     name: &'static str,
     address: SocketAddr,
@@ -326,7 +328,7 @@ impl Drop for Proxy {
     fn drop(&mut self) {
         if let Some(child) = &mut self.started {
             for process in &self.processes {
-                // A worker may have ended with its master.
+                // A worker may have exited with its master.
                 drop(process.kill());
             }
             drop(child.kill());
@@ -371,7 +373,7 @@ fn haproxy<'a>(dir: &'a Path, listen: SocketAddr, frontends: &'a [SocketAddr]) -
     })
 }
 
-/// Starts a peer if it is installed, and waits until it answers.
+/// Starts another proxy if it is installed, and waits until it responds.
 async fn start(
     name: &'static str,
     dir: &Path,
@@ -416,7 +418,7 @@ async fn frontends(cluster: &Cluster) -> Result<Vec<SocketAddr>> {
     www.map(|frontend| Ok(frontend.address.parse()?)).collect()
 }
 
-/// Processor time per request over one leg.
+/// Returns the CPU time per request in one run.
 async fn leg(proxy: &Proxy) -> Result<Duration> {
     let spent = || -> Result<Duration> { proxy.processes.iter().map(Process::cpu_time).sum() };
     let before = spent()?;

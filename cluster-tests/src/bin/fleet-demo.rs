@@ -1,6 +1,6 @@
-//! `./dev demo`: three nodes on this machine, an app released three times under steady load, things
-//! killed meanwhile, and a surge that its count follows; then an app with a Dockerfile.
-//! Prints what it saw, and fails if a request did.
+//! `./dev demo` starts three nodes on this machine and releases an app three times under constant
+//! load. Meanwhile it kills processes and doubles the load to show autoscaling. Then it deploys an
+//! app with a Dockerfile. It prints the result of each step, and fails if any request failed.
 
 #![allow(clippy::print_stdout, reason = "the table is what this program is for")]
 
@@ -25,19 +25,19 @@ use fleet_cluster_tests::{binaries, census, faults, wait};
 
 use self::table::Table;
 
-/// Requests per second, over both ingresses.
+/// Requests per second, through both ingresses together.
 const RATE: u32 = 200;
 
-/// The demo goes on until so many have been sent.
+/// The minimum number of requests that the demo sends.
 const REQUESTS: usize = 10_000;
 
 const SURVIVORS: [Role; 4] = [Role::Holder, Role::Control, Role::Ingress, Role::Frontend];
 
-/// Three nodes, one app, three releases, and a few murders.
+/// Releases an app three times on three nodes, under load and while processes are killed.
 #[derive(Parser)]
 #[command(name = "fleet-demo")]
 struct Arguments {
-    /// Leave the cluster running at the end and say how to use it
+    /// Leave the cluster running at the end and print how to use it
     #[arg(long)]
     keep: bool,
 }
@@ -65,7 +65,7 @@ async fn demo(arguments: &Arguments) -> Result<()> {
     let mut shop = Shop::create(cluster.path())?;
     let (first, second) = publish(&cluster, &mut shop, &mut table).await?;
 
-    // Through two ingresses; one of them on the node whose leader is going to be killed.
+    // One of the two ingresses is on the node of the leader, which is killed later.
     let leader = cluster.leader().await?;
     let other = (leader + 1) % 3;
     let load = Load {
@@ -158,7 +158,7 @@ async fn load_beside(cluster: &Cluster, shop: &Shop, name: &str, table: &mut Tab
     Ok(())
 }
 
-/// What one switch of traffic took.
+/// The cost of one traffic switch.
 struct Switch {
     confirmed: Duration,
     entries: u64,
@@ -214,7 +214,8 @@ async fn kill_agent(
 }
 
 async fn kill_leader(cluster: &Cluster, release: &str, table: &mut Table) -> Result<()> {
-    // One frontend more to warm up keeps the activation busy while the leader dies.
+    // The new release must start one more frontend, so the activation is still running when the
+    // leader is killed.
     scale(cluster, 3).await?;
     table.row("scale the active release to three", "healthy");
 
@@ -262,7 +263,7 @@ async fn replace_ingress(
     Ok(())
 }
 
-/// A third release takes over from the active one, frontend by frontend.
+/// Replaces the active release with a third one in a rolling update.
 async fn promote(cluster: &Cluster, shop: &mut Shop, idle: &str, table: &mut Table) -> Result<()> {
     let name = shop.version("3")?;
     let cli = cluster.cli.in_dir(&shop.repository.dir);
@@ -281,7 +282,7 @@ async fn promote(cluster: &Cluster, shop: &mut Shop, idle: &str, table: &mut Tab
     let healthy = samples.iter().map(|sample| sample.healthy).min();
     let total = samples.iter().map(|sample| sample.total).max();
     let (healthy, total) = healthy.zip(total).context("nobody answered a sampler")?;
-    // The manifest says nothing of deployment: 50 % and 200 % of six.
+    // The default deployment bounds are 50 % and 200 % of the six frontends.
     ensure!(healthy >= 3, "only {healthy} frontends were healthy");
     ensure!(total <= 12, "there were {total} frontends at once");
     table.row(
@@ -294,14 +295,15 @@ async fn promote(cluster: &Cluster, shop: &mut Shop, idle: &str, table: &mut Tab
     Ok(())
 }
 
-/// Frontends of the release that the promotion replaces.
+/// The number of frontends that the promotion replaces.
 const PROMOTED: u32 = 6;
 
-/// Requests a second that each frontend is meant for: four carry the steady load, eight the surge.
-/// With more frontends, the need for the last one would be within the autoscaler's tolerance.
+/// The target of requests per second per frontend: the normal load needs four frontends, the
+/// doubled load eight. With more frontends, the need for the last one would be within the
+/// autoscaler's tolerance.
 const EACH: u32 = 50;
 
-/// The load doubles, and the count follows by itself.
+/// Doubles the load and waits until the autoscaler has followed.
 async fn surge(cluster: &Cluster, load: &Running, table: &mut Table) -> Result<()> {
     let each = EACH.to_string();
     let settings: [&[&str]; 2] = [
@@ -355,10 +357,10 @@ async fn surge(cluster: &Cluster, load: &Running, table: &mut Table) -> Result<(
     Ok(())
 }
 
-/// Seconds of load before the surge, at its height, and after it.
+/// Seconds of normal load before and after the surge.
 const CALM: usize = 5;
 
-/// Brings the active release to `count` frontends and waits until they are healthy.
+/// Scales the active release to `count` frontends and waits until they are healthy.
 async fn scale(cluster: &Cluster, count: u32) -> Result<()> {
     let number = count.to_string();
     let words = ["env", "prod", "autoscaling", "desired", "active"];

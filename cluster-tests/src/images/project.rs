@@ -104,7 +104,7 @@ impl Project {
         .await
     }
 
-    /// The images of the newest build.
+    /// Returns the images of the newest build.
     pub async fn images(&self) -> Result<Vec<v1::BuildImage>> {
         Ok(self.api.newest_build(&self.name).await?.images)
     }
@@ -113,7 +113,7 @@ impl Project {
         format!("{service}.prod.{}.{DOMAIN}", self.name)
     }
 
-    /// The body of the first successful response.
+    /// Returns the body of the first successful response.
     pub async fn get(&self, service: &str, path: &str) -> Result<String> {
         self.poll(service, path, "").await
     }

@@ -101,7 +101,7 @@ impl Registry {
         Ok(reference)
     }
 
-    /// The digest of each blob that was downloaded from a repository, once per download.
+    /// Returns the digest of each blob that was downloaded from a repository, once per download.
     pub fn downloads(&self, repository: &str) -> Result<Vec<String>> {
         let log = std::fs::read_to_string(self.dir.path().join("access.log"))?;
         let request = format!("\"GET /v2/{repository}/blobs/");

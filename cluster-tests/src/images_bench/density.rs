@@ -32,7 +32,7 @@ pub(super) async fn measure(cluster: &Cluster, app: &Project) -> Result<Vec<Stri
     ])
 }
 
-/// Seconds to scale from `number - 1` to `number` containers.
+/// Returns the median time in seconds to scale from `number - 1` to `number` containers.
 async fn start_time(app: &Project, number: usize) -> Result<f64> {
     let mut times = Vec::new();
     for _ in 0..ROUNDS {
@@ -44,7 +44,7 @@ async fn start_time(app: &Project, number: usize) -> Result<f64> {
     Ok(median(times))
 }
 
-/// In MB.
+/// Returns the size of a directory in MB.
 fn disk_use(directory: &Path) -> Result<f64> {
     let line = run(Command::new("du")
         .args(["--summarize", "--block-size=1"])

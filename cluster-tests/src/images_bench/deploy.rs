@@ -14,13 +14,13 @@ use crate::{wait, workload};
 
 const ROUNDS: usize = 5;
 
-/// Stands for an app's dependencies: 500 MB in 2,000 files that compress to a third.
+/// Simulates an app's dependencies: 500 MB in 2,000 files that compress to a third.
 const DEPENDENCIES: &str = "RUN mkdir /deps && for i in $(seq 2000); do \
     { dd if=/dev/urandom bs=80000 count=1; dd if=/dev/zero bs=170000 count=1; } >/deps/$i 2>/dev/null; done";
 
 struct Sample {
     seconds: f64,
-    /// Everything on loopback, including heartbeats and polling.
+    /// All bytes on loopback, including heartbeats and polling.
     traffic: f64,
 }
 

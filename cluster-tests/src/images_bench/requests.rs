@@ -85,7 +85,7 @@ fn extract_nginx(app: &Project) -> Result<()> {
     .map(drop)
 }
 
-/// Microseconds per request.
+/// Returns the CPU microseconds per request.
 async fn cost(app: &Project, service: &str, ingress: &Node, worker: &Node) -> Result<f64> {
     // The frontend of the other service is idle.
     let used = || anyhow::Ok(cpu_time(ingress, "ingress")? + cpu_time(worker, "f-")?);
@@ -95,7 +95,7 @@ async fn cost(app: &Project, service: &str, ingress: &Node, worker: &Node) -> Re
     Ok((used()? - before) / REQUESTS as f64)
 }
 
-/// Microseconds used by the node's cgroups whose name starts with `prefix`.
+/// Returns the CPU microseconds used by the node's cgroups whose name starts with `prefix`.
 fn cpu_time(node: &Node, prefix: &str) -> Result<f64> {
     let mut hierarchies = node.cgroups()?.into_iter();
     let top = hierarchies.find(|top| top.join("cgroup.controllers").exists());

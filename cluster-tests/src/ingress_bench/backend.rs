@@ -1,4 +1,4 @@
-//! A back end that costs next to nothing: whatever it is asked, it answers 1 KiB.
+//! A minimal backend that responds to every request with 1 KiB.
 
 use std::net::SocketAddr;
 
@@ -51,8 +51,8 @@ async fn serve(mut stream: TcpStream) -> std::io::Result<()> {
     }
 }
 
-/// Bytes of the first request, once all of it is there. Proxies send lengths, never chunks, to who
-/// was sent lengths.
+/// Returns the length of the first request if it is complete. The clients send `Content-Length`, so
+/// the proxies never use chunked encoding.
 fn whole(bytes: &[u8]) -> Option<usize> {
     let end = bytes.windows(4).position(|window| window == b"\r\n\r\n")? + 4;
     let head = std::str::from_utf8(&bytes[..end])

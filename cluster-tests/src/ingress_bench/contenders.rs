@@ -1,4 +1,4 @@
-//! The proxies, each with one worker thread and the same hosts.
+//! The compared proxies, each with one worker thread and the same hosts.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -25,7 +25,7 @@ pub struct Contender {
     process: Child,
 }
 
-/// Ours, and those of haproxy and nginx that are installed.
+/// Starts the ingress, and haproxy and nginx if they are installed.
 pub(super) async fn start(
     cluster: &mut Cluster,
     backend: &Backend,
@@ -40,7 +40,7 @@ pub(super) async fn start(
         https: cluster.nodes[0].https(),
         process,
     }];
-    // No frontend of the node runs, so their ports are free.
+    // The node runs no frontends, so their ports are free.
     let ports = cluster.nodes[0].ports.frontends();
     let mut ports = ports.map(|port| SocketAddr::from(([127, 0, 0, 1], port)));
     for (name, peer) in [("haproxy", haproxy as Peer), ("nginx", nginx as Peer)] {
@@ -84,8 +84,8 @@ pub(super) async fn start(
 }
 
 impl Contender {
-    /// Processor time of its threads until now, in the scheduler's nanoseconds: the times of a process come in
-    /// steps of 10 ms, and a leg is not many of them.
+    /// Returns the CPU time of all threads from the scheduler's nanosecond counters. The 10 ms
+    /// ticks of `/proc/<pid>/stat` are too coarse for one run.
     pub(super) fn cpu_time(&self) -> Result<Duration> {
         let threads = std::fs::read_dir(format!("/proc/{}/task", self.process.id()))?;
         let mut nanos = 0;
@@ -113,7 +113,8 @@ impl Drop for Contender {
     }
 }
 
-/// Writes a configuration for the three addresses (HTTP/1.1, HTTP/2, TLS), and says how it is given.
+/// Returns a configuration for the three addresses (HTTP/1.1, HTTP/2, TLS), and the flags that
+/// precede its path on the command line.
 type Peer =
     fn(&Path, [SocketAddr; 3], SocketAddr, usize) -> Result<(String, &'static [&'static str])>;
 

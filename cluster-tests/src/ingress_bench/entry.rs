@@ -1,4 +1,4 @@
-//! Ways into a contender: plain, and TLS 1.3 with or without the memory of a session.
+//! Opens connections to a proxy: plain, or TLS 1.3 with or without session resumption.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -15,13 +15,13 @@ use tokio_rustls::TlsConnector;
 
 use crate::wait;
 
-/// What all contenders show: ECDSA P-256, the kind that ACME clients ask for.
+/// The certificate of all proxies: ECDSA P-256, which is what ACME clients request.
 #[derive(Debug)]
 pub(super) struct Certificate {
     pub(super) certificate: CertificateDer<'static>,
     /// PKCS #8.
     pub(super) key: Vec<u8>,
-    /// Both, as haproxy and nginx read them.
+    /// The certificate and the key, in the form that haproxy and nginx read.
     pub(super) pem: String,
 }
 
@@ -39,7 +39,7 @@ impl Certificate {
         })
     }
 
-    /// A client that believes it and speaks nothing but TLS 1.3; with a memory for sessions or without.
+    /// Returns a TLS 1.3 client that trusts this certificate.
     fn client(&self, resumption: Resumption) -> Result<TlsConnector> {
         let mut roots = RootCertStore::empty();
         roots.add(self.certificate.clone())?;
@@ -53,11 +53,11 @@ impl Certificate {
     }
 }
 
-/// How connections are made.
+/// How the client connects.
 #[derive(Clone)]
 pub(super) enum Entry {
     Plain(SocketAddr),
-    /// TLS 1.3, and how many handshakes were whole so far.
+    /// TLS 1.3, with the number of full handshakes so far.
     Tls(SocketAddr, TlsConnector, Arc<AtomicUsize>),
 }
 
@@ -66,19 +66,19 @@ pub(super) trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
 impl<S: AsyncRead + AsyncWrite + Unpin + Send> Stream for S {}
 
 impl Entry {
-    /// Each handshake whole.
+    /// Uses a full handshake for every connection.
     pub(super) fn whole(to: SocketAddr, shown: &Certificate) -> Result<Self> {
         let client = shown.client(Resumption::disabled())?;
         Ok(Self::Tls(to, client, Arc::default()))
     }
 
-    /// Each handshake resumed, once there is a session.
+    /// Resumes a session whenever there is one.
     pub(super) fn resumed(to: SocketAddr, shown: &Certificate) -> Result<Self> {
         let client = shown.client(Resumption::in_memory_sessions(256))?;
         Ok(Self::Tls(to, client, Arc::default()))
     }
 
-    /// Handshakes until now that resumed no session.
+    /// Returns the number of handshakes that did not resume a session.
     pub(super) fn whole_handshakes(&self) -> usize {
         match self {
             Self::Plain(_) => 0,
@@ -86,8 +86,8 @@ impl Entry {
         }
     }
 
-    /// A connection for requests to `host`. With `linger` it ends as connections do; without, by a
-    /// reset: those that linger would use up the ports.
+    /// Opens a connection for requests to `host`. Without `linger`, it is closed with a reset,
+    /// because sockets in TIME_WAIT would use up the ports.
     pub(super) async fn open(&self, host: &str, linger: bool) -> Result<Box<dyn Stream>> {
         let (Self::Plain(to) | Self::Tls(to, ..)) = self;
         let tcp = tokio::time::timeout(wait::GENEROUS, TcpStream::connect(to)).await??;

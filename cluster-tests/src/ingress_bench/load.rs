@@ -1,4 +1,4 @@
-//! What is sent to a contender.
+//! The load generators of the benchmark.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use super::contenders::Contender;
 use super::entry::{Entry, Stream};
 use crate::wait;
 
-/// A request to one of so many hosts, with a body of so many bytes.
+/// A request to one of `routes` hosts, with `body` bytes of content.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Request {
     pub(super) routes: usize,
@@ -29,7 +29,8 @@ pub(super) fn host(number: usize) -> String {
 }
 
 impl Request {
-    /// The hosts take turns, in steps that are not neighbours.
+    /// Cycles through the hosts with a large stride, so that consecutive requests use distant
+    /// routes.
     fn host(self, turn: usize) -> String {
         host(turn.wrapping_mul(7_919) % self.routes)
     }
@@ -48,7 +49,7 @@ impl Request {
     }
 }
 
-/// As fast as so many connections are answered, one request after the other on each.
+/// Sends requests as fast as possible on keep-alive connections, one at a time on each.
 pub(super) async fn kept(
     entry: Entry,
     request: Request,
@@ -71,7 +72,7 @@ pub(super) async fn kept(
     .await
 }
 
-/// The same, with a connection for each request.
+/// Sends requests as fast as possible, each on a new connection.
 pub(super) async fn connecting(
     entry: Entry,
     request: Request,
@@ -93,7 +94,7 @@ pub(super) async fn connecting(
     .await
 }
 
-/// So many streams at once on one connection of HTTP/2.
+/// Sends requests on concurrent streams of one HTTP/2 connection.
 pub(super) async fn multiplexed(
     to: SocketAddr,
     request: Request,
@@ -124,7 +125,7 @@ pub(super) async fn multiplexed(
     done
 }
 
-/// MiB that a contender holds while so many connections that were used once do nothing.
+/// Opens connections and sends one request on each. The caller keeps them idle.
 pub(super) async fn resident_with(contender: &Contender, connections: usize) -> Result<f64> {
     let request = Request { routes: 1, body: 0 };
     let mut idle = Vec::with_capacity(connections);
@@ -139,7 +140,7 @@ pub(super) async fn resident_with(contender: &Contender, connections: usize) -> 
     Ok(resident)
 }
 
-/// Numbers of requests, handed out until there are none left.
+/// Hands out request numbers up to a limit.
 #[derive(Clone)]
 struct Turns(Arc<AtomicUsize>, usize);
 
@@ -171,7 +172,7 @@ async fn connect(to: SocketAddr) -> Result<TcpStream> {
     Ok(stream)
 }
 
-/// Reads one answer of the back end, whatever heads the proxy put before it.
+/// Reads one response of the backend, with any headers that the proxy added.
 async fn answered(stream: &mut (impl Stream + ?Sized), read: &mut Vec<u8>) -> Result<()> {
     read.clear();
     let mut length = None;

@@ -1,7 +1,7 @@
-//! An ingress alone: no control, no frontends of its own, a table of our making.
+//! An ingress without a control plane, with a generated route table.
 //!
-//! It is the ingress of a real node whose other processes were stopped. It finds the table of its
-//! last run on the disk, and serves by it when nobody answers; what is found there is ours.
+//! It is the ingress of a real node whose other processes are stopped. Without a control plane, an
+//! ingress serves the table that it finds on disk, so the benchmark replaces that file.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -18,12 +18,12 @@ use crate::cluster::Cluster;
 use crate::wait;
 use crate::workload;
 
-/// "FLIT", the format, the checksum of the rest; see proto/fleet/internal/ingress.proto.
+/// "FLIT" and the format version. The checksum of the rest follows.
 const MAGIC: &[u8; 5] = b"FLIT\x01";
 
 const CERTIFICATE: &str = "bench";
 
-/// Starts it with so many routes to a back end.
+/// Starts the ingress with `routes` hosts that lead to `backend`.
 pub(super) async fn start(
     cluster: &mut Cluster,
     backend: SocketAddr,
@@ -61,7 +61,7 @@ pub(super) async fn start(
     Ok((child, address))
 }
 
-/// Puts routes in the place of those that the node had, and keeps whose they are.
+/// Replaces the routes in the stored table, and keeps the fields that identify the cluster.
 fn rewrite(
     path: &PathBuf,
     environment: wire::EnvironmentRoutes,
@@ -70,7 +70,7 @@ fn rewrite(
     let bytes = std::fs::read(path).with_context(|| format!("reading {}", path.display()))?;
     let body = bytes.get(MAGIC.len() + 4..).context("too short a table")?;
     let mut table = wire::DurableTable::decode(body)?;
-    // The keys of tickets stay the cluster's.
+    // Keeps the cluster's session ticket keys.
     let tls = table.table.take().and_then(|known| known.tls);
     let tls = wire::ServedTls {
         certificates: vec![wire::ServedCertificate {
@@ -93,11 +93,11 @@ fn rewrite(
     std::fs::write(path, bytes).with_context(|| format!("writing {}", path.display()))
 }
 
-/// All hosts lead to the same frontends, as they do with the other proxies: what is measured is the
-/// way there, not connections that are used by one host in ten thousand.
+/// All hosts lead to the same frontends, as with the other proxies. Otherwise the benchmark would
+/// measure rarely used upstream connections instead of routing.
 fn environment(routes: usize, backend: SocketAddr) -> wire::EnvironmentRoutes {
     let (release, service) = ("R1".to_owned(), "www".to_owned());
-    // Two frontends, so that there is a choice; they happen to live at one address.
+    // Two frontends, so that the balancer has to choose. Both have the same address.
     let frontends = [1, 2].map(|frontend_id| wire::Backend {
         frontend_id,
         address: backend.to_string(),

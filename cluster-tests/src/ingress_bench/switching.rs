@@ -1,4 +1,4 @@
-//! What requests pay for releases that take turns: real activations, one after the other, while clients ask.
+//! The CPU cost of route switches: two releases are activated alternately under load.
 
 use std::cell::Cell;
 use std::time::{Duration, Instant};
@@ -10,27 +10,27 @@ use crate::cluster::Cluster;
 use crate::process::Role;
 use crate::workload::Load;
 
-/// Spans in peace, each followed by one in which releases take turns.
+/// The number of periods without switches. Each is followed by a period with switches.
 const SPANS: usize = 3;
-/// So few requests a second that what they cost does not hide what is looked for.
+/// The rate is low, so that the cost of the requests does not hide the cost of the switches.
 const RATE: u32 = 100;
 const REQUESTS: usize = 1_000;
-/// A thousand of them are a minute.
+/// 1,000 switches per minute.
 const PACE: Duration = Duration::from_millis(60);
 
-/// What was seen.
+/// The result of the measurement.
 #[derive(Debug)]
 pub struct Switching {
     pub requests: usize,
     pub switches: u32,
-    /// How many there were in a minute.
+    /// The achieved number of switches per minute.
     pub per_minute: f64,
-    /// The part of a processor that a thousand a minute take of the ingress, and with it of the requests that one
-    /// with nothing to spare could have answered.
+    /// The share of one core that the ingress uses for 1,000 switches per minute. A saturated
+    /// ingress would lose this share of its throughput.
     pub share: f64,
 }
 
-/// Lets two releases take turns under load. An error if that costs a request.
+/// Alternates two releases under load. Fails if any request fails.
 pub async fn measure() -> Result<Switching> {
     let cluster = Cluster::start(1).await?;
     let mut sources = Shop::create(cluster.path())?;
@@ -45,7 +45,7 @@ pub async fn measure() -> Result<Switching> {
         rate: RATE,
     };
     let load = load.start();
-    // The second is active.
+    // The second release is active, so the cycle starts with the first.
     let mut next = releases.iter().cycle();
     let (mut switches, mut calm, mut busy) = (0, Spent::default(), Spent::default());
     for _ in 0..SPANS {
@@ -75,7 +75,7 @@ pub async fn measure() -> Result<Switching> {
     })
 }
 
-/// Processor time of the ingress in spans of one kind.
+/// The CPU time of the ingress, summed over several periods.
 #[derive(Debug, Default)]
 struct Spent {
     used: Duration,
@@ -101,7 +101,7 @@ impl Spent {
     }
 }
 
-/// Activates one after the other until all was asked; how many.
+/// Activates the releases in turn until `done` is set. Returns the number of activations.
 async fn take_turns(
     cluster: &Cluster,
     next: &mut impl Iterator<Item = &String>,

@@ -1,21 +1,20 @@
-//! A test in a network of its own, for tests that measure it or must not reach other machines.
+//! Runs a test in its own network namespace, for tests that measure the network or must not reach
+//! other machines.
 
 use std::process::Command;
 
 use anyhow::{Context as _, Result, ensure};
 
-/// Set where a test runs that was started again.
+/// Set in the environment of the process inside the namespace.
 const ALONE: &str = "FLEET_TEST_ALONE";
 
-/// What every kernel has, and lets every network have: cubic only where it is the machine's own choice.
-/// Others pace what they send by what they have seen of the path, and may take a loopback that waits for
-/// a busy processor for a slow one.
+/// Every kernel has reno and allows it in every namespace; cubic is allowed only if it is the
+/// machine's default. Algorithms that pace their packets can mistake the loopback device of a busy
+/// machine for a slow link.
 const CONGESTION_CONTROL: &str = "reno";
 
-/// Runs `test` of this binary again where there is nothing but a loopback; false when this is that run.
-///
-/// # Errors
-/// When it fails there, or no network can be made.
+/// Runs `test` of this binary again in a namespace that has only a loopback device. Returns `true`
+/// if the test passed there, and `false` if this process is already inside the namespace.
 pub fn alone(test: &str) -> Result<bool> {
     rerun_alone(&["--exact", test, "--nocapture", "--test-threads=1"])
 }

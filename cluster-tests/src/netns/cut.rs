@@ -1,4 +1,4 @@
-//! Faults of the network: which node no longer reaches which.
+//! Network faults between nodes.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -10,9 +10,9 @@ use crate::node::Node;
 use crate::programs::run;
 use crate::wait;
 
-/// Packets from one node to another are lost, silently and in this direction only.
+/// Silently drops the packets from one node to another, in this direction only.
 ///
-/// Dropped, it is healed; [`Fault::heal`] also says whether it ever did anything.
+/// Dropping the value restores the link. [`Fault::heal`] also checks that packets were lost.
 #[derive(Debug)]
 pub struct Cut {
     lan: String,
@@ -30,7 +30,7 @@ impl Cut {
         let cut = Cut {
             lan: lan.of("lan"),
             device: format!("sink{number}"),
-            // Tables and priorities below those of the kernel's own rules.
+            // The number is used as table and priority. It precedes the kernel's default rules.
             table: (1_000 + number).to_string(),
             rule: ["iif", &from_seat.port, "to", &to_seat.address.to_string()]
                 .map(str::to_owned)
@@ -42,7 +42,7 @@ impl Cut {
         let sink = lan.of("sink");
         let peer = ["type", "veth", "peer", "name", device, "netns", &sink];
         ip_in(inside, &[&["link", "add", device][..], &peer].concat())?;
-        // Without neighbours to ask for: packets leave at once, to where nobody listens.
+        // Without ARP, packets are sent to the sink immediately.
         ip_in(inside, &["link", "set", "dev", device, "arp", "off", "up"])?;
         ip_in(["-n", &sink], &["link", "set", "dev", device, "up"])?;
         ip_in(
@@ -60,7 +60,7 @@ impl Cut {
         command
     }
 
-    /// How many packets it has swallowed.
+    /// Returns the number of dropped packets.
     fn swallowed(&self) -> Result<u64> {
         let show = [
             "-n",
@@ -82,14 +82,14 @@ impl Cut {
 
 impl Drop for Cut {
     fn drop(&mut self) {
-        // Both go with the namespace at the latest.
+        // If this fails, both are removed with the namespace.
         let inside = ["-n", self.lan.as_str()];
         drop(ip_in(inside, &self.rule_command("del")));
         drop(ip_in(inside, &["link", "del", "dev", &self.device]));
     }
 }
 
-/// Some cuts at once, proven to work.
+/// A set of cuts that were verified to work.
 #[derive(Debug)]
 pub struct Fault {
     pub what: String,
@@ -97,7 +97,7 @@ pub struct Fault {
 }
 
 impl Fault {
-    /// Cuts every pair (from, to) and tries each with a connection that must not come about.
+    /// Cuts every link `(from, to)` and checks that a connection over it fails.
     pub fn strike(
         lan: &Lan,
         nodes: &[Node],
@@ -119,7 +119,7 @@ impl Fault {
         Ok(fault)
     }
 
-    /// No node of one side hears any of the other.
+    /// Cuts all links between the two sides.
     pub fn partition(lan: &Lan, nodes: &[Node], sides: [&[usize]; 2]) -> Result<Fault> {
         let [left, right] = sides;
         let there = left.iter().flat_map(|l| right.iter().map(|r| (*l, *r)));
@@ -127,7 +127,7 @@ impl Fault {
         Fault::strike(lan, nodes, &format!("{left:?} | {right:?}"), pairs)
     }
 
-    /// Each node hears its two neighbours and nobody else.
+    /// Cuts all links except those between neighbours in a ring.
     pub fn ring(lan: &Lan, nodes: &[Node]) -> Result<Fault> {
         let count = nodes.len();
         let apart = |a: usize, b: usize| (a + count - b) % count;
@@ -156,8 +156,8 @@ impl Fault {
         })
     }
 
-    /// Ends it, and fails unless every cut swallowed packets and every connection comes about again.
-    /// Returns how many packets were lost.
+    /// Restores the links, and fails unless every cut dropped packets and every link works again.
+    /// Returns the number of dropped packets.
     pub async fn heal(self, lan: &Lan) -> Result<u64> {
         let mut lost = 0;
         for (cut, _, _) in &self.cuts {

@@ -1,4 +1,4 @@
-//! Namespaces, the wires between them, and that none is left.
+//! Creates and removes the network namespaces and the veth pairs between them.
 
 use std::cell::Cell;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -10,34 +10,35 @@ use anyhow::{Context as _, Result, ensure};
 use super::thread;
 use crate::programs::run;
 
-/// A test process may have more than one network.
+/// The number of networks that this process has created.
 static MADE: AtomicU32 = AtomicU32::new(0);
 
-/// Nodes that one network has room for: four addresses each, and four for the test.
+/// The maximum number of nodes in a /24 network. Each node uses four addresses, and so does the
+/// test.
 const MOST: usize = 60;
 
-/// A network of its own for one cluster; everything of it goes with the value.
+/// The network of one cluster. It is removed when the value is dropped.
 #[derive(Debug)]
 pub struct Lan {
-    /// Begins the name of everything that belongs to it.
+    /// The prefix of the names of its namespaces.
     name: String,
     seats: Vec<Seat>,
     pub(super) cuts: Cell<u32>,
 }
 
-/// Where the processes of one node run.
+/// The namespace and the address of one node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Seat {
     pub namespace: String,
     pub address: Ipv4Addr,
-    /// The port of the router it hangs on.
+    /// The device of the router that it is connected to.
     pub(super) port: String,
 }
 
 impl Seat {
-    /// A command that runs `program` here.
+    /// Returns a command that runs `program` in this namespace.
     pub fn command(&self, program: &std::path::Path) -> Command {
-        // Not `ip netns exec`: that hides the cgroups under a new /sys.
+        // `ip netns exec` would mount a new /sys, which hides the cgroups.
         let mut command = Command::new("nsenter");
         command
             .arg(format!("--net=/run/netns/{}", self.namespace))
@@ -46,14 +47,14 @@ impl Seat {
         command
     }
 
-    /// Whether a connection from here to `address` is accepted before long.
+    /// Returns whether a connection from this namespace to `address` succeeds.
     pub fn reaches(&self, address: SocketAddr) -> Result<bool> {
         thread::connects(&self.namespace, address)
     }
 }
 
 impl Lan {
-    /// Whether this machine lets us make one. Says so where it does not: nothing is shown there.
+    /// Returns whether this process can create networks. Prints the reason if not.
     #[allow(clippy::print_stderr, reason = "a test that shows nothing tells it")]
     pub fn possible() -> bool {
         let tried = Lan::create(1);
@@ -63,7 +64,7 @@ impl Lan {
         tried.is_ok()
     }
 
-    /// A network with room for `count` nodes.
+    /// Creates a network for `count` nodes.
     pub fn create(count: usize) -> Result<Lan> {
         ensure!(count <= MOST, "{count} nodes are too many");
         let pid = std::process::id();
@@ -77,7 +78,7 @@ impl Lan {
         for what in ["lan", "sink"] {
             ip(&["netns", "add", &lan.of(what)])?;
         }
-        // The test itself sits in the namespace it was started in.
+        // The test stays in its original namespace.
         let tester = format!("fl{pid}x{made}");
         lan.wire("tester", &tester, None, host(net, 0, 1))?;
         ip(&[
@@ -129,12 +130,13 @@ impl Lan {
         Ok(())
     }
 
-    /// A wire from the router's `port` to `device` elsewhere; the router's end has `address`.
+    /// Creates a veth pair between the router's `port`, which gets `address`, and `device` in the
+    /// namespace `to`.
     fn wire(&self, port: &str, device: &str, to: Option<&str>, address: Ipv4Addr) -> Result<()> {
         let lan = self.of("lan");
         let inside = ["-n", lan.as_str()];
         let mut add = vec!["link", "add", port, "type", "veth", "peer", "name", device];
-        // Without a name: the namespace of whoever asks, which is this process.
+        // A pid selects the namespace of that process.
         let own = std::process::id().to_string();
         add.extend(["netns", to.unwrap_or(&own)]);
         ip_in(inside, &add)?;
@@ -145,7 +147,7 @@ impl Lan {
         ip_in(inside, &["link", "set", "dev", port, "up"])
     }
 
-    /// Where node `index` (from 0) sits.
+    /// Returns the namespace and the address of node `index`, counted from 0.
     pub fn seat(&self, index: usize) -> Result<&Seat> {
         let seat = self.seats.get(index);
         seat.with_context(|| format!("there is no seat {index} of {}", self.seats.len()))
@@ -157,7 +159,8 @@ impl Lan {
 }
 
 impl Drop for Lan {
-    /// Devices go with their namespaces, the test's own end with the other one.
+    /// Deleting a namespace deletes its devices and their veth peers, including the one of the
+    /// test.
     #[expect(
         clippy::print_stderr,
         reason = "nobody else could say what is left on the machine"

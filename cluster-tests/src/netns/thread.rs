@@ -1,4 +1,5 @@
-//! One thread at a time in another network namespace; the process stays where it is.
+//! Connects from another network namespace in a separate thread, so that the process stays in its
+//! own.
 
 use std::fs::File;
 use std::net::{SocketAddr, TcpStream};
@@ -8,10 +9,10 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, anyhow};
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
-/// Longer than a healthy network of one machine ever takes, and shorter than TCP's first repeat.
+/// Longer than any local connection takes, and shorter than TCP's first retransmission.
 const ACCEPTED_WITHIN: Duration = Duration::from_millis(700);
 
-/// Whether a connection from a namespace is accepted in time.
+/// Returns whether a connection from a namespace succeeds in time.
 pub(super) fn connects(namespace: &str, address: SocketAddr) -> Result<bool> {
     let path = format!("/run/netns/{namespace}");
     let there = File::open(&path).with_context(|| format!("opening {path}"))?;

@@ -1,4 +1,4 @@
-//! Clients of HTTP/2: one connection to an ingress, on which requests do not wait for each other.
+//! An HTTP/2 client that sends concurrent requests on one connection.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use tokio_rustls::TlsConnector;
 
 use super::{closed_early, dial, read};
 
-/// The connection, once there is one; made anew when it ends.
+/// Connects on first use, and again after the connection has ended.
 #[derive(Debug, Default)]
 pub(super) struct Multiplexed {
     open: tokio::sync::Mutex<Option<Connection>>,
@@ -24,11 +24,11 @@ pub(super) struct Multiplexed {
 
 type Connection = SendRequest<Empty<Bytes>>;
 
-/// Where to connect, and what is believed there if it is TLS.
+/// The address, and the TLS configuration if TLS is used.
 type To<'a> = (SocketAddr, Option<&'a Arc<ClientConfig>>);
 
 impl Multiplexed {
-    /// Sends a request. It is sent again on a new connection only if the old one had ended or was ending.
+    /// Sends a request. Retries on a new connection only if the old one was closed or closing.
     pub(super) async fn send(
         &self,
         to: To<'_>,
@@ -49,7 +49,7 @@ impl Multiplexed {
         send_on(connection, to, host, path).await
     }
 
-    /// The connection, and whether it was there before.
+    /// Returns the connection, and whether it was reused.
     async fn connection(&self, to: To<'_>, host: &str) -> Result<(Connection, bool)> {
         let mut open = self.open.lock().await;
         if let Some(connection) = open.as_ref().filter(|connection| !connection.is_closed()) {
@@ -69,7 +69,8 @@ impl Multiplexed {
     }
 }
 
-/// Whether the request came after a graceful GOAWAY, and so was not processed (RFC 9113, section 6.8).
+/// Returns whether the request came after a graceful GOAWAY, and so was not processed (RFC 9113,
+/// section 6.8).
 fn after_goaway(cause: &anyhow::Error) -> bool {
     let mut errors = cause
         .chain()
@@ -81,7 +82,7 @@ fn after_goaway(cause: &anyhow::Error) -> bool {
 
 async fn begin(stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static) -> Result<Connection> {
     let (sender, connection) = http2::handshake(TokioExecutor::new(), TokioIo::new(stream)).await?;
-    // Its errors reach whoever waits for an answer on it.
+    // Errors of the connection are reported to the pending requests.
     tokio::spawn(async move { drop(connection.await) });
     Ok(sender)
 }

@@ -1,6 +1,6 @@
-//! An environment is closed and opened by its whitelist while it is asked all the time, on connections
-//! that stay open: from one acknowledgement to the next command, every answer is as was acknowledged. An
-//! ingress that dies while no control is there starts with the whitelist it had.
+//! A whitelist blocks and allows an environment repeatedly, under load on keep-alive connections.
+//! From the acknowledgement of a change until the next command, every response reflects that
+//! change. An ingress that restarts without a control plane keeps its whitelist.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -18,9 +18,9 @@ use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
-/// How often it is closed, and opened again.
+/// The number of times that access is revoked and allowed again.
 const TURNS: usize = 15;
-/// From one request of a connection to the next.
+/// The interval between requests on one connection.
 const PACE: Duration = Duration::from_millis(4);
 const LOOPBACK: &str = "127.0.0.0/8";
 
@@ -64,14 +64,14 @@ async fn made_and_given(cli: &Cli) -> Result<()> {
     Ok(())
 }
 
-/// What was answered, and when it was asked.
+/// The status of a response, with the start and the end of its request.
 struct Answered {
     asked: Instant,
     ended: Instant,
     status: u16,
 }
 
-/// From the acknowledgement of a change to the next command.
+/// The time from the acknowledgement of a change to the next command, and the expected status.
 struct Stretch {
     from: Instant,
     to: Instant,
@@ -92,7 +92,7 @@ async fn closed_and_opened_under_load(cluster: &Cluster) -> Result<()> {
             let change = ["whitelist", verb, "office", LOOPBACK, "--wait"];
             cluster.cli.ok(&change).await?;
             let from = Instant::now();
-            // Connections that are made anew are answered so too.
+            // The change also applies to new connections.
             for ingress in cluster.ingresses() {
                 let answer = workload::get(ingress, &app::host("www"), app::VERSION_PAGE).await;
                 let Outcome::Answered { status: got, .. } = answer.outcome else {
@@ -135,8 +135,8 @@ async fn closed_and_opened_under_load(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-/// Waits until a connection has had an answer to a request that began after this call: the next answer
-/// may be to one that was under way.
+/// Waits for the response to a request that began after this call. The next response may belong to
+/// a request that was already in flight.
 async fn one_asked_meanwhile(answers: &mut watch::Receiver<usize>) -> Result<()> {
     let before = *answers.borrow();
     let another = answers.wait_for(|now| *now >= before + 2);
@@ -144,7 +144,7 @@ async fn one_asked_meanwhile(answers: &mut watch::Receiver<usize>) -> Result<()>
     Ok(())
 }
 
-/// Asks again and again on one connection, which is never replaced; with how many were answered.
+/// Sends requests on one connection until `stop` is set. Also returns a counter of the responses.
 fn ask_all_the_time(
     ingress: SocketAddr,
     stop: Arc<AtomicBool>,
@@ -174,7 +174,7 @@ fn ask_all_the_time(
     (counted, asking)
 }
 
-/// The status of the next response, whose body is read.
+/// Reads the next response and returns its status.
 async fn answer(stream: &mut BufStream<TcpStream>) -> Result<u16> {
     let mut line = String::new();
     stream.read_line(&mut line).await?;
@@ -198,7 +198,7 @@ async fn answer(stream: &mut BufStream<TcpStream>) -> Result<u16> {
     Ok(status)
 }
 
-/// A limit takes effect, is shown, and goes again.
+/// A rate limit takes effect, is shown by `env describe`, and can be removed.
 async fn limited(cluster: &Cluster) -> Result<()> {
     let limits = |rate| {
         [
@@ -237,7 +237,7 @@ async fn limited(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-/// Nobody is there to ask, and the new process refuses whom the old one refused.
+/// Without a control plane, a new ingress process refuses the same clients as the old one.
 async fn remembered_without_control(cluster: &Cluster) -> Result<()> {
     let closed = ["whitelist", "revoke", "office", LOOPBACK, "--wait"];
     cluster.cli.ok(&closed).await?;
@@ -261,7 +261,7 @@ async fn remembered_without_control(cluster: &Cluster) -> Result<()> {
     .await?;
     let opened = ["whitelist", "allow", "office", LOOPBACK, "--wait"];
     cluster.cli.ok(&opened).await?;
-    // Nobody waits for an ingress that was silent for long.
+    // `--wait` does not wait for an ingress that has been silent for a long time.
     wait::until("the node to let in again", wait::GENEROUS, async || {
         let answer = workload::get(node.http(), &app::host("www"), app::VERSION_PAGE).await;
         ensure!(answer.succeeded(), "{answer:?}");

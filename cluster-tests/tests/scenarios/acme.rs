@@ -1,6 +1,6 @@
-//! Certificates from an authority, by both ways of asking: given and renewed, the authority's
-//! questions answered by the ingress of a node that ordered nothing; a leader killed in between; a
-//! refusal that is told in the authority's words.
+//! ACME certificates are issued and renewed with both challenge types. The ingress of a follower
+//! serves the challenges, and the leader is killed before the renewal. A rejected order is reported
+//! with the error of the CA.
 
 mod faults;
 mod pebble;
@@ -15,11 +15,11 @@ use serde_json::Value;
 use self::pebble::{BLOCKED, Pebble};
 use crate::certificates::client::{Client, plain_head};
 
-/// The domain of prod, which its certificate is ordered for without anybody saying so.
+/// The domain of prod. Its certificate is ordered without naming it.
 const DOMAIN: &str = "shop.example.org";
 const OTHER: &str = "other.example.org";
 
-/// By a page and by a handshake.
+/// The certificates that use HTTP-01 and TLS-ALPN-01.
 const BOTH: [&str; 2] = ["pages", "shakes"];
 
 #[tokio::test(flavor = "multi_thread")]
@@ -31,7 +31,7 @@ async fn certificates_are_given_and_renewed_whoever_leads_and_whoever_is_asked()
     let cluster = Cluster::start(3).await?;
     with_a_domain(&cluster).await?;
     let leader = cluster.leader().await?;
-    // Whatever the authority asks, it asks a node that does not lead.
+    // The CA sends all challenges to a follower.
     let asked = &cluster.nodes[(leader + 1) % 3];
     let pebble = Pebble::start(cluster.path(), asked.http(), asked.https(), pebble::LIFE).await?;
     let told = all_of_it(&cluster, &pebble).await;
@@ -48,8 +48,8 @@ async fn all_of_it(cluster: &Cluster, pebble: &Pebble) -> Result<()> {
     shown(cluster, pebble).await?;
     refused(cluster, pebble).await?;
 
-    // Neither maintenance nor the redirection, which is on by now, is in the way of a renewal; and
-    // what one leader ordered another renews, with the account that is in the state.
+    // Neither maintenance mode nor the HTTPS redirect, which is on by now, blocks a renewal. The
+    // new leader renews with the account from the replicated state.
     cluster
         .cli
         .ok(&["env", "prod", "maintenance", "ON", "-a", APP])
@@ -77,7 +77,8 @@ async fn with_a_domain(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-/// One for the domain of its environment, by pages; one for a host that is named, by handshakes.
+/// Orders one certificate for the environment's domain with HTTP-01, and one for an explicit host
+/// with TLS-ALPN-01.
 async fn ordered(cluster: &Cluster, pebble: &Pebble) -> Result<()> {
     let [pages, shakes] = BOTH;
     let directory = pebble.directory();
@@ -100,7 +101,7 @@ async fn ordered(cluster: &Cluster, pebble: &Pebble) -> Result<()> {
     Ok(())
 }
 
-/// What is known of a certificate.
+/// Returns the JSON output of `cert show`.
 async fn look(cluster: &Cluster, name: &str) -> Result<Value> {
     let said = cluster
         .cli
@@ -113,7 +114,7 @@ fn chain(seen: &Value) -> &str {
     seen["chain"].as_str().unwrap_or_default()
 }
 
-/// Waits for the first of a name, or for the cluster to say which is its last.
+/// Waits until the certificate has been issued, and returns its current chain.
 async fn given(cluster: &Cluster, name: &str) -> Result<String> {
     wait::until(&format!("{name} to be given"), wait::GENEROUS, async || {
         let seen = look(cluster, name).await?;
@@ -125,7 +126,7 @@ async fn given(cluster: &Cluster, name: &str) -> Result<String> {
     .await
 }
 
-/// Waits for another in the place of the one there is now.
+/// Waits until the current certificate has been replaced.
 async fn renewed(cluster: &Cluster, name: &str) -> Result<()> {
     let first = given(cluster, name).await?;
     let within = wait::GENEROUS + std::time::Duration::from_secs(pebble::LIFE.into());
@@ -138,7 +139,7 @@ async fn renewed(cluster: &Cluster, name: &str) -> Result<()> {
     .await
 }
 
-/// Every ingress shows it to who believes the authority, and sends plain HTTP there.
+/// Every ingress serves the certificate and redirects plain HTTP to HTTPS.
 async fn shown(cluster: &Cluster, pebble: &Pebble) -> Result<()> {
     let client = Client::trusting_pem(&[&pebble.root().await?])?;
     for node in &cluster.nodes {
@@ -158,7 +159,7 @@ async fn shown(cluster: &Cluster, pebble: &Pebble) -> Result<()> {
     Ok(())
 }
 
-/// What is refused is told, in a list and as an event, and not asked for again at once.
+/// A rejected order is shown in the list and is not retried immediately.
 async fn refused(cluster: &Cluster, pebble: &Pebble) -> Result<()> {
     let directory = pebble.directory();
     let add = ["cert", "add", "blocked", "--acme", "--domain", BLOCKED];
@@ -193,7 +194,7 @@ async fn told(cluster: &Cluster) -> Result<()> {
     ] {
         ensure!(events.contains(sentence), "{sentence}: {events}");
     }
-    // The one account that was made when the first order needed it.
+    // The account that the first order created is still in use.
     let seen = look(cluster, BOTH[0]).await?;
     ensure!(seen["acme"]["email"] == "ops@example.org", "{seen}");
     Ok(())

@@ -1,8 +1,8 @@
-//! Activations in a row under clients of every kind: requests on kept connections, on new ones, on
-//! HTTP/2 with and without TLS, and WebSockets. None fails, each answer is of a release that was
-//! active, and WebSockets live for the drain time and are told when it is over.
+//! Repeated activations under load from keep-alive connections, new connections, HTTP/2 with and
+//! without TLS, and WebSockets. No request fails, and each response comes from a release that was
+//! active. WebSockets stay open for the drain time and then receive a close frame.
 //!
-//! Twelve of them, or a hundred with `FLEET_LONG=1`.
+//! There are 12 activations, or 100 with `FLEET_LONG=1`.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -22,11 +22,11 @@ use fleet_cluster_tests::workload::{Load, Manner, Running};
 use rustls::{ClientConfig, RootCertStore};
 
 pub(crate) const APP: &str = "life";
-/// As its manifest says.
+/// The drain time in the app's manifest.
 const DRAIN: Duration = Duration::from_secs(1);
-/// A code of RFC 6455: the other side goes away.
+/// The close code "going away" of RFC 6455.
 const GOING_AWAY: Heard = Heard::Closed(Some(1001));
-/// WebSockets at each ingress.
+/// The number of WebSockets at each ingress.
 const SOCKETS: usize = 4;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -36,7 +36,7 @@ async fn they_cost_no_request_and_websockets_live_for_the_drain_time() -> Result
         None => 12,
     };
     let cluster = Cluster::start(3).await?;
-    // Three, so that an answer of the release before the last is seen while a switch is under way.
+    // With three releases, a response from the second-to-last one is detected even during a switch.
     let releases = live(&cluster, &["one", "two", "three"]).await?;
     let now = Instant::now();
     let mut switches = vec![Switch {
@@ -57,7 +57,7 @@ async fn they_cost_no_request_and_websockets_live_for_the_drain_time() -> Result
             asked,
             acknowledged: asked + took,
         });
-        // WebSockets hold it back for the drain time, and no longer.
+        // Open WebSockets delay the end of the rollout by the drain time, and no longer.
         let drained = asked.elapsed();
         ensure!(
             drained >= DRAIN && drained < DRAIN + wait::GENEROUS / 3,
@@ -88,7 +88,7 @@ fn judge(
                 .map(|(sent, ended, by)| (*sent, *ended, &**by)),
         );
         ensure!(verdict.wrong.is_empty(), "{name}: {:#?}", verdict.wrong);
-        // A checker to which everything is allowed has seen nothing.
+        // The check proves nothing unless some responses had only one valid release.
         ensure!(
             verdict.certain > 0 && history.bodies().len() == 3,
             "{name}: {verdict:?}, {:?}",
@@ -109,12 +109,13 @@ fn judge(
     for life in lives {
         lived_as_long_as_it_should(switches, life)?;
     }
-    // Each switch ends all that there are at that moment.
+    // Each switch closes all WebSockets that are open at that moment.
     ensure!(ended >= turns * SOCKETS, "only {ended} were ended");
     Ok(())
 }
 
-/// Not an instant less than the drain time after its release was replaced, and not much more.
+/// A WebSocket stays open for at least the drain time after its release was replaced, and not much
+/// longer.
 fn lived_as_long_as_it_should(switches: &Switches, life: &Life) -> Result<()> {
     let (_, end) = switches
         .reign(&life.answered_by, life.begun, life.opened)
@@ -137,7 +138,7 @@ fn lived_as_long_as_it_should(switches: &Switches, life: &Life) -> Result<()> {
     Ok(())
 }
 
-/// Clients of every kind: two hundred requests a second, and WebSockets.
+/// Clients of every kind: 200 requests per second, and WebSockets.
 pub(crate) struct Clients {
     loads: Vec<(&'static str, Running)>,
     sockets: Sockets,
@@ -163,7 +164,7 @@ impl Clients {
             ),
             ("HTTP/2", load("/", &plain, 30).start_in(Manner::Http2)),
             ("HTTP/2 over TLS", load("/", &secure, 30).start_in(tls)),
-            // Under way when the routes change.
+            // These requests are in flight when the routes change.
             ("slow", load("/slow", &plain, 10).start()),
         ];
         let sockets = Sockets::hold(&plain, SOCKETS, &host(), "/");
@@ -176,7 +177,7 @@ impl Clients {
         })
     }
 
-    /// Waits for so many answers of each kind, and for every WebSocket to live.
+    /// Waits until every WebSocket is open and about `count` more requests have finished.
     pub(crate) async fn more(&self, count: usize) -> Result<()> {
         sockets::living(&self.sockets, self.held).await?;
         for (_, load) in &self.loads {
@@ -198,12 +199,13 @@ pub(crate) fn host() -> String {
     format!("web.prod.{APP}.{DOMAIN}")
 }
 
-/// Releases of the app under these labels, all loaded, the first of them active.
+/// Loads one release for each label and activates the first. Returns the labels with the release
+/// names.
 pub(crate) async fn live(cluster: &Cluster, labels: &[&str]) -> Result<Vec<(String, String)>> {
     live_with(cluster, None, labels).await
 }
 
-/// The same with another manifest.
+/// Like [`deploy`], optionally with another manifest.
 pub(crate) async fn live_with(
     cluster: &Cluster,
     manifest: Option<&str>,
@@ -239,7 +241,7 @@ pub(crate) async fn live_with(
     Ok(releases)
 }
 
-/// What clients of HTTPS believe that take the cluster's word, in HTTP/2.
+/// Returns a TLS configuration for HTTP/2 that trusts the cluster's self-signed certificate.
 async fn trusting_the_cluster(cluster: &Cluster) -> Result<Arc<ClientConfig>> {
     let pem = crate::certificates::the_clusters_own(cluster).await?;
     let mut store = RootCertStore::empty();

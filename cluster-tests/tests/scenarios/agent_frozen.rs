@@ -1,6 +1,6 @@
-//! The agent of a node stands still, and with it the heartbeats of its worker. The singleton there
-//! ends by itself before another starts elsewhere, though nobody on its node can decide anything; and
-//! an agent that wakes up late starts nothing of what it still meant to.
+//! An agent is frozen, which stops the heartbeats of its worker. The supervisor stops the singleton
+//! on that node before a replacement starts elsewhere. The agent does not start it again when it
+//! resumes.
 
 use anyhow::{Context as _, Result, ensure};
 use fleet_cluster_tests::app::{self, Shop};

@@ -1,5 +1,5 @@
-//! An agent dies by kill -9 under load: control, ingress and frontends keep running with the same
-//! pids, the agent that comes back adopts them, and no request notices.
+//! An agent is killed under load. Control, ingress and frontends keep running with the same pids,
+//! the next agent adopts them, and no request fails.
 
 use anyhow::{Result, ensure};
 use fleet_cluster_tests::app::{self, Shop};
@@ -36,7 +36,7 @@ async fn everything_else_survives_and_is_adopted() -> Result<()> {
         census::unchanged(&before, &census::of(&cluster.dirs(), &SURVIVORS))?;
     }
 
-    // The adopted frontends are still ours to end: a new count is reached on every node.
+    // The cluster still controls the adopted frontends: it can scale the service.
     app::limit(&cluster.cli, 3, 10).await?;
     let api = cluster.api(0)?;
     wait::until("three frontends of www", wait::GENEROUS, async || {

@@ -18,7 +18,7 @@ app store
 event app of blog: app blog locked
 ";
 
-/// A cluster with one app, and its CA certificate in a file.
+/// Starts a cluster with one app, and writes its CA certificate to a file.
 async fn start() -> Result<(Cluster, PathBuf)> {
     let cluster = Cluster::start(1).await?;
     cluster.cli.ok(&["apps", "create", "store"]).await?;

@@ -1,5 +1,5 @@
-//! Archives that reach outside themselves or unpack without end: refused, the entry is named, and
-//! nothing is written outside.
+//! Archives with path traversal, special files or a decompression bomb are refused. The error names
+//! the entry, and nothing is written outside the target directory.
 
 use std::fs::File;
 use std::io::Write as _;
@@ -12,7 +12,7 @@ use fleet_cluster_tests::app::{self, Shop};
 use fleet_cluster_tests::cluster::Cluster;
 use tar::{EntryType, Header};
 
-/// Failed, or refused as making no sense: anything but done, not found or unreachable.
+/// The exit codes for a failure, invalid usage and a refusal.
 const REFUSALS: [i32; 3] = [1, 2, 3];
 
 #[tokio::test(flavor = "multi_thread")]
@@ -87,7 +87,7 @@ async fn bad_archives_are_refused_by_name() -> Result<()> {
         "bomb: the entry is not named: {output}"
     );
 
-    // Still in good order, and none of it became available.
+    // The cluster still works, and none of the archives became a release.
     let listed = shop.ok(&["release", "list", "-a", app::APP]).await?.stdout;
     ensure!(listed.matches("AVAILABLE").count() == 1, "{listed}");
     app::go_live(&cluster.cli, &mut sources, "two").await?;
@@ -128,7 +128,7 @@ fn special(kind: EntryType, name: &str) -> Entry {
     }
 }
 
-/// Writes headers byte by byte: the library refuses to make such archives.
+/// Writes the headers directly, because the library refuses to create such archives.
 fn write_archive(dir: &Path, name: &str, entries: &[Entry]) -> Result<PathBuf> {
     let path = dir.join(format!("{name}.tar"));
     let mut out = File::create(&path)?;
@@ -175,7 +175,8 @@ fn header(entry: &Entry, size: u64) -> Result<Header> {
     Ok(header)
 }
 
-/// 10 GiB of zeros in about 10 MiB: one compressed block, repeated as members of a gzip file.
+/// Writes 10 GiB of zeros in about 10 MiB: one compressed block, repeated as members of a gzip
+/// file.
 fn write_bomb(dir: &Path) -> Result<PathBuf> {
     const BLOCK: usize = 16 << 20;
     const BLOCKS: u64 = 640;

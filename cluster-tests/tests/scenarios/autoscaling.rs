@@ -1,5 +1,5 @@
-//! The load grows twentyfold and goes away again: the count follows it within its bounds and comes
-//! back, no request fails, and answers are as quick at the end as they were before.
+//! The load grows twentyfold and falls again. The count follows within its bounds, no request
+//! fails, and the latency returns to its earlier level.
 
 use std::time::{Duration, Instant};
 
@@ -12,7 +12,7 @@ use fleet_cluster_tests::wait;
 const CALM: u32 = 20;
 const CROWD: u32 = 400;
 
-/// The window that shrinking looks at is at most a minute long, and its memory ten seconds.
+/// The scale-down window is at most one minute, and the cooldown is ten seconds.
 const BACK_WITHIN: Duration = Duration::from_secs(180);
 
 #[tokio::test(flavor = "multi_thread")]
@@ -33,7 +33,7 @@ async fn the_count_follows_the_load() -> Result<()> {
     let api = cluster.api(0)?;
     let ready = wait::until("the count to follow", wait::GENEROUS, async || {
         let now = described(&api).await?;
-        // A load that is a tenth above what the count is for changes nothing.
+        // The autoscaler tolerates 10 % more load than the target, so one frontend fewer is enough.
         ensure!(
             now.ready + 1 >= wanted,
             "{} are ready: {}",
@@ -44,12 +44,12 @@ async fn the_count_follows_the_load() -> Result<()> {
     })
     .await?;
     let took = grew.elapsed();
-    // What has queued up before there was room is served first.
+    // The requests that queued before the scale-up are served first.
     let recovered = wait::until("quick answers", wait::GENEROUS, async || {
         let mark = Instant::now();
         load.more(CROWD as usize).await?;
         let p95 = load.since(mark).percentile(0.95);
-        // Twice and a half of what a customer takes who waits for nobody, on a busy machine.
+        // The limit is 2.5 times the latency without queueing, with a margin for a busy machine.
         ensure!(
             p95 < calm * 5 / 2 + Duration::from_millis(50),
             "95 % within {p95:?}"
@@ -58,7 +58,7 @@ async fn the_count_follows_the_load() -> Result<()> {
     })
     .await?;
     if std::env::var_os("FLEET_LONG").is_some() {
-        // The long form: the crowd stays for a while, and nothing moves.
+        // The count does not drop while the high load lasts.
         let stay = Duration::from_secs(180);
         wait::holds_for("the count", stay, async || {
             let now = described(&api).await?;
@@ -101,7 +101,7 @@ async fn the_count_follows_the_load() -> Result<()> {
     ensure!(history.failed() == 0, "{history}");
     let top = steps.iter().copied().max().unwrap_or_default();
     ensure!((wanted - 1..=MAX).contains(&top), "{steps:?}");
-    // Up once, down once: a count that swings would do so more often.
+    // The count rises once and falls once. An oscillating count would change direction more often.
     let turns = steps.windows(3).filter(|three| {
         let (before, after) = (three[0].cmp(&three[1]), three[1].cmp(&three[2]));
         before != after
@@ -111,9 +111,9 @@ async fn the_count_follows_the_load() -> Result<()> {
     cluster.end()
 }
 
-/// Every change is in the log of the release and in the history, with its numbers.
+/// Every change appears with its figures in the log of the release and in the events.
 async fn tells_why(cluster: &Cluster, top: u32) -> Result<()> {
-    // Not of the leader alone: any node answers.
+    // A follower must be able to serve this too.
     let api = cluster.api((cluster.leader().await? + 1) % 3)?;
     let now = described(&api).await?;
     let changes: Vec<_> = now.decisions.iter().filter(|d| d.to != d.from).collect();

@@ -1,5 +1,5 @@
-//! Whoever measures falls silent, or whoever decides dies: the count is held, the reason is said, and
-//! when all are heard again it follows the load as before.
+//! The reports of a node stop, or the leader is killed. The autoscaler holds the count and shows
+//! the reason. When the reports resume, the count follows the load again.
 
 use std::time::{Duration, Instant};
 
@@ -13,37 +13,38 @@ use fleet_cluster_tests::{faults, wait};
 use fleet_proto::v1;
 
 const CALM: u32 = 20;
-/// What two frontends can carry, and more than they are meant for.
+/// Above the target of two frontends, but within their capacity.
 const MANY: u32 = 250;
 const CROWD: u32 = 400;
 
-/// From the last word to the first after it: longer than what a report can make up for (10 s), shorter
-/// than what makes a worker lost and an ingress not waited for (15 s).
+/// The gap between two reports. It is longer than a report can cover (10 s), and shorter than the
+/// time after which a worker is lost and an ingress is ignored (15 s).
 const SILENCE: Duration = Duration::from_secs(12);
 
-/// The windows and when, after the crowd has gone, they say that fewer would do: first when the fast
-/// one, which is looked for in the length of the slow one, has no crowd in it any more.
+/// The length of the fast window. After the load drops, a scale-down is first possible when the
+/// slow window no longer contains a fast window with high load.
 const FAST: Duration = Duration::from_secs(6);
 
-/// What an ingress does not tell is missing until it has left the window, too: so long after the
-/// window has left the crowd behind the count is still held, and without the silence it would not be.
+/// The missing data of an ingress blocks a scale-down until it has left the window. So the count is
+/// still held this long after the high load has left the window, which would not happen without the
+/// gap.
 const PUT_OFF: Duration = Duration::from_secs(8);
 
-/// And what a busy machine adds.
+/// Includes a margin for a busy machine.
 const BACK_WITHIN: Duration = Duration::from_secs(120);
 
-/// The crowd goes, and agent and ingress of a node stand still.
+/// The load drops while the agent and the ingress of one node are frozen.
 #[tokio::test(flavor = "multi_thread")]
 async fn silence_lowers_nothing() -> Result<()> {
     let (cluster, _sources) = live().await?;
     let leader = cluster.leader().await?;
     let api = cluster.api(leader)?;
     let mute = (leader + 1) % 3;
-    // Nobody asks the ingress that is going to be silent: that its silence may hide requests is all
-    // that is known of it.
+    // The ingress that will be frozen gets no requests. The leader cannot know that, and must
+    // assume that it misses some.
     let others: Vec<usize> = (0..3).filter(|index| *index != mute).collect();
     let load = scaling::load(&cluster, &others, CALM);
-    // The long form has each alone, too.
+    // The long run also freezes each process alone.
     let rounds: &[&[Role]] = match std::env::var_os("FLEET_LONG") {
         None => &[&[Role::Agent, Role::Ingress]],
         Some(_) => &[
@@ -58,8 +59,9 @@ async fn silence_lowers_nothing() -> Result<()> {
         let crowded = reached(&api, wanted - 1).await?;
         load.change_rate(CALM);
         let gone = Instant::now();
-        // An agent makes up for its silence as it speaks again: CPU time is a counter. So it is silent
-        // while the count would come down. What an ingress counted may be of any time.
+        // CPU time is a counter, so the next report of an agent covers the gap. The agent is
+        // therefore frozen when the count would drop. The requests that an ingress reports late
+        // cannot be assigned to a time.
         let lossy = silent.contains(&Role::Ingress);
         if !lossy {
             let calm = window(&crowded)?.saturating_sub(FAST);
@@ -80,7 +82,7 @@ async fn silence_lowers_nothing() -> Result<()> {
             stays(&api, held.desired, put_off.saturating_sub(gone.elapsed())).await?;
             let now = described(&api).await?;
             eprintln!("{silent:?} silent: {}\nlater: {}", held.next, now.next);
-            // Another leader, if nobody heard this one for a while, has no such window yet.
+            // If a stall caused an election, the new leader has not filled its windows yet.
             let why = ["missing in the window", "the windows are not filled yet"];
             ensure!(why.iter().any(|why| now.next.contains(why)), "{}", now.next);
         }
@@ -94,7 +96,7 @@ async fn silence_lowers_nothing() -> Result<()> {
     cluster.end()
 }
 
-/// Waits until the leader says that it does not hear of all that it should.
+/// Waits until the leader reports that data is missing.
 async fn unheard(api: &Api) -> Result<v1::ScaledService> {
     wait::until("the silence to be noticed", wait::GENEROUS, async || {
         let now = described(api).await?;
@@ -111,7 +113,7 @@ async fn unheard(api: &Api) -> Result<v1::ScaledService> {
     .await
 }
 
-/// How far back shrinking looks: what is shown for information is shown over that time.
+/// Returns the scale-down window. The informational latency signal uses the same window.
 fn window(service: &v1::ScaledService) -> Result<Duration> {
     let mut signals = service.signals.iter();
     let latency = signals.find(|signal| signal.name == "latency");
@@ -121,7 +123,7 @@ fn window(service: &v1::ScaledService) -> Result<Duration> {
 
 async fn stays(api: &Api, count: u32, span: Duration) -> Result<()> {
     wait::holds_for(&format!("{count} wanted"), span, async || {
-        // While another leader is elected nobody answers, and nobody lowers anything.
+        // During an election there is no response, and no scale-down either.
         let Ok(now) = described(api).await else {
             return Ok(());
         };
@@ -131,11 +133,11 @@ async fn stays(api: &Api, count: u32, span: Duration) -> Result<()> {
     .await
 }
 
-/// The leader dies in the middle of growth. The next one has heard nothing yet: it takes no step
-/// twice, and none back.
+/// The leader is killed during a scale-up. The next leader starts without samples, and must neither
+/// repeat nor undo a step.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_leader_neither_repeats_nor_takes_back() -> Result<()> {
-    // What a machine that stood still sends at once is a crowd of its own.
+    // After a pause of the machine, the generator sends a burst that would cause another scale-up.
     wait::undisturbed(another_leader).await
 }
 
@@ -178,7 +180,7 @@ async fn another_leader() -> Result<()> {
     ensure!(history.failed() == 0, "{history}");
     ensure!(steps.is_sorted(), "it went back: {steps:?}");
     let top = steps.last().context("nobody saw a count")?;
-    // A tenth more than the load asks for is within tolerance; a step taken twice is not.
+    // One extra frontend is within the tolerance. A repeated step would exceed it.
     ensure!(*top <= (wanted + 1).min(MAX), "{steps:?}");
     let mut changes: Vec<_> = now.decisions.iter().filter(|d| d.from != d.to).collect();
     changes.reverse();
@@ -188,7 +190,7 @@ async fn another_leader() -> Result<()> {
     cluster.end()
 }
 
-/// Three nodes with one release live that is scaled by its load.
+/// Starts three nodes with the autoscaled app.
 async fn live() -> Result<(Cluster, Shop)> {
     let cluster = Cluster::start(3).await?;
     let mut sources = Shop::create(cluster.path())?;

@@ -1,5 +1,5 @@
-//! A new release is promoted while the load is growing: neither fights the other, every count stays in
-//! its bounds, and no request fails.
+//! A release is promoted while the load grows. The rollout and the autoscaler do not interfere,
+//! every count stays within its bounds, and no request fails.
 
 use std::time::Instant;
 
@@ -10,8 +10,8 @@ use fleet_cluster_tests::scaling::{self, Counts, MANIFEST, MIN, RPS, described};
 use fleet_cluster_tests::wait;
 
 const CALM: u32 = 20;
-/// What two frontends can carry, and more than they are meant for: what queues up in front of those
-/// that leave is not what this is about.
+/// Above the target of two frontends, but within their capacity, so that no requests queue at the
+/// frontends that are being stopped.
 const CROWD: u32 = 250;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -63,7 +63,7 @@ async fn a_release_goes_live_while_the_count_grows() -> Result<()> {
     ensure!(history.failed() == 0, "{history}");
     let rolling: Vec<_> = seen.iter().filter(|count| count.rolling).collect();
     ensure!(!rolling.is_empty(), "nobody saw the rollout");
-    // Never fewer than half of what there was when it began, whatever came on top meanwhile.
+    // At least half of the initial frontends stay healthy, regardless of the scale-up.
     let before = seen.iter().rev().find(|count| count.at < began);
     let before = before.context("nothing was seen before")?.healthy;
     let least = rolling.iter().map(|count| count.healthy).min();
@@ -71,7 +71,7 @@ async fn a_release_goes_live_while_the_count_grows() -> Result<()> {
         least >= Some(before.div_ceil(2)),
         "{least:?} of {before} were healthy"
     );
-    // What was wanted when it began is wanted at its end, and whatever it is at: nothing shrinks.
+    // The rollout does not lower the desired count.
     let peak = |until: Instant| {
         let earlier = seen.iter().filter(|count| count.at <= until);
         earlier.map(|count| count.desired).max()

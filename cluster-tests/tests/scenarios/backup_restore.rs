@@ -1,6 +1,6 @@
-//! A cluster with a thousand releases is backed up while it runs, and restored on a fresh data
-//! directory: the state has the same hash, the frontends come back from the artefacts that came
-//! along, and a damaged or shortened file is refused. Without artefacts no build is called available.
+//! A running cluster with 1,000 releases is backed up and restored in a new data directory. The
+//! state has the same hash, the frontends start from the included artefacts, and a damaged or
+//! truncated file is refused. After a restore without artefacts, no build is shown as available.
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::PermissionsExt as _;
@@ -16,11 +16,10 @@ use fleet_cluster_tests::workload::Load;
 use fleet_proto::v1;
 use futures::{StreamExt as _, TryStreamExt as _};
 
-/// Releases in the cluster (the number); an environment keeps its newest 20.
+/// The number of releases in the cluster. Each environment keeps its newest 20.
 const RELEASES: usize = 1_000;
 const ENVIRONMENTS: usize = 50;
 
-/// Exit code of a refusal.
 const REFUSED: i32 = 3;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -48,7 +47,7 @@ async fn the_same_state_comes_back() -> Result<()> {
     with_artefacts(&whole, &releases, &old_keys).await
 }
 
-/// Everything is there and serves again.
+/// The restored cluster has all data and serves requests.
 async fn with_artefacts(backup: &BackedUp, releases: &[String], old_keys: &Keys) -> Result<()> {
     let (mut restored, said) = Cluster::restore(&backup.path).await?;
     let said = json(&said)?;
@@ -99,7 +98,7 @@ async fn with_artefacts(backup: &BackedUp, releases: &[String], old_keys: &Keys)
         load.stop().await?
     };
     ensure!(history.failed() == 0, "{history}");
-    // It is a cluster like any other: it survives a restart, and others join it.
+    // It works like any other cluster: it survives a restart, and nodes can join.
     restored.nodes[0].stop().await?;
     restored.nodes[0].start().await?;
     restored.leader().await?;
@@ -109,7 +108,7 @@ async fn with_artefacts(backup: &BackedUp, releases: &[String], old_keys: &Keys)
     restored.end()
 }
 
-/// The state is the same, and says which builds have lost their artefacts.
+/// The state is the same, and the restore reports the builds that have lost their artefacts.
 async fn without_artefacts(backup: &BackedUp, old_id: &str) -> Result<()> {
     refuse_damage(backup).await?;
     let (restored, said) = Cluster::restore(&backup.path).await?;
@@ -134,7 +133,7 @@ async fn without_artefacts(backup: &BackedUp, old_id: &str) -> Result<()> {
     restored.end()
 }
 
-/// A file that was cut short, or in which one bit fell over, founds nothing.
+/// A file that is truncated or has a flipped bit is refused.
 async fn refuse_damage(backup: &BackedUp) -> Result<()> {
     let bytes = std::fs::read(&backup.path)?;
     let mut flipped = bytes.clone();
@@ -168,7 +167,7 @@ struct BackedUp {
     artefacts: u64,
 }
 
-/// Backs up, and makes sure that it was a state the cluster was in.
+/// Creates a backup and returns what the command reports about it.
 async fn backed_up(
     cluster: &Cluster,
     directory: &Path,
@@ -192,7 +191,7 @@ async fn backed_up(
     })
 }
 
-/// Each change of a variable makes a release.
+/// Each change of a variable creates a release.
 async fn make_releases(cluster: &Cluster) -> Result<()> {
     let api = cluster.api(0)?;
     let created = futures::stream::iter(0..ENVIRONMENTS).map(|number| {
@@ -225,7 +224,7 @@ async fn make_releases(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-/// Ids of all releases, in order.
+/// Returns the sorted ids of all releases.
 async fn releases(api: &Api) -> Result<Vec<String>> {
     let mut all = Vec::new();
     for number in 0..ENVIRONMENTS {
@@ -236,8 +235,8 @@ async fn releases(api: &Api) -> Result<Vec<String>> {
     Ok(all)
 }
 
-/// A schedule takes its first backup at once; one that fails is told, and the next one that is set
-/// goes on.
+/// A schedule takes its first backup immediately. A failure is reported, and a corrected schedule
+/// works.
 #[tokio::test(flavor = "multi_thread")]
 async fn backups_are_taken_by_schedule() -> Result<()> {
     let cluster = Cluster::start(1).await?;
@@ -250,7 +249,7 @@ async fn backups_are_taken_by_schedule() -> Result<()> {
         )
     };
     let schedule = ["cluster", "backup", "schedule", "60s", "--keep", "2"];
-    // No file can be made there, whoever asks.
+    // Not even root can create a file there.
     let nowhere = [&schedule[..], &["--dir", "/proc/backups"]].concat();
     cluster.cli.ok(&nowhere).await?;
     wait::until("a failure to be told", wait::GENEROUS, async || {

@@ -1,5 +1,5 @@
-//! Apps that never listen, end at once, or fail their check: the release goes from LOADING to FAILED
-//! with their last lines, and the active release is not touched.
+//! Apps that never listen, exit immediately or fail their health check. The release goes from
+//! LOADING to FAILED with the app's last output, and the active release is not affected.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use fleet_cluster_tests::workload::Load;
 use fleet_cluster_tests::{census, wait};
 use fleet_proto::v1::LoadedStatus;
 
-/// A frontend has 60 s to become healthy, and the judgement some more.
+/// A frontend has 60 s to become healthy. The rest is a margin.
 const PATIENCE: Duration = Duration::from_secs(150);
 
 #[tokio::test(flavor = "multi_thread")]

@@ -111,7 +111,8 @@ async fn the_app_gets_a_request_before_its_body(ingress: SocketAddr) -> Result<(
     Ok(())
 }
 
-/// Reuses a connection for any host, whichever it named in the handshake. It retries nothing.
+/// Starts nginx without retries. It reuses a connection for any host, regardless of the server name
+/// in the handshake.
 fn nginx(cluster: &Cluster, listen: SocketAddr) -> Result<Child> {
     let [one, two] = [0, 1].map(|node| cluster.nodes[node].https());
     let kinds = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"];
@@ -142,7 +143,8 @@ fn nginx(cluster: &Cluster, listen: SocketAddr) -> Result<Child> {
     )
 }
 
-/// Sends one server name for all hosts, in HTTP/1.1 to one ingress and in HTTP/2 to the other. It retries nothing.
+/// Starts haproxy without retries. It sends one server name for all hosts, and uses HTTP/1.1 to one
+/// ingress and HTTP/2 to the other.
 fn haproxy(cluster: &Cluster, listen: SocketAddr) -> Result<Child> {
     let [one, two] = [0, 1].map(|node| cluster.nodes[node].https());
     let name = app::host("www");

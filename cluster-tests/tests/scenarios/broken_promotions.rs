@@ -1,5 +1,5 @@
-//! Releases that are broken in eight ways: each is taken back by itself with a sentence of its own,
-//! the command ends with 1, no request fails, and the environment is as it was before.
+//! Releases that are broken in eight ways. Each is refused or rolled back with a specific error, no
+//! request fails, and the environment returns to its previous state.
 
 use anyhow::{Context as _, Result, ensure};
 use fleet_cluster_tests::app::{self, Shop};
@@ -8,7 +8,7 @@ use fleet_cluster_tests::wait;
 use fleet_cluster_tests::workload::Load;
 use fleet_proto::v1::EnvironmentDescription;
 
-/// The shop with checks so quick that a fault shows at once.
+/// The shop with fast health checks, so that faults are detected quickly.
 const MANIFEST: &str = "\
 services:
   www:
@@ -17,7 +17,8 @@ services:
     health: {path: /health, interval: 1, timeout: 1, grace: 4}
 ";
 
-/// What is set, and what the command must say; `|` stands between words of which one is enough.
+/// The variables that cause a fault, and the texts that the error must contain. `|` separates
+/// alternatives.
 const FAULTS: [(&[&str], &[&str]); 3] = [
     (
         &["FAIL=never-listen"],
@@ -26,7 +27,7 @@ const FAULTS: [(&[&str], &[&str]); 3] = [
             "is not going to listen, as FAIL asks",
         ],
     ),
-    // Where the sandbox knows of ports, a frontend cannot even listen on another's.
+    // If the sandbox restricts ports, the frontend cannot bind another port at all.
     (
         &["FAIL=wrong-port"],
         &["within 4 s of its start|permission denied"],
@@ -34,8 +35,8 @@ const FAULTS: [(&[&str], &[&str]); 3] = [
     (&["FAIL=unhealthy"], &["within 4 s of its start", "500"]),
 ];
 
-/// Faults that show when the release has taken over: until the one before is back, requests to the
-/// new one may fail with it, so no load is on.
+/// Faults that appear after the release has taken over. Requests may fail until the rollback, so
+/// these run without load.
 const LATE: [(&[&str], &[&str]); 3] = [
     (&["FAIL=flap"], &["unhealthy", "status 500"]),
     (
@@ -122,7 +123,8 @@ async fn promote_in_vain(
     says: &[&str],
     before: &EnvironmentDescription,
 ) -> Result<()> {
-    // A check that nobody answers within a second is another fault than the one that is made here.
+    // On a paused machine, a health check times out, which is a different fault from the injected
+    // one.
     wait::undisturbed(async || {
         let output = shop.run(&["releases", "promote", "-a", app::APP]).await?;
         let restored = as_before(cluster, before).await;
@@ -138,7 +140,7 @@ async fn promote_in_vain(
     .await
 }
 
-/// One loaded release, the same, with as many healthy frontends.
+/// Waits until the same release is the only loaded one, with the same number of frontends.
 async fn as_before(cluster: &Cluster, before: &EnvironmentDescription) -> Result<()> {
     let api = cluster.api(0)?;
     wait::until("the environment as it was", wait::GENEROUS, async || {

@@ -1,5 +1,5 @@
-//! Builds whose manifest asks for a step: what it makes is served, what it says is told and kept, a
-//! step that fails fails the build, and an agent that dies meanwhile is not missed.
+//! Builds with a build command in the manifest. The generated files are served, the output is
+//! streamed and stored, a failing command fails the build, and the build survives a killed agent.
 
 use std::path::PathBuf;
 
@@ -8,7 +8,7 @@ use fleet_cluster_tests::cluster::{Cluster, DOMAIN};
 use fleet_cluster_tests::process::Role;
 use fleet_cluster_tests::{faults, wait, workload};
 
-/// Serves its directory.
+/// An app that serves its directory.
 const APP: &str = "services:
   web:
     build: {path: ., command: \"python3 make.py\", args: [COLOUR=green]}
@@ -47,7 +47,7 @@ async fn a_step_makes_what_is_served() -> Result<()> {
     cli.ok(&["apps", "create", "maker"]).await?;
     cli.ok(&["env", "set", "SECRET=hush"]).await?;
 
-    // What it says is told while it is waited for, and afterwards by any node.
+    // The output is streamed during the build, and every node returns it afterwards.
     let built = cli.ok(&["build"]).await?;
     ensure!(built.stdout.contains("making green for maker"), "{built}");
     let build = id(&built.stdout, "Build: ")?;
@@ -60,7 +60,7 @@ async fn a_step_makes_what_is_served() -> Result<()> {
     cli.ok(&["releases", "promote", &release]).await?;
     ensure!(generated(&cluster).await? == "green", "not what was made");
 
-    // A step that fails.
+    // A failing command.
     write("make.py", BROKEN)?;
     let failed = cli.refused(1, &["exited with status 1", "no such header"], &["build"]);
     let failed = failed.await?;
@@ -77,9 +77,9 @@ async fn a_step_makes_what_is_served() -> Result<()> {
     cluster.end()
 }
 
-/// Every agent is killed while the step runs, and the step is neither lost nor begun anew.
+/// Every agent is killed while the command runs. The command is neither lost nor started again.
 async fn agents_die(cluster: &mut Cluster, sources: &std::path::Path) -> Result<()> {
-    // The gate lies where steps may look: they see nothing else of this machine's directories.
+    // /dev/shm is the only directory that both the test and a build command can see.
     let gate = PathBuf::from(format!("/dev/shm/fleet-gate-{}", std::process::id()));
     let manifest = APP.replace("COLOUR=green", &format!("GATE={}", gate.display()));
     std::fs::write(sources.join("fleet.yml"), manifest)?;

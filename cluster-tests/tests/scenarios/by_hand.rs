@@ -1,5 +1,5 @@
-//! What people do to a running release by hand: restart it, scale it, give it more memory, cancel a
-//! promotion. None of it costs a request.
+//! Manual changes to a running release: a restart, scaling, more memory, and a cancelled promotion.
+//! No request fails.
 
 use std::collections::BTreeSet;
 
@@ -64,7 +64,7 @@ async fn it_costs_no_request() -> Result<()> {
     cluster.end()
 }
 
-/// A promotion that is cancelled while it is watched leaves the release that was there.
+/// Cancelling a promotion during its guard period restores the previous release.
 async fn cancel(cluster: &Cluster, shop: &Cli) -> Result<()> {
     let api = cluster.api(0)?;
     let active = async || {
@@ -101,7 +101,7 @@ async fn cancel(cluster: &Cluster, shop: &Cli) -> Result<()> {
     frontends(cluster, 2).await.map(drop)
 }
 
-/// Names of the frontends of `www`, once there are `count` and all are healthy.
+/// Waits until `www` has `count` frontends that are all healthy, and returns their ids.
 async fn frontends(cluster: &Cluster, count: usize) -> Result<BTreeSet<String>> {
     let api = cluster.api(0)?;
     let what = format!("{count} healthy frontends of www");

@@ -1,6 +1,6 @@
-//! HTTPS at the ingresses of a real cluster: the cluster's own certificate, one that an operator
-//! brings, bad ones, replacement under load, sessions that move from one ingress to another, and keys
-//! that lie open nowhere but where they are used.
+//! HTTPS at the ingresses of a real cluster: the self-signed certificate, uploaded and invalid
+//! certificates, replacement under load, session resumption across ingresses, and where private
+//! keys are stored in plain text.
 
 pub(crate) mod client;
 mod material;
@@ -33,7 +33,7 @@ async fn hosts_show_what_they_are_given_and_no_handshake_fails() -> Result<()> {
     given_to_an_environment(&cluster, &files, &first).await?;
     sessions_move(&cluster, &first).await?;
     let last = replaced_under_load(&cluster, &files, first).await?;
-    // A table is used first, and then saved.
+    // An ingress uses a route table before it saves it.
     wait::until(
         "keys to lie where they should",
         wait::GENEROUS,
@@ -44,7 +44,7 @@ async fn hosts_show_what_they_are_given_and_no_handshake_fails() -> Result<()> {
     cluster.end()
 }
 
-/// The certificate that the cluster makes for itself, once it has.
+/// Waits for the cluster's self-signed certificate and returns it.
 pub(crate) async fn the_clusters_own(cluster: &Cluster) -> Result<String> {
     wait::until(
         "the cluster's own certificate",
@@ -57,7 +57,7 @@ pub(crate) async fn the_clusters_own(cluster: &Cluster) -> Result<String> {
     .await
 }
 
-/// What `cert show` prints is all that a client needs, at any ingress.
+/// A client that trusts the output of `cert show` can use every ingress.
 async fn the_clusters_own_is_believed(cluster: &Cluster) -> Result<()> {
     let pem = the_clusters_own(cluster).await?;
     let client = Client::trusting_pem(&[&pem])?;
@@ -77,14 +77,14 @@ async fn the_clusters_own_is_believed(cluster: &Cluster) -> Result<()> {
             },
         )
         .await?;
-        // No environment redirects while it has no certificate that anybody believes.
+        // An environment with only the self-signed certificate does not redirect to HTTPS.
         let plain = workload::get(node.http(), &app::host("www"), app::VERSION_PAGE).await;
         ensure!(plain.succeeded(), "{:?}", plain.outcome);
     }
     Ok(())
 }
 
-/// Each is refused with its block, and nothing of it is kept.
+/// The error names the invalid PEM block, and nothing is stored.
 async fn bad_ones_are_refused(cluster: &Cluster, files: &Files) -> Result<()> {
     let host = app::host("www");
     let (one, other) = (Made::server(&[&host])?, Made::server(&[&host])?);
@@ -143,7 +143,7 @@ async fn bad_ones_are_refused(cluster: &Cluster, files: &Files) -> Result<()> {
         .cli
         .refused(4, &["there is no certificate \"bad\""], &refused)
         .await?;
-    // The daemons are as they were.
+    // The daemons still work.
     let answer = workload::get(cluster.nodes[0].http(), &host, app::VERSION_PAGE).await;
     ensure!(answer.succeeded(), "{:?}", answer.outcome);
     Ok(())
@@ -199,11 +199,12 @@ async fn given_to_an_environment(cluster: &Cluster, files: &Files, made: &Made) 
     Ok(())
 }
 
-/// A ticket of one ingress is good at the other: their keys are the cluster's.
+/// A session ticket from one ingress is valid at the other, because the cluster shares the ticket
+/// keys.
 async fn sessions_move(cluster: &Cluster, made: &Made) -> Result<()> {
     let client = Client::trusting_pem(&[&made.pem])?.remembering();
     let [one, other] = [0, 1].map(|index| cluster.nodes[index].https());
-    // The first tickets may be older than the keys; then there is a second look.
+    // The first tickets may be older than the shared keys, so this retries.
     wait::until("a session to move", wait::GENEROUS, async || {
         client.get(one, &app::host("www"), "/").await?;
         ensure!(
@@ -215,7 +216,7 @@ async fn sessions_move(cluster: &Cluster, made: &Made) -> Result<()> {
     .await
 }
 
-/// Clients of both ingresses shake hands while the certificate is replaced, and all succeed.
+/// All handshakes with both ingresses succeed while the certificate is replaced.
 async fn replaced_under_load(cluster: &Cluster, files: &Files, first: Made) -> Result<Made> {
     const TIMES: usize = 20;
     let mut all = vec![first];
@@ -265,7 +266,7 @@ async fn replaced_under_load(cluster: &Cluster, files: &Files, first: Made) -> R
     Ok(last)
 }
 
-/// The state, the log of commands, snapshots and the lines that daemons wrote hold no open key.
+/// The state, the Raft log, the snapshots and the daemons' logs contain no unencrypted key.
 fn keys_lie_nowhere_else(cluster: &Cluster, made: &Made) -> Result<()> {
     let mut found = Vec::new();
     for node in &cluster.nodes {
@@ -279,7 +280,7 @@ fn keys_lie_nowhere_else(cluster: &Cluster, made: &Made) -> Result<()> {
     let expected = |path: &&std::path::PathBuf| path.ends_with("ingress/table.pb");
     let elsewhere: Vec<_> = found.iter().filter(|path| !expected(path)).collect();
     ensure!(elsewhere.is_empty(), "the key lies open in {elsewhere:?}");
-    // The search can find something.
+    // This proves that the search works.
     ensure!(
         found.len() == cluster.nodes.len(),
         "found only in {found:?}"
@@ -288,7 +289,7 @@ fn keys_lie_nowhere_else(cluster: &Cluster, made: &Made) -> Result<()> {
 }
 
 fn search(dir: &Path, secret: &[u8], found: &mut Vec<std::path::PathBuf>) {
-    // Files and directories come and go while daemons run.
+    // Running daemons create and delete files and directories.
     for entry in std::fs::read_dir(dir).into_iter().flatten().flatten() {
         let path = entry.path();
         let Ok(kind) = entry.file_type() else {
@@ -309,7 +310,7 @@ async fn an_ingress_starts_with_its_certificates(cluster: &Cluster, made: &Made)
     let client = Client::trusting_pem(&[&made.pem])?;
     let node = &cluster.nodes[1];
     let killed = faults::kill(node, Role::Ingress).await?;
-    // The connection waits in the backlog of the socket, which the holder keeps.
+    // The connection waits in the backlog of the socket, which the supervisor keeps open.
     let (status, _) = client
         .get(node.https(), &app::host("www"), app::VERSION_PAGE)
         .await?;

@@ -1,5 +1,5 @@
-//! kill -9 of the command line at any moment: what it had asked for happens once or not at all, and
-//! what goes on goes on.
+//! The command line is killed at different moments. Its command takes effect once or not at all,
+//! and a rollout that has begun continues.
 
 use std::time::Duration;
 
@@ -24,7 +24,7 @@ async fn the_activation_goes_on_without_it() -> Result<()> {
     .start();
     let api = cluster.api(0)?;
 
-    // Killed a little later each time: before it connects, while it waits, after it was answered.
+    // Each turn kills later: before it connects, while it waits, or after the response.
     for turn in 0..12_u32 {
         let target = if turn % 2 == 0 { &first } else { &second };
         let mut command =
@@ -32,7 +32,7 @@ async fn the_activation_goes_on_without_it() -> Result<()> {
                 .cli
                 .spawn(&["env", "prod", "activate", target, "-a", app::APP, "--wait"])?;
         let moment = Duration::from_millis(u64::from(turn) * 8);
-        // Ended by itself, or out of time: then it is killed.
+        // It is killed unless it has exited by then.
         if tokio::time::timeout(moment, command.wait()).await.is_err() {
             command.kill().await?;
         }
@@ -49,8 +49,8 @@ async fn the_activation_goes_on_without_it() -> Result<()> {
             .active_release;
         ensure!(active == first || active == second, "{active} is active");
     }
-    // Whatever the last kill left, the environment obeys the next command. What the last one had asked
-    // for may have begun only now.
+    // The environment accepts another command after the last kill. This retries, because the
+    // rollout of the killed command may have started only now.
     wait::until("a command to be obeyed", wait::GENEROUS, async || {
         let now = api.environment(app::APP, "prod").await?.environment;
         let active = now.context("an environment")?.active_release;

@@ -1,4 +1,5 @@
-//! Two commands at once on one environment: one wins, and the other is told why.
+//! Two concurrent activations in one environment: one succeeds, and the other is refused with the
+//! reason.
 
 use anyhow::{Result, ensure};
 use fleet_cluster_tests::app::{self, Shop};
@@ -18,7 +19,8 @@ async fn one_wins_and_the_other_is_told() -> Result<()> {
         app::load(&shop, &name).await?;
         names.push(name);
     }
-    // Warming takes a moment, so that the first is still under way when the second arrives.
+    // Warming up takes a moment, so the first rollout is still running when the second command
+    // arrives.
     shop.ok(&[
         "env",
         "prod",
@@ -31,7 +33,7 @@ async fn one_wins_and_the_other_is_told() -> Result<()> {
     ])
     .await?;
 
-    // Through different nodes, so that the leader alone can put them in an order.
+    // The commands use different nodes, so only the leader can order them.
     let (left, right) = (cluster.cli_to(&[0]), cluster.cli_to(&[1]));
     let one = [
         "env",

@@ -1,6 +1,6 @@
-//! The predecessor's page about releases, in its order, with `fleet` against a real cluster. Ids,
-//! times and the names of frontends and nodes differ from run to run and are replaced; everything
-//! else is compared exactly. (The same page with fixed ids is a golden test of the client.)
+//! The commands of Convox's documentation on releases, run with `fleet` against a real cluster.
+//! Ids, times and the names of frontends and nodes vary between runs and are masked; everything
+//! else is compared exactly. The client has a golden test of the same commands with fixed ids.
 
 use std::collections::BTreeMap;
 
@@ -30,7 +30,8 @@ services:
     scale: 1
 ";
 
-/// A repository with the page's commit, in a directory that is called like the app.
+/// Creates a repository with the commit from the documentation, in a directory with the name of the
+/// app.
 fn repository(cluster: &Cluster) -> Result<Repository> {
     let mut repository = Repository::create(&cluster.path().join(APP))?;
     repository.copy_from(&source_root().join("examples/shop"))?;
@@ -49,7 +50,7 @@ async fn the_page_about_releases_holds_on_a_real_cluster() -> Result<()> {
     let mut page = Page::new(cli);
 
     page.reads("build -a myapp", BUILD).await?;
-    // The page leaves out that its first release was promoted before the second was made.
+    // The documentation omits that the first release is promoted before the second is created.
     page.promotes("releases promote -a myapp", "Promoting R1...")
         .await?;
     page.reads("env set FOO=bar -a myapp", SET).await?;
@@ -74,7 +75,7 @@ async fn a_promotion_that_fails_says_why_and_one_lost_sight_of_is_found_again() 
     cli.ok(&["apps", "create", APP]).await?;
     cli.ok(&["deploy", "-a", APP]).await?;
 
-    // The command line is killed once the rollout is under way; asked again, it shows the rest.
+    // The command line is killed during the rollout. Repeating the command shows the rest.
     let newest = cli.ok(&["env", "set", "FOO=bar", "--id"]).await?.stdout;
     let newest = newest.trim();
     let mut watcher = cli.spawn(&["releases", "promote", newest])?;
@@ -140,7 +141,7 @@ R2 reverted B1 AGO env add:FOO
 R1 B1 AGO build HASH my commit message
 ";
 
-/// Lines that the story of every promotion has, in this order; others may stand between.
+/// Every promotion prints these lines in this order, possibly with others between them.
 const STORY: &[&str] = &[
     "system/app Status: Running => Pending",
     "system/app Status: Pending => Updating",
@@ -152,7 +153,7 @@ const STORY: &[&str] = &[
     "system/app Status: Updating => Running",
 ];
 
-/// One reader of the page: knows the ids it has seen, `R1` for the first release.
+/// Runs commands and maps real ids to placeholders, such as `R1` for the first release.
 struct Page {
     cli: Cli,
     ids: BTreeMap<String, String>,
@@ -166,7 +167,7 @@ impl Page {
         }
     }
 
-    /// Runs a line that must print exactly this.
+    /// Runs a command that must print exactly `expected`.
     async fn reads(&mut self, line: &str, expected: &str) -> Result<()> {
         let printed = self.run(line).await?;
         let printed = self.masked(&printed);
@@ -177,7 +178,7 @@ impl Page {
         Ok(())
     }
 
-    /// Runs a line that must tell the story of a promotion between its opening and OK.
+    /// Runs a command that must print `opening`, the steps of a promotion, and OK.
     async fn promotes(&mut self, line: &str, opening: &str) -> Result<()> {
         let printed = self.run(line).await?;
         let printed = self.masked(&printed);
@@ -204,7 +205,7 @@ impl Page {
         Ok(())
     }
 
-    /// Runs a line, with the ids that its `R1` stand for.
+    /// Runs a command after replacing placeholders with real ids.
     async fn run(&self, line: &str) -> Result<String> {
         let known = |word: &str| {
             let found = self.ids.iter().find(|(_, name)| *name == word);
@@ -215,7 +216,7 @@ impl Page {
         Ok(self.cli.ok(&words).await?.stdout)
     }
 
-    /// The text with single spaces, and with names for what differs from run to run.
+    /// Collapses spaces and replaces the values that vary between runs with placeholders.
     fn masked(&mut self, text: &str) -> String {
         let lines: Vec<String> = text.lines().map(|line| self.masked_line(line)).collect();
         lines.join("\n")
@@ -256,7 +257,7 @@ impl Page {
         }
     }
 
-    /// `R1` for the first release seen, `B1` for the first build.
+    /// Returns `R1` for the first release seen, `B1` for the first build, and so on.
     fn name_of(&mut self, id: &str) -> String {
         if let Some(name) = self.ids.get(id) {
             return name.clone();
@@ -269,13 +270,13 @@ impl Page {
     }
 }
 
-/// `R` or `B` and ten uppercase letters.
+/// Matches `R` or `B` and ten uppercase letters.
 fn is_id(word: &str) -> bool {
     let letters = word.strip_prefix(['R', 'B']).unwrap_or_default();
     letters.len() == 10 && letters.bytes().all(|b| b.is_ascii_uppercase())
 }
 
-/// `2019-01-01T00:00:49Z`.
+/// Matches a time such as `2019-01-01T00:00:49Z`.
 fn is_time(word: &str) -> bool {
     let pattern = b"dddd-dd-ddTdd:dd:ddZ";
     word.len() == pattern.len()

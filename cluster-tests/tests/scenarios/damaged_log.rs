@@ -127,7 +127,7 @@ async fn variables(cli: &Cli) -> Result<String> {
     .await
 }
 
-/// The highest index in the two slots of the durable mark.
+/// Returns the highest index in the two slots of the durable mark.
 fn marked(node: &Node) -> Option<u64> {
     let bytes = fs::read(node.dir.join("raft/durable-mark")).ok()?;
     let indexes = bytes

@@ -31,7 +31,8 @@ async fn builds_are_deleted_with_their_releases() -> Result<()> {
         cli.ok(&["build"]).await?;
     }
     let objects = cluster.nodes[0].dir.join("blobs/objects");
-    // Past the grace for deleted builds, but within that of the periodic collection.
+    // Older than the grace period for deleted builds, but newer than that of the periodic
+    // collection.
     let earlier = SystemTime::now() - Duration::from_secs(600);
     for object in fs::read_dir(&objects)? {
         File::open(object?.path())?.set_modified(earlier)?;
@@ -92,7 +93,7 @@ async fn fill_and_free(cluster: &Cluster, shop: &mut Shop) -> Result<()> {
     let node = &cluster.nodes[leader];
     let survivors = [node.process(Role::Holder)?, node.process(Role::Agent)?];
     let mut fillers = vec![fill_until_ballast_is_released(node).await?, fill(node)?];
-    // The last page of the holder's log still has space.
+    // The last page of the supervisor's log still has space.
     append_until_full(
         &File::options()
             .append(true)

@@ -1,4 +1,4 @@
-//! Deploy, break something, roll back and delete, with what the user reads on the way.
+//! A deploy, a failed deploy, a rollback and a deletion, with the output that the user sees.
 
 use anyhow::{Result, ensure};
 use fleet_cluster_tests::app::{self, Shop};

@@ -1,5 +1,5 @@
-//! A frontend dies by kill -9: requests that may be repeated are repeated elsewhere, the frontend is
-//! replaced by a new incarnation, and nothing runs twice.
+//! A frontend is killed. Idempotent requests are retried on another frontend, and exactly one
+//! replacement starts.
 
 use anyhow::{Context as _, Result, ensure};
 use fleet_cluster_tests::app::{self, Shop};

@@ -1,5 +1,5 @@
-//! Releases that fail during the guard period, at 200 requests per second. Prints the table of
-//! docs/rollout.md; `FLEET_LONG=1` runs all its rows.
+//! Releases that fail during the guard period, at 200 requests per second. Prints a table of failed
+//! requests; `FLEET_LONG=1` runs all its rows.
 
 #![allow(clippy::print_stderr, reason = "the table is the result")]
 
@@ -24,7 +24,7 @@ services:
     scale: {count: 2, limit: {memory: 64}}
 ";
 
-/// The fault, after how many seconds, what the error must say, and whether every run has it.
+/// The fault, its delay in seconds, the expected error, and whether the short run includes it.
 const FAULTS: [(&str, u64, &str, bool); 6] = [
     ("crash", 1, "exited with status 70", false),
     ("crash", 8, "exited with status 70", false),
@@ -81,7 +81,7 @@ async fn no_request_fails_after_a_failure_is_detected() -> Result<()> {
     cluster.end()
 }
 
-/// Returns when `fleet` reported the rollback, and its errors.
+/// Returns the time at which `fleet` reported the rollback, and its standard error.
 async fn promote(cli: &Cli, fault: &str, seconds: u64) -> Result<(Instant, String)> {
     let (fault, after) = (
         format!("FAIL={fault}"),
@@ -128,8 +128,9 @@ fn check(history: &History, detected: Instant, row: &str) -> Result<()> {
         history.sent(),
         history.failed()
     );
-    // The ingresses get the new routes at about the time at which `fleet` gets its line, and a busy
-    // machine may run either first. So the test asserts a share of this run, and the table has the count.
+    // The ingresses receive the new routes at about the time that `fleet` prints its line, and a
+    // busy machine may schedule either first. So the test allows a share of late failures, and the
+    // table shows their number.
     ensure!(
         late <= history.failed() / 4 + 2,
         "{late} failed after the detection: {history}"

@@ -41,7 +41,7 @@ async fn members_that_do_not_follow_are_reported() -> Result<()> {
     })
     .await?;
 
-    // Node 0 founded the cluster and usually leads, so this leaves a follower alone.
+    // Node 0 created the cluster and usually leads, so this leaves one follower without a quorum.
     let frozen = faults::freeze(&cluster.nodes[0], Role::Control)?;
     reported(&cluster, 1, 1, "NO_QUORUM", "quorum reads fail").await?;
     for node in [0, 2] {

@@ -1,5 +1,6 @@
-//! `activate --wait` returns only after every live ingress has confirmed. One is frozen: the command
-//! waits and names its node. After it has returned, no answer comes from the old release.
+//! `activate --wait` returns only after every live ingress has confirmed. While one ingress is
+//! frozen, the command waits and names its node. After it has returned, the old release serves no
+//! request.
 
 use std::time::Instant;
 
@@ -41,8 +42,8 @@ async fn activation_waits_for_it_and_says_so() -> Result<()> {
         },
     )
     .await?;
-    // The command may still be on its way when the cluster waits already; it is let go only when it
-    // has said what it waits for.
+    // The command may print its line later than the API shows it, so the ingress stays frozen until
+    // then.
     wait::until("the command to name the node", wait::GENEROUS, async || {
         let said = told.so_far();
         ensure!(said.contains(&held.name), "it said: {said}");

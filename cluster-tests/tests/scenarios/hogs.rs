@@ -1,5 +1,5 @@
-//! Twice as many busy loops as processors beside a cluster that has nothing to do: its leader is heard
-//! in time, so nobody is elected. Twenty seconds, or five minutes with `FLEET_LONG=1`.
+//! An idle cluster shares the machine with two busy loops per core. The leader's heartbeats arrive
+//! in time, so there is no election. Runs for 20 seconds, or five minutes with `FLEET_LONG=1`.
 
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
@@ -47,7 +47,7 @@ async fn a_busy_machine_elects_nobody() -> Result<()> {
     cluster.end()
 }
 
-/// A process that does nothing but compute; ends with the value.
+/// A busy loop that is killed when the value is dropped.
 struct Hog(Child);
 
 impl Hog {
@@ -66,7 +66,6 @@ impl Hog {
 
 impl Drop for Hog {
     fn drop(&mut self) {
-        // It computes for ever: there is nothing to wait for but its end.
         drop(self.0.kill());
         drop(self.0.wait());
     }

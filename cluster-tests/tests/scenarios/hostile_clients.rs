@@ -1,12 +1,12 @@
-//! Clients that mean harm: slow heads, slow bodies, slow reading, windows that stay shut, ten
-//! thousand idle connections, heads without end, floods of HTTP/2. Those beside them notice little,
-//! from the first moment on, and the ingress does not grow.
+//! Hostile clients: slow heads, slow bodies, slow readers, closed HTTP/2 windows, 10,000 idle
+//! connections, endless heads and HTTP/2 floods. From the start of an attack, the latency of normal
+//! clients barely changes, and the memory of the ingress stays bounded.
 //!
-//! Each attack is a process of its own at the lowest priority, for on a machine this small it would
-//! otherwise be its own processor time that the others notice. All of it is in a network of its own, for how
-//! the kernel sends is a setting of the machine. Quiet and attacked spans take turns, and medians of them are
-//! compared, for machines have moods. What still holds up those who ask the app itself at the same time was none
-//! of the ingress's doing.
+//! Each attack runs in a separate process at low priority. Otherwise, on a small machine, its own
+//! CPU use would slow down the normal clients. The test has its own network namespace, because
+//! congestion control is a setting of the machine. Periods with and without an attack alternate,
+//! and their medians are compared, because the speed of a shared machine varies. Delays that also
+//! affect direct requests to the app are not attributed to the ingress.
 
 use std::fmt::Write as _;
 use std::process::Stdio;
@@ -25,27 +25,28 @@ use tokio::process::{Child, Command};
 
 use crate::activations::{self, APP};
 
-/// Honest requests per second, and how many make a span.
+/// The normal requests per second, and the number of requests in one period.
 const RATE: u32 = 150;
 const SPAN: usize = 150;
-/// Rounds through all attacks; an attack that seems to be noticed is looked at as often again.
+/// The number of rounds through all attacks. An attack that exceeds its limit is measured up to
+/// `RETRIES` more times.
 const ROUNDS: usize = 2;
 const LONG_ROUNDS: usize = 9;
 const DOUBTS: usize = 3;
-/// The least that a p99 can be doubled by on a machine with as many busy processes as processors: two
-/// turns at a processor of one who shares it with another.
+/// The minimum baseline for the p99. On a machine with one busy process per core, a request can
+/// wait for two time slices.
 const AUDIBLE: Duration = Duration::from_millis(10);
-/// The same where a span is looked at twice and not nine times: there were hours in which the honest alone had a
-/// p99 of 70 ms.
+/// The minimum baseline with two rounds instead of nine. On a shared machine, a p99 of 70 ms has
+/// been measured without any attack.
 const SHORT_AUDIBLE: Duration = Duration::from_millis(500);
-/// What an attack may add to the ingress, and each idle connection (docs/ingress.md).
+/// The maximum memory growth of the ingress per attack, and per idle connection (docs/ingress.md).
 const GROWTH_MIB: f64 = 96.0;
 const IDLE_KIB: f64 = 24.0;
-/// What may be more after the last of many rounds than after the first.
+/// The maximum memory growth between the first and the last round of the long run.
 const LEAK_MIB: f64 = 24.0;
 
-/// The honest ones ask another service than the hostile ones, so that it is the ingress that is
-/// measured and not the app.
+/// Normal and hostile clients use different services, so that the test measures the ingress and not
+/// the app.
 const MANIFEST: &str = "services:
   web: {command: [/usr/bin/python3, -I, -B, app.py], port: 3000, health: /, scale: 2}
   attacked: {command: [/usr/bin/python3, -I, -B, app.py], port: 3001, scale: 1}
@@ -84,7 +85,7 @@ async fn those_beside_hostile_clients_notice_little() -> Result<()> {
     for attack in Attack::ALL {
         judge(attack, &spans, &heard)?;
     }
-    // After two rounds it is not told from what the allocator keeps for the next.
+    // After only two rounds, a leak cannot be distinguished from memory that the allocator retains.
     ensure!(
         !long || leaked < LEAK_MIB,
         "{leaked:.1} MiB more after the last round than after the first"
@@ -92,31 +93,31 @@ async fn those_beside_hostile_clients_notice_little() -> Result<()> {
     cluster.end()
 }
 
-/// One ingress, honest load on it, and what was done beside that.
+/// One ingress under normal load, and the periods measured so far.
 struct Siege {
     ingress: Process,
     address: std::net::SocketAddr,
     load: Running,
-    /// The same load on the same frontends, without an ingress.
+    /// The same load, sent directly to the same frontends.
     straight: Running,
     spans: Vec<Span>,
     _favoured: Vec<Favoured>,
 }
 
-/// What the honest were answered, and how fast.
+/// The requests of the normal clients, through the ingress and direct.
 struct Heard {
     through: History,
     straight: History,
 }
 
-/// Some time with an attack or without.
+/// A period with or without an attack.
 struct Span {
     attack: Option<Attack>,
     from: Instant,
     to: Instant,
-    /// MiB by which the ingress was larger at its end.
+    /// The growth of the ingress's resident memory in MiB.
     grown: f64,
-    /// Processor time of the ingress, of the time that passed.
+    /// The CPU time of the ingress as a fraction of the period.
     busy: f64,
 }
 
@@ -129,8 +130,8 @@ impl Siege {
             ingresses: vec![node.http()],
             rate: RATE,
         };
-        // What else runs on this machine is not what is measured: neither the hostile, nor the app
-        // that they ask, nor a compiler.
+        // The measured processes get priority over the attacker, the attacked service and any other
+        // load.
         let honest = |process: &Process| process.variable("SERVICE").as_deref() == Some("web");
         let asked: Vec<Process> = node.frontends().into_iter().filter(honest).collect();
         let ports = asked.iter().filter_map(|process| process.variable("PORT"));
@@ -153,12 +154,13 @@ impl Siege {
             spans: Vec::new(),
             _favoured: favoured,
         };
-        // Once for warmth.
+        // Warm-up.
         siege.load.more(SPAN).await?;
         Ok(siege)
     }
 
-    /// Lets time pass, with an attack from its first connection to beyond its last, or without.
+    /// Measures one period. An attack lasts from its start until after all its connections are
+    /// open.
     async fn span(&mut self, attack: Option<Attack>) -> Result<()> {
         let (size, used) = (self.resident()?, self.ingress.cpu_time()?);
         let from = Instant::now();
@@ -181,7 +183,7 @@ impl Siege {
         });
         if let Some(attacker) = attacker {
             attacker.end().await?;
-            // The last of it is no part of the quiet.
+            // Its remaining connections must not affect the next period.
             wait::until("its connections to end", wait::GENEROUS, async || {
                 let left = attack::connections_at(self.address.port())?;
                 ensure!(left == 0, "{left} of its connections are there yet");
@@ -193,7 +195,7 @@ impl Siege {
         Ok(())
     }
 
-    /// Attacks that those beside them seem to have noticed until now.
+    /// Returns the attacks that have exceeded their limits so far.
     fn noticed(&self) -> Vec<Attack> {
         let heard = Heard {
             through: self.load.so_far(),
@@ -236,7 +238,7 @@ impl Attacker {
         Ok(Self { child, said })
     }
 
-    /// Waits until all its connections have come about.
+    /// Waits until all its connections are open.
     async fn stands(&mut self) -> Result<()> {
         let mut line = String::new();
         let said = tokio::time::timeout(wait::GENEROUS, self.said.read_line(&mut line)).await;
@@ -251,7 +253,7 @@ impl Attacker {
     }
 }
 
-/// The p99 of the median span of a kind.
+/// Returns the median of the p99 latencies of the periods with this attack.
 fn p99(spans: &[Span], attack: Option<Attack>, history: &History) -> Duration {
     let spans = spans.iter().filter(|span| span.attack == attack);
     let mut p99s: Vec<Duration> = spans
@@ -270,7 +272,7 @@ fn most(spans: &[Span], attack: Attack, of: impl Fn(&Span) -> f64) -> f64 {
     spans.map(of).fold(0.0, f64::max)
 }
 
-/// The p99 that may be doubled beside an attack.
+/// Returns the baseline p99. The p99 during the attack must be less than twice as high.
 fn accepted(attack: Attack, spans: &[Span], heard: &Heard) -> Duration {
     let without = p99(spans, None, &heard.through);
     match std::env::var_os("FLEET_LONG") {

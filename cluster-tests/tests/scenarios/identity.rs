@@ -59,7 +59,7 @@ impl Traffic {
         wait::until_true("an acknowledged write", async || count() > before).await
     }
 
-    /// Checks that no request failed. Returns the acknowledged writes.
+    /// Checks that no request failed, and returns the acknowledged writes.
     async fn stop(self) -> Result<Vec<String>> {
         self.progress().await?;
         let history = self.load.stop().await?;
@@ -76,7 +76,6 @@ async fn check_writes(cluster: &Cluster, names: &[String]) -> Result<()> {
     cluster.agreed_state(3).await.map(drop)
 }
 
-/// Repeats a command, which may meet an election, until it succeeds. Returns its output.
 async fn retry(cli: &Cli, command: &[&str]) -> Result<String> {
     let run = async || Ok(cli.ok(command).await?.stdout);
     wait::until(&command.join(" "), wait::GENEROUS, run).await
@@ -116,7 +115,7 @@ async fn join(cluster: &mut Cluster, name: &str, role: &str) -> Result<()> {
     .map(drop)
 }
 
-/// A field of `fleet node status`.
+/// Returns a field of `fleet node status`.
 async fn status(cluster: &Cluster, node: &Node, field: &str) -> Result<String> {
     let output = retry(&cluster.local(node), &["node", "status", "-o", "json"]).await?;
     let status: Value = serde_json::from_str(&output)?;

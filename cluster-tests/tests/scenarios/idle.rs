@@ -30,7 +30,7 @@ async fn heartbeats_open_no_connections() -> Result<()> {
     cluster.end()
 }
 
-/// In this network namespace.
+/// Returns the number of outgoing TCP connections in this network namespace so far.
 fn connections_opened() -> Result<u64> {
     let table = std::fs::read_to_string("/proc/net/snmp")?;
     let mut rows = table.lines().filter(|row| row.starts_with("Tcp:"));

@@ -1,5 +1,5 @@
-//! Two disks that must not come back: the copy of a node's, and that of a node that was removed. Each is
-//! refused and told what to do, and the cluster goes on without noticing.
+//! Two data directories must not rejoin: a copy of a running node's, and that of a removed node.
+//! Each is refused with advice, and the cluster is not affected.
 
 use anyhow::{Context as _, Result, ensure};
 use fleet_cluster_tests::cluster::Cluster;
@@ -11,8 +11,8 @@ async fn they_are_refused_and_told_what_to_do() -> Result<()> {
     let mut cluster = Cluster::start(3).await?;
     let last = cluster.nodes.len() - 1;
 
-    // Who spoke first is what the leader remembers: another leader, because nobody heard this one for a
-    // while, may hear the copy first.
+    // The leader accepts the machine that connects first. If a stall causes an election, the copy
+    // may be first at the new leader.
     wait::undisturbed(async || {
         let mut copy = cluster.copy(last)?;
         let outcome = copy_of_a_live_node(&cluster, &mut copy, last).await;
@@ -39,7 +39,7 @@ async fn copy_of_a_live_node(cluster: &Cluster, copy: &mut Node, original: usize
         ensure!(why.contains(word), "no {word:?} in {why}");
     }
 
-    // Its operator is sure, and wrong: the original runs.
+    // The operator confirms a move by mistake: the original is still running.
     copy.moved().await?;
     copy.start().await?;
     let original = &cluster.nodes[original];
@@ -93,7 +93,7 @@ async fn removed_while_it_was_off(cluster: &Cluster, node: &mut Node) -> Result<
     Ok(())
 }
 
-/// The node itself says why the cluster does not want it.
+/// Waits until `node status` shows why the cluster refuses the node.
 async fn refusal(cluster: &Cluster, node: &Node, why: &str) -> Result<()> {
     let own = cluster.local(node);
     wait::until("the node to say why", wait::GENEROUS, async || {

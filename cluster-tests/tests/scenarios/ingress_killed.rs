@@ -1,8 +1,8 @@
-//! Ingresses die by kill -9 under load: connections made meanwhile wait in the backlog of the socket,
-//! which the holder keeps, and only requests that were inside the killed process may fail.
+//! Ingresses are killed under load. New connections wait in the backlog of the socket, which the
+//! supervisor keeps open, so only requests inside the killed process may fail.
 //!
-//! Each of three once; or four times with `FLEET_LONG=1`, and then the median is replaced in less than a
-//! second.
+//! Each of the three ingresses is killed once. With `FLEET_LONG=1` each is killed four times, and
+//! the median recovery time must be below one second.
 
 use std::time::{Duration, Instant};
 
@@ -16,9 +16,9 @@ use fleet_cluster_tests::process::Role;
 use fleet_cluster_tests::wait;
 use fleet_cluster_tests::workload::{self, Load, Manner, Running};
 
-/// What the issue on the ingress allows, of the median.
+/// The limit for the median recovery time.
 const REPLACED_WITHIN: Duration = Duration::from_secs(1);
-/// A process that lived so long is replaced at once, and not after a pause that grows.
+/// A process that has run this long is restarted without a backoff.
 const LIVED: Duration = Duration::from_secs(10);
 
 #[tokio::test(flavor = "multi_thread")]
@@ -40,7 +40,7 @@ async fn only_requests_inside_it_may_fail() -> Result<()> {
             wait::until_true("a long life", async || Instant::now() > until).await?;
         }
     }
-    // They are full members again: an activation waits for them and gets their confirmation.
+    // The new ingresses are connected: an activation waits for their confirmation.
     app::go_live(&cluster.cli, &mut sources, "two").await?;
     for ingress in cluster.ingresses() {
         let answer = workload::get(ingress, &app::host("www"), app::VERSION_PAGE).await;
@@ -56,7 +56,7 @@ async fn only_requests_inside_it_may_fail() -> Result<()> {
         "{} kills: answered again after {times:.0?}, median {median:.0?}",
         times.len()
     );
-    // Two moments without a processor are no median.
+    // Three samples are too few for a median on a busy machine.
     ensure!(
         rounds == 1 || median < REPLACED_WITHIN,
         "the median is {median:?}"
@@ -64,10 +64,10 @@ async fn only_requests_inside_it_may_fail() -> Result<()> {
     cluster.end()
 }
 
-/// One kill and what came of it.
+/// The result of one kill.
 struct Kill {
     gone: Instant,
-    /// From the signal to the first answer to a request that was sent after it.
+    /// The time from the signal to the first response to a later request.
     until_answered: Duration,
 }
 
@@ -85,7 +85,7 @@ async fn killed(cluster: &Cluster, node: &Node) -> Result<Kill> {
     let elsewhere = load(others.collect(), 60).start();
     let kept = load(vec![node.http()], 60).start();
     let new = load(vec![node.http()], 60).start_in(Manner::New);
-    // Under way when the process dies.
+    // These requests are in flight when the process is killed.
     let slow = Load {
         path: "/slow?ms=300".to_owned(),
         ..load(vec![node.http()], 20)
@@ -98,7 +98,7 @@ async fn killed(cluster: &Cluster, node: &Node) -> Result<Kill> {
     let struck = Instant::now();
     let victim = faults::kill(node, Role::Ingress).await?;
     let gone = Instant::now();
-    // Nobody accepts yet, and still nobody is refused.
+    // No process accepts connections yet, but none is refused.
     let first = workload::get(node.http(), &app::host("www"), app::VERSION_PAGE).await;
     let until_answered = struck.elapsed();
     ensure!(first.succeeded(), "the first request: {:?}", first.outcome);
@@ -122,7 +122,7 @@ async fn killed(cluster: &Cluster, node: &Node) -> Result<Kill> {
     })
 }
 
-/// Nobody was refused or waited in vain for a connection, and who failed was inside.
+/// Checks that every connection succeeded, and that only requests from before the kill failed.
 #[allow(clippy::print_stdout, reason = "the figures are worth reading")]
 async fn judge(name: &str, load: Running, gone: Instant) -> Result<()> {
     let history = load.stop().await?;
@@ -143,7 +143,7 @@ async fn judge(name: &str, load: Running, gone: Instant) -> Result<()> {
     Ok(())
 }
 
-/// Refused, or without a connection for as long as a client waits.
+/// Returns the number of requests whose connection was refused or that timed out.
 fn not_connected(history: &History) -> usize {
     let outcomes = history.exchanges.iter().map(|exchange| &exchange.outcome);
     outcomes

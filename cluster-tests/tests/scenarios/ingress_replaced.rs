@@ -1,5 +1,6 @@
-//! An ingress is replaced on purpose: a new process takes over the sockets, the old one finishes its
-//! requests, however long they are, WebSockets go on for the drain time, nothing is refused.
+//! `fleet node replace-ingress`: a new process takes over the sockets, and the old one finishes its
+//! requests regardless of their duration. WebSockets stay open for the drain time, and no
+//! connection is refused.
 
 use std::time::{Duration, Instant};
 
@@ -14,10 +15,10 @@ use tokio::net::TcpStream;
 
 use crate::activations::{self, Clients};
 
-/// How long an old process lets WebSockets live (docs/ingress.md).
+/// How long an old process keeps WebSockets open (docs/ingress.md).
 const DRAIN: Duration = Duration::from_secs(30);
 
-/// Whoever is stopped and not replaced is killed before.
+/// Longer than the time after which a stopped process is killed. A replaced process must not be.
 const LONG: Duration = Duration::from_secs(40);
 
 #[tokio::test(flavor = "multi_thread")]
@@ -38,7 +39,7 @@ async fn no_request_fails() -> Result<()> {
             serving.iter().any(|process| process.pid != before.pid),
             "only {serving:?}"
         );
-        // New connections are answered by the new process, this one still by the old.
+        // The new process serves new connections, and the old one still serves this WebSocket.
         clients.more(100).await?;
         heard(&mut socket).await?;
         replaced.push((node.http(), asked, before, socket));
@@ -58,7 +59,7 @@ async fn no_request_fails() -> Result<()> {
         lived_as_long_as_it_should(life, its.map(|(_, asked, ..)| *asked))?;
     }
     for (_, asked, before, socket) in replaced {
-        // It waits for its last client, who leaves now.
+        // The old process waits for its last client, which disconnects now.
         let alive = before.is_alive();
         ensure!(
             alive || asked.elapsed() >= DRAIN,
@@ -70,15 +71,15 @@ async fn no_request_fails() -> Result<()> {
     cluster.end()
 }
 
-/// A request that lasts as long as its client likes.
+/// A request whose body is sent slowly.
 struct Upload {
     stream: TcpStream,
-    /// Bytes that are still to come.
+    /// The number of bytes left to send.
     owed: usize,
 }
 
 impl Upload {
-    /// Through the first node's ingress.
+    /// Starts the request at the first node's ingress.
     async fn begin(cluster: &Cluster) -> Result<Self> {
         let (host, owed) = (activations::host(), 100_000);
         let head = format!("POST / HTTP/1.1\r\nHost: {host}\r\nContent-Length: {owed}\r\n\r\n");
@@ -110,7 +111,7 @@ async fn heard(socket: &mut WebSocket) -> Result<()> {
     Ok(())
 }
 
-/// To the end of the test, or to the deadline of its process, and then it was told.
+/// A WebSocket stays open until the test ends, or it receives a close frame after the drain time.
 fn lived_as_long_as_it_should(life: &Life, replaced: Option<Instant>) -> Result<()> {
     let Some((at, how)) = &life.ended else {
         return Ok(());

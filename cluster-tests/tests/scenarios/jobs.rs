@@ -43,7 +43,7 @@ async fn one_off_commands() -> Result<()> {
     let app = deploy(&cluster).await?;
     let cli = &app.cli;
 
-    // The forms of Convox, with their exact output.
+    // The commands of Convox, with their exact output.
     let output = cli
         .ok(&["run", "web", "cat", "-n", "VERSION", "-a", "shop"])
         .await?;
@@ -198,7 +198,7 @@ async fn json(cli: &Cli, arguments: &[&str]) -> Result<Value> {
     Ok(serde_json::from_str(&output.stdout)?)
 }
 
-/// The first column of a table.
+/// Returns the first column of a table.
 async fn ids(cli: &Cli, arguments: &[&str]) -> Result<Vec<String>> {
     let table = cli.ok(arguments).await?.stdout;
     let ids = table

@@ -1,5 +1,5 @@
-//! The leader's control process dies by kill -9 in the middle of an activation: the activation
-//! completes under the next leader, the ingress of that node keeps serving, no request fails.
+//! The leader's control process is killed during an activation. The next leader completes the
+//! activation, the ingress of that node keeps serving, and no request fails.
 
 use anyhow::{Result, ensure};
 use fleet_cluster_tests::app::{self, Shop};
@@ -17,8 +17,8 @@ async fn the_activation_completes() -> Result<()> {
     let next = sources.version("two")?;
     app::create_release(&shop, &next).await?;
     app::load(&shop, &next).await?;
-    // Two more frontends for the outgoing release: warming the incoming one takes a moment, and
-    // the leader dies within it.
+    // With two more frontends in the old release, the new one must warm up. The leader is killed
+    // during that time.
     shop.ok(&[
         "env",
         "prod",
@@ -73,8 +73,8 @@ async fn the_activation_completes() -> Result<()> {
     cluster.end()
 }
 
-/// The others hear of its death from the machine it ran on, and do not wait for any timer: these are
-/// so long that this test would not see the end of them.
+/// The followers detect the closed connections of the leader and do not wait for an election
+/// timeout. The timeouts here are longer than the test's deadline.
 #[tokio::test(flavor = "multi_thread")]
 async fn its_death_is_noticed_at_once() -> Result<()> {
     let shortest = 4 * wait::GENEROUS;

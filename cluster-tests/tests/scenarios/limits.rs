@@ -165,7 +165,7 @@ async fn a_thousand_frontends_run_on_one_node() -> Result<()> {
     );
     scale.kill().await?;
 
-    // A new holder and a new agent adopt all of them.
+    // A new supervisor and a new agent adopt all of them.
     let mut before = census::of(&cluster.dirs(), &[Role::Frontend]);
     let holder = cluster.nodes[0].process(Role::Holder)?;
     before.retain(|process| process.parent == holder.pid);

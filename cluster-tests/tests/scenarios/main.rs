@@ -1,7 +1,7 @@
-//! Whole clusters of real processes, one scenario per file.
+//! Scenarios with clusters of real processes, one topic per file.
 //!
-//! `./dev test` runs two at a time; one that needs the machine to itself must be listed in `dev`.
-//! Each starts its own cluster and ends by checking that nothing of it is left.
+//! `./dev test` runs two at a time. A scenario that needs the whole machine must be listed in
+//! `dev`. Each starts its own cluster and checks at the end that no process remains.
 
 mod access;
 mod acme;

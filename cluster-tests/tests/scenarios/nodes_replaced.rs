@@ -1,6 +1,6 @@
-//! Each of three nodes is replaced by a new one, under load and with a service of one frontend: the
-//! new one joins, the old one leads, is drained and leaves. Leadership moves each time, no request
-//! fails, and in the end the cluster is the three that came.
+//! Each of three nodes is replaced under load while a service has only one frontend. The new node
+//! joins, and the old one becomes leader, is drained and leaves. Leadership moves each time, no
+//! request fails, and in the end only the new nodes remain.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -12,10 +12,10 @@ use fleet_cluster_tests::wait;
 use fleet_cluster_tests::workload::{Load, Running};
 use fleet_proto::v1;
 
-/// Requests per second over all ingresses that are used.
+/// Requests per second, through all used ingresses together.
 const RATE: u32 = 200;
 
-/// Draining and leaving take what three starved machines on two cores take.
+/// Long enough to drain a node when three nodes share two busy cores.
 const PATIENT: Duration = Duration::from_secs(120);
 
 #[tokio::test(flavor = "multi_thread")]
@@ -47,7 +47,7 @@ async fn one_by_one_under_load() -> Result<()> {
     cluster.end()
 }
 
-/// One frontend of the service that is asked for, and no more.
+/// Scales `www` to exactly one frontend.
 async fn alone(cluster: &Cluster) -> Result<()> {
     let one = ["scale", "www", "--count", "1", "--min", "1", "--max", "1"];
     cluster
@@ -65,7 +65,7 @@ async fn alone(cluster: &Cluster) -> Result<()> {
 
 async fn replace(cluster: &mut Cluster, name: &str, failed: &mut Vec<String>) -> Result<()> {
     let index = position(cluster, name)?;
-    // What is proven is that the one frontend and the leader move; so both shall be there.
+    // The test must show that the frontend and the leadership move, so both start on this node.
     gather(cluster, index).await?;
     lead(cluster, index).await?;
 
@@ -86,7 +86,7 @@ async fn replace(cluster: &mut Cluster, name: &str, failed: &mut Vec<String>) ->
     .await?;
     everywhere.more(200).await?;
 
-    // Whoever sends requests has been told by now that this ingress goes.
+    // In production, the load balancer would have stopped using this ingress by now.
     let mut others = cluster.ingresses();
     others.remove(index);
     let elsewhere = load(others);
@@ -104,7 +104,7 @@ async fn replace(cluster: &mut Cluster, name: &str, failed: &mut Vec<String>) ->
     cluster.ready().await.map(drop)
 }
 
-/// Brings the frontend to a node: all others are drained, and then not any more.
+/// Moves the frontend to a node by temporarily draining all other nodes.
 async fn gather(cluster: &Cluster, index: usize) -> Result<()> {
     let others = cluster.nodes.iter().enumerate();
     let others = others.filter(|(other, _)| *other != index);
@@ -143,7 +143,8 @@ async fn check(load: Running, when: &str, failed: &mut Vec<String>) -> Result<()
     Ok(())
 }
 
-/// Makes a node lead: whoever leads instead is demoted, which hands over first, and that taken back.
+/// Makes a node the leader. Demoting the current leader transfers the leadership, and is then
+/// undone.
 async fn lead(cluster: &Cluster, index: usize) -> Result<()> {
     wait::until("the node to lead", PATIENT, async || {
         let leader = cluster.leader().await?;

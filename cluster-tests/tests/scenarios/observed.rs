@@ -1,5 +1,5 @@
-//! What the ingresses say of their work is what was asked of them: metrics and access logs are held
-//! against the history of the load, over a switch of releases, a replaced ingress and a full disk.
+//! The metrics and access logs of the ingresses match the requests that were sent, across a release
+//! switch, a replaced ingress and a full disk.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -18,7 +18,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
 type Figures = BTreeMap<String, Series>;
-/// Requests by the release that answered.
+/// The number of requests that each release served.
 type ByRelease = BTreeMap<String, usize>;
 
 const SETTINGS: &str = "access_log = \"all\"\n";
@@ -52,7 +52,7 @@ async fn what_is_said_is_what_was_done() -> Result<()> {
     cluster.end()
 }
 
-/// The sums of both ingresses are what was sent, for each release what it answered.
+/// The counters of both ingresses add up to the sent requests, in total and per release.
 async fn counted(cluster: &Cluster, answers: &ByRelease) -> Result<()> {
     wait::until("every request to be counted", wait::GENEROUS, async || {
         let mut counted = ByRelease::new();
@@ -81,7 +81,7 @@ async fn counted(cluster: &Cluster, answers: &ByRelease) -> Result<()> {
     .await
 }
 
-/// There is a line for each request, with the release that answered it.
+/// Each request has a log line with the release that served it.
 async fn logged(cluster: &Cluster, answers: &ByRelease) -> Result<()> {
     wait::until("a line for every request", wait::GENEROUS, async || {
         let mut logged = ByRelease::new();
@@ -105,7 +105,7 @@ async fn logged(cluster: &Cluster, answers: &ByRelease) -> Result<()> {
     .await
 }
 
-/// What cannot be read as one request is no request, and is told apart.
+/// A request with ambiguous framing is counted as malformed and not as a request.
 async fn malformed(node: &Node) -> Result<()> {
     let before = figures(node.metrics()).await?;
     let mut client = TcpStream::connect(node.http()).await?;
@@ -132,7 +132,7 @@ async fn malformed(node: &Node) -> Result<()> {
     .await
 }
 
-/// The control processes agree on who leads, and on what runs.
+/// The metrics of the control processes show one leader and the running frontends.
 async fn control(cluster: &Cluster) -> Result<()> {
     wait::until("one leader by the figures", wait::GENEROUS, async || {
         let mut leaders = 0.0;
@@ -151,7 +151,7 @@ async fn control(cluster: &Cluster) -> Result<()> {
     .await
 }
 
-/// A new ingress begins at zero, and its lines go where those of the old one are.
+/// A new ingress starts its counters at zero and appends to the same access log.
 async fn replaced(cluster: &Cluster) -> Result<()> {
     let node = &cluster.nodes[0];
     let before = node.process(Role::Ingress)?;
@@ -167,7 +167,7 @@ async fn replaced(cluster: &Cluster) -> Result<()> {
     .await
 }
 
-/// A disk that is full costs lines, and no request.
+/// A full disk loses log lines, but no request fails.
 async fn full(cluster: &mut Cluster) -> Result<()> {
     let node = &mut cluster.nodes[0];
     let before = node.process(Role::Ingress)?;
@@ -189,7 +189,7 @@ async fn full(cluster: &mut Cluster) -> Result<()> {
     .await
 }
 
-/// Sends to an ingress that has just begun, which counts just this.
+/// Sends requests to a new ingress and checks that it counts exactly these.
 async fn sent(node: &Node, requests: usize) -> Result<()> {
     let host = app::host("www");
     let history = workload::burst(node.http(), &host, app::VERSION_PAGE, 4, requests).await;
@@ -209,7 +209,7 @@ async fn sent(node: &Node, requests: usize) -> Result<()> {
 async fn figures(address: SocketAddr) -> Result<Figures> {
     let page = workload::get(address, "metrics", PATH).await;
     let page = page.body().with_context(|| format!("{:?}", page.outcome))?;
-    // The workload takes the end of the last line away, as of every answer.
+    // `workload` trims the final newline of every body.
     Ok(fleet_metrics::read(&format!("{page}\n"))?)
 }
 

@@ -1,6 +1,6 @@
-//! The network between five nodes is cut in every way that has a name: in two, with the leader on
-//! either side, in one direction, and into a ring. What was acknowledged survives, a minority refuses
-//! soon, and within fifteen seconds of healing all five agree on one leader.
+//! The network between five nodes is partitioned: in two with the leader on either side, in one
+//! direction only, and into a ring. Acknowledged writes survive, a minority refuses writes quickly,
+//! and all nodes agree on a leader within 15 seconds after the network heals.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -13,27 +13,26 @@ use fleet_cluster_tests::wait;
 
 const NODES: usize = 5;
 
-/// From healing to one leader on whom all agree (issue: 15 s), with `FLEET_LONG=1`.
+/// The time after healing within which all nodes must agree on a leader, with `FLEET_LONG=1`.
 const AGREED_WITHIN: Duration = Duration::from_secs(15);
 
-/// A command that finds no quorum is refused by the node that was asked, at the latest after the time
-/// a proposal may take. The rest is for a machine that compiles beside.
+/// Without a quorum, a node refuses a command after the proposal timeout at the latest. The rest is
+/// a margin for a busy machine.
 const REFUSED_WITHIN: Duration = Duration::from_secs(15);
 
-/// Exit code "unreachable" of the command line.
 const UNREACHABLE: i32 = 5;
 
 #[derive(Debug, Clone, Copy)]
 enum Shape {
-    /// The leader and one more, against three.
+    /// The leader and one follower are separated from the other three.
     LeaderInMinority,
-    /// Two others against the leader and two more.
+    /// Two followers are separated from the leader and the other two.
     LeaderInMajority,
-    /// Nobody hears the leader, and it hears everybody.
+    /// The packets from the leader are dropped.
     LeaderUnheard,
-    /// The leader hears nobody, and everybody hears it.
+    /// The packets to the leader are dropped.
     LeaderDeaf,
-    /// Everybody hears two neighbours.
+    /// Each node reaches only its two neighbours.
     Ring,
 }
 
@@ -67,7 +66,7 @@ async fn what_was_acknowledged_survives_every_partition() -> Result<()> {
     }
     story.all_is_there(&cluster).await?;
     cluster.agreed_state(NODES).await?;
-    // And it is a cluster as before.
+    // The cluster still works.
     app::go_live(&cluster.cli, &mut sources, "two").await?;
     cluster.end()
 }
@@ -127,11 +126,12 @@ impl Story {
             now + 1,
             healed.elapsed()
         );
-        // Also what was acknowledged while the network was cut.
+        // This includes the writes during the partition.
         self.all_is_there(cluster).await
     }
 
-    /// A few commands, through nodes that have a quorum, until each is acknowledged.
+    /// Sets three variables through nodes that have a quorum, and retries each until it is
+    /// acknowledged.
     async fn write(&mut self, cluster: &Cluster, through: &[usize], shape: &str) -> Result<()> {
         let cli = cluster.cli_to(through);
         for turn in 0..3 {
@@ -139,7 +139,8 @@ impl Story {
             let value = format!("{turn}-{}", self.refused);
             let pair = format!("{name}={value}");
             wait::until("a command to be acknowledged", wait::GENEROUS, async || {
-                // Its outcome may have been unknown before: setting it again changes nothing.
+                // An earlier attempt may have been applied. Setting the same value again is
+                // harmless.
                 cli.ok(&["env", "set", &pair, "-a", APP]).await.map(drop)
             })
             .await?;
@@ -148,7 +149,7 @@ impl Story {
         Ok(())
     }
 
-    /// A node without a quorum says so, soon, and does nothing.
+    /// Checks that a node without a quorum refuses a command in time.
     async fn is_refused(&mut self, cluster: &Cluster, index: usize) -> Result<()> {
         self.refused += 1;
         let pair = format!("REFUSED_{}=1", self.refused);
@@ -178,7 +179,7 @@ impl Story {
     }
 }
 
-/// Waits until all nodes name the same leader of the same term, and that one agrees.
+/// Waits until all nodes report the same leader and term. Returns the index of the leader.
 async fn agreed(cluster: &Cluster, within: Duration) -> Result<usize> {
     let what = "all nodes to agree on one leader";
     wait::until(what, within, async || {

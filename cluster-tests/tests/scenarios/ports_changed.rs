@@ -1,5 +1,5 @@
-//! The public ports of a node are others when its agent starts anew: the ingress moves there, clients of the old
-//! ones are refused and do not wait, and frontends run on.
+//! An agent restarts with other public ports. The ingress moves to them, connections to the old
+//! ports are refused, and the frontends keep running.
 
 use anyhow::{Result, ensure};
 use fleet_cluster_tests::cluster::Cluster;

@@ -1,6 +1,6 @@
-//! Everything loses its power at once. When it is back, no control process can start: the apps come up
-//! all the same, where the ingresses know them from their last table. Then control starts, and finds
-//! nothing to change.
+//! All nodes lose power at once, and afterwards no control process can start. The frontends start
+//! anyway, at the addresses in the ingresses' stored route tables. When the control processes
+//! start, they change nothing.
 
 use std::collections::BTreeSet;
 use std::net::TcpListener;
@@ -37,7 +37,8 @@ async fn apps_come_up_before_control_does() -> Result<()> {
     for node in &cluster.nodes {
         faults::power_off(node).await?;
     }
-    // Nothing can listen where control has to. A thread that was writing keeps the port for a moment.
+    // Occupies the port of each control process. A thread that is still writing to disk can keep it
+    // open for a moment.
     let mut taken = Vec::new();
     for node in &cluster.nodes {
         let port = wait::until("the port of control", wait::GENEROUS, async || {
@@ -91,12 +92,12 @@ async fn apps_come_up_before_control_does() -> Result<()> {
     ensure!(news.is_empty(), "control changed something: {news:?}");
     let history = load.stop().await?;
     ensure!(history.failed() == 0, "{history}");
-    // And they are governed again, not only alive.
+    // The cluster controls the frontends again.
     app::go_live(&cluster.cli, &mut sources, "two").await?;
     cluster.end()
 }
 
-/// What the history says of frontends.
+/// Returns the events about frontends.
 async fn told_of_frontends(cluster: &Cluster) -> Result<BTreeSet<(u64, u32, String)>> {
     let leader = cluster.leader().await?;
     let events = cluster.api(leader)?.events().await?;

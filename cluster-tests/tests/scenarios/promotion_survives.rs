@@ -1,6 +1,6 @@
-//! kill -9 of the leader's control process, of an agent and of the command line at five points of a
-//! promotion: it completes, the bounds hold at every sample, no request fails, and whoever lost sight
-//! of it finds the rest by asking for the same promotion again.
+//! The leader's control process, an agent or the command line is killed at five points of a
+//! promotion. The promotion completes, every sample is within the deployment bounds, and no request
+//! fails. Repeating the command shows the rest of the promotion.
 
 use anyhow::{Context as _, Result, ensure};
 use fleet_cluster_tests::app::{self, Shop};
@@ -13,7 +13,7 @@ use fleet_cluster_tests::workload::Load;
 use fleet_cluster_tests::{faults, wait};
 use tokio::process::Child;
 
-/// Lines of the promotion's story: the kill follows the first of its kind.
+/// Lines in the output of a promotion. The kill follows the first match.
 const POINTS: [&str; 5] = [
     "Status: Running => Pending",
     " Placed on ",
@@ -53,7 +53,8 @@ async fn whoever_dies_in_it() -> Result<()> {
     }
     .start();
 
-    // All pairs take their time; each point once and each victim at least once does always.
+    // All combinations take long. The short run covers each point once and each victim at least
+    // once.
     let all = std::env::var_os("FLEET_LONG").is_some();
     for (number, point) in POINTS.into_iter().enumerate() {
         let some = [VICTIMS[number % VICTIMS.len()]];
@@ -71,7 +72,8 @@ async fn whoever_dies_in_it() -> Result<()> {
     cluster.end()
 }
 
-/// A machine loses power in the middle: what it had is started elsewhere, and the promotion goes on.
+/// A node loses power during a promotion. Its frontends start elsewhere, and the promotion
+/// completes.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_machine_dies_in_it() -> Result<()> {
     let cluster = Cluster::start(3).await?;
@@ -112,7 +114,7 @@ async fn survive(cluster: &mut Cluster, cli: &Cli, victim: Victim, point: &str) 
             faults::replaced(node, &killed).await?;
         }
         Victim::Agent => {
-            // The one that has most to say: its node has the frontends of the first slots.
+            // This node has the frontends of the first slots, so its agent has the most to report.
             let index = (cluster.leader().await? + 1) % 3;
             faults::kill(&cluster.nodes[index], Role::Agent).await?;
             cluster.nodes[index].start().await?;
@@ -131,7 +133,7 @@ async fn survive(cluster: &mut Cluster, cli: &Cli, victim: Victim, point: &str) 
     let healthy = samples.iter().map(|sample| sample.healthy).min();
     let total = samples.iter().map(|sample| sample.total).max();
     let (healthy, total) = healthy.zip(total).context("nobody answered a sampler")?;
-    // The manifest says nothing of deployment: 50 % and 200 %.
+    // The default deployment bounds are 50 % and 200 %.
     ensure!(
         healthy >= COUNT / 2,
         "only {healthy} frontends were healthy"
@@ -152,7 +154,7 @@ async fn only_one_release_is_left(cluster: &Cluster) -> Result<()> {
     .await
 }
 
-/// A promotion as the command line tells it.
+/// A running `fleet releases promote`.
 struct Story {
     command: Child,
     told: Told,

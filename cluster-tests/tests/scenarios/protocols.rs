@@ -1,5 +1,5 @@
-//! What people's own programs speak, through the ingress to an app: gRPC by Python's grpcio, a
-//! WebSocket client, curl in both versions, h2load.
+//! Third-party clients through the ingress: Python's grpcio, a WebSocket client, curl with HTTP/1
+//! and HTTP/2, and h2load.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -41,14 +41,15 @@ async fn strangers_programs_find_their_protocols() -> Result<()> {
     cluster.end()
 }
 
-/// Deploys the app: healthy by gRPC and by HTTP.
+/// Deploys the app, which has a gRPC and an HTTP health check.
 async fn live(cluster: &Cluster, grpc: &Path) -> Result<()> {
     let sources = cluster.path().join(APP);
     copy(
         &source_root().join("cluster-tests/fixtures/protocols"),
         &sources,
     )?;
-    // The app brings the library along: frontends see nothing of the user who runs this.
+    // The app includes the library, because frontends cannot read the files of the user who runs
+    // the test.
     let packages = packages(grpc)?;
     copy(&packages.join("grpc"), &sources.join("lib/grpc"))?;
     std::fs::copy(
@@ -62,7 +63,7 @@ async fn live(cluster: &Cluster, grpc: &Path) -> Result<()> {
     cli.ok(&["deploy", "-a", APP]).await.map(drop)
 }
 
-/// A domain of one's own leads to the service, and belongs to one environment.
+/// A custom domain routes to its service, and only one environment can use it.
 async fn domains(cluster: &Cluster) -> Result<()> {
     let ingress = cluster.nodes[0].http();
     wait::until("the domain to answer", wait::GENEROUS, async || {
@@ -120,7 +121,7 @@ async fn curl(ingress: SocketAddr, host: &str) -> Result<()> {
         ensure!(events == "data: 0\n\ndata: 1\n\ndata: 2\n\n", "{events:?}");
         let sent = asked(&["--data-binary", &upload, &format!("{page}/upload")]).await?;
         ensure!(sent == UPLOAD.to_string(), "{version}: {sent}");
-        // A cookie keeps the frontend.
+        // A cookie pins the client to one frontend.
         let jar = tempfile::NamedTempFile::new()?;
         let jar = jar.path().to_string_lossy().into_owned();
         let mut frontends = std::collections::BTreeSet::new();
@@ -138,7 +139,7 @@ async fn curl(ingress: SocketAddr, host: &str) -> Result<()> {
     Ok(())
 }
 
-/// Bytes of the upload: some hundred times what any buffer on the way holds.
+/// The size of the upload, about a hundred times that of any buffer on the path.
 const UPLOAD: usize = 8 << 20;
 
 fn big_file() -> Result<tempfile::NamedTempFile> {
@@ -147,8 +148,9 @@ fn big_file() -> Result<tempfile::NamedTempFile> {
     Ok(file)
 }
 
-/// A hundred streams at once, with the tool that people measure with; false where there is none. No more, for
-/// each may cost a connection to the app, which lets 128 wait: who comes then is not heard for a second.
+/// Runs h2load with 100 concurrent streams. Returns `false` if it is not installed. Each stream may
+/// need a connection to the app, whose backlog is 128; more connections would be delayed by a
+/// second.
 async fn h2load(ingress: SocketAddr, host: &str) -> Result<bool> {
     let output = Command::new("h2load")
         .args(["-n", "2000", "-c", "1", "-m", "100"])
@@ -189,7 +191,7 @@ fn fixture(name: &str) -> String {
     path.to_string_lossy().into_owned()
 }
 
-/// Where a virtual environment keeps its packages.
+/// Returns the package directory of a virtual environment.
 fn packages(python: &Path) -> Result<PathBuf> {
     let root = python.parent().and_then(Path::parent).context("no root")?;
     let lib = std::fs::read_dir(root.join("lib"))?;

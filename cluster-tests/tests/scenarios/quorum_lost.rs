@@ -1,7 +1,7 @@
-//! Two of three voters are lost for good. One command on the survivor brings the cluster back: what
-//! the survivor acknowledged is there, its frontends never stopped, commands work, and two new nodes
-//! join and vote. While a quorum answers, the command is refused. A node that was given up and comes
-//! back is a stranger.
+//! Two of three voters are lost permanently. One command on the survivor recovers the cluster: its
+//! acknowledged writes are kept, its frontends keep running, commands work, and two new nodes join
+//! and vote. The command is refused while a quorum exists. A lost node that returns is not a
+//! member.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,10 +13,8 @@ use fleet_cluster_tests::process::Role;
 use fleet_cluster_tests::workload::Load;
 use fleet_cluster_tests::{faults, wait};
 
-/// Exit code of a refusal.
 const REFUSED: i32 = 3;
 
-/// Exit code "unreachable".
 const UNREACHABLE: i32 = 5;
 
 const RECOVER: [&str; 7] = [
@@ -63,7 +61,7 @@ async fn one_command_on_the_survivor() -> Result<()> {
     let said = cluster.local(&cluster.nodes[survivor]).ok(&RECOVER).await?;
     let said: serde_json::Value =
         serde_json::from_str(&said.stdout).with_context(|| said.to_string())?;
-    // Entries that were not known to be committed count too; here there is hardly ever one.
+    // Recovery also applies entries that were not known to be committed. Here there are rarely any.
     let (last, applied) = (said["last_index"].as_u64(), before.applied_index);
     ensure!(last >= Some(applied), "{said}, applied before: {before:?}");
     ensure!(
@@ -78,7 +76,7 @@ async fn one_command_on_the_survivor() -> Result<()> {
         "{said}"
     );
 
-    // One of the lost comes back, with its whole disk, and is nobody's voter.
+    // One of the lost nodes returns with its data.
     let back = (survivor + 1) % 3;
     cluster.nodes[back].start().await?;
     let survivor_api = cluster.api(survivor)?;
@@ -101,7 +99,7 @@ async fn one_command_on_the_survivor() -> Result<()> {
     ensure!(status.members.len() == 1, "{status:?}");
     strangers(&cluster, back, survivor).await?;
 
-    // The fallen are cleared away; two new nodes join and vote.
+    // The lost nodes are removed, and two new nodes join and vote.
     let mut lost: Vec<usize> = (0..3).filter(|index| *index != survivor).collect();
     lost.reverse();
     for index in lost {
@@ -120,7 +118,7 @@ async fn one_command_on_the_survivor() -> Result<()> {
     cluster.agreed_state(3).await?;
     let history = load.stop().await?.since(powered_off);
     ensure!(history.failed() == 0, "{history}");
-    // The three are a quorum again: the old leader may go.
+    // The three nodes tolerate the loss of the leader again.
     faults::kill(&cluster.nodes[0], Role::Control).await?;
     wait::until("commands after a failover", wait::GENEROUS, async || {
         set(&cluster, 21).await
@@ -129,7 +127,8 @@ async fn one_command_on_the_survivor() -> Result<()> {
     cluster.end()
 }
 
-/// A node of before hears nothing from the recovered one, is not heard by it, and takes no commands.
+/// The returned node and the recovered cluster do not affect each other, and the returned node
+/// refuses commands.
 async fn strangers(cluster: &Cluster, back: usize, survivor: usize) -> Result<()> {
     let old = cluster.api(back)?;
     let applied = wait::until("the returned node to answer", wait::GENEROUS, async || {

@@ -1,4 +1,4 @@
-//! What is refused, with which exit code, and what the refusal says would help.
+//! Refused commands: their exit codes and the advice in their errors.
 
 use anyhow::Result;
 use fleet_cluster_tests::app::{self, Shop};
@@ -17,7 +17,7 @@ async fn every_no_explains_itself() -> Result<()> {
     let idle = sources.version("two")?;
     app::create_release(&shop, &idle).await?;
 
-    // Unknown names, and the nearest one.
+    // An unknown name: the error suggests the closest one.
     shop.refused(NOT_FOUND, &["shop"], &["env", "list", "-a", "shp"])
         .await?;
     shop.refused(
@@ -29,7 +29,7 @@ async fn every_no_explains_itself() -> Result<()> {
     shop.refused(NOT_FOUND, &["0123456"], &["env", "prod", "load", "0123456"])
         .await?;
 
-    // Activating what is not loaded: the command that loads it.
+    // Activating a release that is not loaded: the error shows the command that loads it.
     let load = format!("env prod load {idle}");
     shop.refused(
         REFUSED,
@@ -38,7 +38,7 @@ async fn every_no_explains_itself() -> Result<()> {
     )
     .await?;
 
-    // Destroying the active release: not the command that takes the app offline.
+    // Destroying the active release: the error does not suggest taking the app offline.
     shop.refused(
         REFUSED,
         &[&active, "activate another release first"],
@@ -46,7 +46,8 @@ async fn every_no_explains_itself() -> Result<()> {
     )
     .await?;
 
-    // Unloading the active release of a protected environment: the command that unprotects it.
+    // Unloading the active release of a protected environment: the error shows the command that
+    // removes the protection.
     shop.ok(&["env", "prod", "protected", "ON"]).await?;
     let unprotect = "env protected prod OFF";
     shop.refused(REFUSED, &[unprotect], &["env", "prod", "unload", &active])
@@ -55,7 +56,7 @@ async fn every_no_explains_itself() -> Result<()> {
         .await?;
     shop.ok(&["env", "prod", "protected", "OFF"]).await?;
 
-    // A reference that could mean two loaded releases of one commit: both are listed.
+    // A name that matches two loaded releases of one commit: the error lists both.
     shop.ok(&["env", "set", "COLOUR=blue", "-a", "shop"])
         .await?;
     app::load(&shop, &active).await?;
@@ -68,19 +69,19 @@ async fn every_no_explains_itself() -> Result<()> {
     .await?;
     app::activate(&shop, &second).await?;
 
-    // A short name that two builds begin with: both are listed.
+    // A prefix that matches two builds: the error lists both.
     let (one, two, prefix) = two_alike(&mut sources)?;
     app::create_release(&shop, &one).await?;
     app::create_release(&shop, &two).await?;
     shop.refused(REFUSED, &[&one, &two], &["env", "prod", "load", &prefix])
         .await?;
 
-    // One positional where two are needed is never "the default environment".
+    // A missing positional argument is an error. It does not select the default environment.
     shop.refused(USAGE, &[], &["env", "load", &idle]).await?;
     cluster.end()
 }
 
-/// Commits until two names begin alike; a few digits are enough for a short reference.
+/// Commits until two hashes start with the same two digits. Returns both and their common prefix.
 fn two_alike(sources: &mut Shop) -> Result<(String, String, String)> {
     let mut seen: Vec<String> = Vec::new();
     loop {

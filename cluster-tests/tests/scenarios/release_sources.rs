@@ -1,5 +1,5 @@
-//! A release is made from a git object, from a directory, and from an archive file; a release that
-//! nobody loads can be destroyed.
+//! A release can be created from a commit, a directory or an archive. A release that is not loaded
+//! can be destroyed.
 
 use std::process::Command;
 

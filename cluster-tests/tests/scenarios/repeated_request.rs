@@ -1,5 +1,5 @@
-//! The same request id sent again, through another node and after a change of leader, returns the
-//! first outcome and changes nothing. A different request with that id is an error.
+//! A request that is repeated with the same id, through another node or after a leader change,
+//! returns the first result and changes nothing. A different request with that id is an error.
 
 use anyhow::{Context as _, Result, ensure};
 use fleet_cluster_tests::app::{self, Shop};
@@ -25,7 +25,7 @@ async fn it_takes_effect_once() -> Result<()> {
     let first = set_limits(&cluster, 0, &request).await?;
     ensure!(!first.repeated_request && !first.unchanged, "{first:?}");
 
-    // Somebody else changes it meanwhile: a repetition must not undo that.
+    // Another client changes the value meanwhile. The repeated request must not undo that.
     cluster
         .cli
         .ok(&[

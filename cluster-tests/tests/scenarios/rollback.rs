@@ -1,5 +1,5 @@
-//! Rollback to a loaded release is a change of routing: one entry in the log for the switch, no
-//! process started.
+//! A rollback to a loaded release only changes the routes: the switch is one log entry, and no
+//! process starts.
 
 use anyhow::{Result, ensure};
 use fleet_cluster_tests::app::{self, Shop};
@@ -31,7 +31,7 @@ async fn it_starts_nothing_and_commits_one_switch() -> Result<()> {
     let (mut wanted, mut other) = (first.clone(), second);
     wait::undisturbed(async || {
         let outcome = one_switch(&cluster, &wanted).await;
-        // Whoever tries again goes back to where this began.
+        // A retry switches back to the other release.
         std::mem::swap(&mut wanted, &mut other);
         outcome
     })
@@ -50,7 +50,7 @@ async fn it_starts_nothing_and_commits_one_switch() -> Result<()> {
     );
     let history = load.stop().await?;
     ensure!(history.failed() == 0, "{history}");
-    // `other` is what went live in the end: each attempt swaps them.
+    // Each attempt swaps the names, so `other` is now the active release.
     let before = if other == first { "two" } else { "one" };
     ensure!(
         app::answers_of(&history.since(mark), before) == 0,
@@ -59,7 +59,7 @@ async fn it_starts_nothing_and_commits_one_switch() -> Result<()> {
     cluster.end()
 }
 
-/// Activates a loaded release, and looks at what that took.
+/// Activates a loaded release and checks the number of route tables and log entries.
 async fn one_switch(cluster: &Cluster, release: &str) -> Result<()> {
     let api = cluster.api(0)?;
     let leader = cluster.api(cluster.leader().await?)?;
@@ -83,7 +83,7 @@ async fn one_switch(cluster: &Cluster, release: &str) -> Result<()> {
         generations == 1,
         "{generations} route tables for one switch"
     );
-    // The command, the switch, and what ends the rollout (confirmed, drained).
+    // The command, the switch, and the entries that end the rollout (confirmed, drained).
     let entries = after.committed_index - before.committed_index;
     ensure!(
         (2..=4).contains(&entries),

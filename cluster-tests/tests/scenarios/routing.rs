@@ -1,4 +1,4 @@
-//! Which host leads where, and what is answered when there is nowhere to lead to.
+//! Routing by host, and the responses for unknown hosts and in maintenance mode.
 
 use std::net::SocketAddr;
 

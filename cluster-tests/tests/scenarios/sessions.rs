@@ -35,7 +35,7 @@ async fn exec_cp_and_proxy() -> Result<()> {
     cluster.end()
 }
 
-/// A cluster with the shop, and the frontend of `admin`.
+/// Starts a cluster with the shop. Also returns the frontend of `admin`.
 async fn start(nodes: usize) -> Result<(Cluster, Process)> {
     let cluster = Cluster::start(nodes).await?;
     app::go_live(&cluster.cli, &mut Shop::create(cluster.path())?, "one").await?;

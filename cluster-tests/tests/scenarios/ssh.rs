@@ -88,7 +88,7 @@ async fn openssh_works_through_every_node() -> Result<()> {
     cluster.end()
 }
 
-/// Its SSH port is taken at first.
+/// Adds an ingress node whose SSH port is initially occupied.
 async fn join_ingress(cluster: &mut Cluster) -> Result<()> {
     let node = cluster.machine("edge").await?;
     let _taken = TcpListener::bind(node.ssh()).await?;
@@ -121,7 +121,7 @@ async fn commands(alice: &SshClient) -> Result<()> {
     ] {
         alice.fails(script, code, error).await?;
     }
-    // More than all buffers hold, in both directions at once.
+    // More data than all buffers hold, in both directions at once.
     alice
         .ok("head -c 32M /dev/urandom > big; ssh prod.shop@node2 cat < big | cmp - big")
         .await?;
@@ -206,7 +206,7 @@ async fn keys(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-/// An open session ends, and its command is hung up.
+/// Revoking access ends an open session and hangs up its command.
 async fn revocation(alice: &SshClient) -> Result<()> {
     alice.cli.ok(&["whitelist", "create", "nobody"]).await?;
     for (change, error) in [

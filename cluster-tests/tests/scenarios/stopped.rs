@@ -1,5 +1,5 @@
-//! `fleetd stop` ends a whole node on purpose: requests under way are answered, and nothing is left
-//! behind, neither a process nor a cgroup. Started again, the node serves again.
+//! `fleetd stop` stops a node gracefully: requests in flight complete, and no process or cgroup
+//! remains. After a restart, the node serves again.
 
 use std::path::PathBuf;
 
@@ -23,7 +23,7 @@ async fn nothing_is_left_behind() -> Result<()> {
         .filter(|group| group.components().any(|part| is_fleets(part.as_os_str())))
         .collect();
 
-    // An answer of which the first lines have come and the rest is still being made.
+    // Starts a streaming response and reads its first line.
     let mut under_way = TcpStream::connect(ingress).await?;
     let request = format!(
         "GET /stream?ms=1500 HTTP/1.1\r\nHost: {}\r\n\r\n",

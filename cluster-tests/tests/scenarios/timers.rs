@@ -93,7 +93,7 @@ async fn timers_run_once_when_the_leader_is_killed_at_the_scheduled_time() -> Re
     cluster.end()
 }
 
-/// The timers are due in about twelve hours.
+/// Deploys timers that are due in about twelve hours.
 async fn deploy(cluster: &Cluster) -> Result<Cli> {
     let hour = (SystemTime::now().duration_since(UNIX_EPOCH)?.as_secs() / 3600 + 12) % 24;
     let entry = format!(

@@ -1,5 +1,5 @@
-//! What a frontend is told: its variables and the system's by its environment, and who the client is
-//! by the headers that the ingress makes.
+//! A frontend receives the app's and the system's variables in its environment, and the client's
+//! address in the `X-Forwarded-*` headers.
 
 use std::collections::BTreeMap;
 

@@ -1,6 +1,6 @@
-//! The transcripts users know, in both argument orders, against a real cluster. Times, commit names
-//! and the domain differ from run to run and are replaced; everything else is compared exactly.
-//! (The same tables with fixed clock and ids are golden tests of the client.)
+//! The classic release commands, in both argument orders, against a real cluster. Times and commit
+//! hashes vary between runs and are masked; everything else is compared exactly. The client has
+//! golden tests of the same tables with a fixed clock and fixed ids.
 
 use anyhow::{Result, ensure};
 use fleet_cluster_tests::app::{self, Shop};
@@ -19,7 +19,7 @@ async fn releasing_and_going_back_read_as_they_always_did() -> Result<()> {
 
     // Name first, as in `fleet env prod load`.
     for name in [&old, &new] {
-        // Results go to standard output, what `--wait` tells meanwhile to standard error.
+        // Results go to standard output, and the progress of `--wait` goes to standard error.
         let said = shop
             .ok(&["env", "prod", "load", name, "--wait"])
             .await?
@@ -34,7 +34,7 @@ async fn releasing_and_going_back_read_as_they_always_did() -> Result<()> {
         ensure!(said.trim() == line, "{said}");
     }
 
-    // Verb first, as in `fleet env describe prod`: the same table.
+    // Verb first, as in `fleet env describe prod`, prints the same table.
     let verb_first = describe(
         &shop.ok(&["env", "describe", "prod"]).await?.stdout,
         &old,
@@ -51,7 +51,7 @@ async fn releasing_and_going_back_read_as_they_always_did() -> Result<()> {
         "\n{verb_first}\nexpected:\n{EXPECTED}"
     );
 
-    // Going back, verb first.
+    // A rollback, verb first.
     let said = shop
         .ok(&["env", "activate", "prod", &old, "--wait"])
         .await?
@@ -97,7 +97,7 @@ www    www.prod.shop.localhost
 -----  -------------------------
 ";
 
-/// The table with what differs from run to run replaced by words of the same width.
+/// Replaces the values that vary between runs with placeholders of the same width.
 fn describe(text: &str, old: &str, new: &str) -> String {
     let lines: Vec<String> = text
         .replace(old, "OLDNAME")

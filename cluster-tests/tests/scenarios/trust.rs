@@ -1,5 +1,5 @@
-//! Who is let in, and who is who: join tokens, and every port against callers that are not what they
-//! say.
+//! Authentication of nodes: join tokens, CA rotation, and invalid credentials on every internal
+//! port.
 
 mod callers;
 mod ports;
@@ -15,7 +15,7 @@ use fleet_trust::JoinToken;
 const USAGE: i32 = 2;
 const REFUSED: i32 = 3;
 
-/// What is said of every token that does not let in, whatever is wrong with it.
+/// The error for every rejected token, regardless of the cause.
 const NO: &str = "the join token is wrong, expired, revoked or used up";
 
 #[tokio::test(flavor = "multi_thread")]
@@ -55,10 +55,10 @@ async fn join(machine: &Cli, address: &str, token: &str, more: &[&str]) -> Resul
     machine.run(&command).await
 }
 
-/// One bit: the check at the end of a token does not fit any more, and nothing is sent.
+/// A flipped bit breaks the checksum of the token, so the client sends nothing.
 async fn damaged_tokens_are_noticed(cluster: &Cluster, machine: &Cli, address: &str) -> Result<()> {
     let token = cluster.token(&[]).await?;
-    // In the roles, the fingerprint, the id, the secret and the check.
+    // Positions in the roles, the fingerprint, the id, the secret and the checksum.
     let places = [
         6,
         token.len() / 3,
@@ -77,7 +77,7 @@ async fn damaged_tokens_are_noticed(cluster: &Cluster, machine: &Cli, address: &
             "{refusal}"
         );
     }
-    // With a check that fits, a bit in the fingerprint means another cluster.
+    // A valid token with another fingerprint belongs to another cluster.
     let mut elsewhere: JoinToken = token.parse()?;
     let stranger = fleet_trust::Authority::found("c1", std::time::SystemTime::now())?;
     elsewhere.authority = stranger.fingerprint();
@@ -118,7 +118,8 @@ async fn wrong_and_unknown_tokens_are_refused_alike(
     Ok(())
 }
 
-/// By the time that is committed: the log has moved past its end when a token made later says so.
+/// Expiry uses the time of the Raft log. The creation time of a later token shows that this time
+/// has passed.
 async fn an_expired_token_is_refused(
     cluster: &Cluster,
     machine: &Cli,
@@ -139,7 +140,7 @@ async fn an_expired_token_is_refused(
     Ok(())
 }
 
-/// Answers which of the two machines was let in.
+/// Returns the index of the machine that joined.
 async fn two_machines_at_once(machines: &[Cli; 2], address: &str, token: &str) -> Result<usize> {
     let role = ["--role", "worker"];
     let (one, two) = tokio::try_join!(
@@ -152,7 +153,7 @@ async fn two_machines_at_once(machines: &[Cli; 2], address: &str, token: &str) -
         _ => anyhow::bail!("exactly one success was expected: {one}\n{two}"),
     };
     ensure!(refusal.stderr.contains(NO), "{refusal}");
-    // Again, when nobody else asks: used up is used up.
+    // The token is also refused without a race, because it is used up.
     let replayed = join(&machines[1 - winner], address, token, &role).await?;
     ensure!(replayed.code == REFUSED, "{replayed}");
     ensure!(replayed.stderr == refusal.stderr, "{replayed}");
@@ -180,8 +181,8 @@ async fn created(cluster: &Cluster, options: &[&str]) -> Result<Created> {
     })
 }
 
-/// The authority of a running cluster is replaced: nobody is shut out, every node has a new
-/// certificate at the end, and the old authority is believed by nobody.
+/// The CA of a running cluster is rotated. No client loses access, every node gets a new
+/// certificate, and no node trusts the old CA afterwards.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_authority_is_replaced_while_everything_runs() -> Result<()> {
     let cluster = Cluster::start(3).await?;
@@ -198,7 +199,7 @@ async fn the_authority_is_replaced_while_everything_runs() -> Result<()> {
         .cli
         .refused(REFUSED, &["being replaced"], &["cluster", "ca", "rotate"])
         .await?;
-    // Whoever believes both is never shut out.
+    // A client that trusts both CAs works throughout.
     let both = cluster
         .cli
         .with("FLEET_CA_FINGERPRINT", &format!("{old},{new}"));

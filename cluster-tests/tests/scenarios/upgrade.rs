@@ -39,7 +39,7 @@ async fn three_nodes_are_upgraded_and_downgraded_under_load() -> Result<()> {
     let mut acknowledged = Vec::new();
 
     installed.replace(&binaries()?.fleetd)?;
-    // The holder of the newer version stays after a downgrade.
+    // The supervisor of the newer version stays after a downgrade.
     for (direction, replaced) in [("upgrade", &DAEMONS[..]), ("downgrade", &DAEMONS[1..])] {
         for index in 0..3 {
             load.more(100).await?;
@@ -158,7 +158,7 @@ async fn another_build_with_the_same_version_is_an_upgrade() -> Result<()> {
         .open(installed.path())?
         .write_all(b"another build")?;
 
-    // A new holder would kill a process that has no record, so the old holder stays.
+    // A new supervisor would kill a process that has no record, so the old supervisor stays.
     let node = &mut cluster.nodes[0];
     let holder = node.process(Role::Holder)?;
     fs::remove_file(node.dir.join("run/processes/control"))?;
@@ -198,7 +198,7 @@ async fn a_changed_address_is_recorded_in_a_cluster_at_level_1() -> Result<()> {
 
 /// Each frontend printed one line when the released version started it.
 async fn earlier_output_is_kept(cli: &Cli, frontends: usize) -> Result<()> {
-    // Without root, the old holder may have stayed.
+    // Without root, the old supervisor may have stayed.
     if !rustix::process::geteuid().is_root() {
         return Ok(());
     }
@@ -257,7 +257,7 @@ impl Installed {
     /// Waits until each role has one process, which runs this file.
     async fn is_run_by(&self, node: &Node, roles: &[Role]) -> Result<()> {
         let inode = fs::metadata(self.path())?.ino();
-        // Without root, the kernel may forbid a new holder to take over the sockets.
+        // Without root, the kernel may not allow a new supervisor to take over the sockets.
         let root = rustix::process::geteuid().is_root();
         wait::until("the installed build to run", wait::GENEROUS, async || {
             for role in roles.iter().filter(|role| root || **role != Role::Holder) {
@@ -274,7 +274,7 @@ impl Installed {
     }
 }
 
-/// What `systemctl restart fleetd` does.
+/// Restarts the agent as `systemctl restart fleetd` does.
 async fn restart_agent(node: &mut Node) -> Result<()> {
     let agent = wait::until("one agent", wait::GENEROUS, async || {
         node.process(Role::Agent)
@@ -295,7 +295,6 @@ fn start_load(cluster: &Cluster) -> Running {
     .start()
 }
 
-/// Creates apps, paced by the load, until it is cancelled.
 async fn write(cli: &Cli, load: &Running, acknowledged: &mut Vec<String>) -> Result<()> {
     loop {
         let name = format!("w{:08x}", rand::random::<u32>());

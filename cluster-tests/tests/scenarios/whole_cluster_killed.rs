@@ -1,6 +1,6 @@
-//! Every fleet process of all three nodes is killed at once while commands are being acknowledged.
-//! After the restart each acknowledged command is there, all nodes have the same state, and the
-//! frontends, which nobody killed, were adopted.
+//! All fleet processes of three nodes are killed at once while commands are running. After the
+//! restart, every acknowledged write exists, all nodes have the same state, and the frontends were
+//! adopted.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -26,7 +26,7 @@ async fn nothing_acknowledged_is_lost() -> Result<()> {
         futures::future::join_all(writes).await
     };
     let killer = async {
-        // Some are acknowledged, and some are under way.
+        // Some writes are acknowledged, and some are in flight.
         let seen = acknowledged_reach(&cluster, 12).await;
         let killed = kill_all(&cluster);
         stop.store(true, Ordering::Relaxed);
@@ -52,12 +52,12 @@ async fn nothing_acknowledged_is_lost() -> Result<()> {
         now == frontends,
         "frontends before: {frontends:?}, after: {now:?}"
     );
-    // And they are governed again, not only alive.
+    // The cluster controls the frontends again.
     app::go_live(&cluster.cli, &mut sources, "two").await?;
     cluster.end()
 }
 
-/// Sets variable after variable until told to stop; returns those that were acknowledged.
+/// Sets variables until `stop` is set, and returns the acknowledged ones.
 async fn write(cli: Cli, writer: usize, stop: &AtomicBool) -> BTreeMap<String, String> {
     let mut acknowledged = BTreeMap::new();
     for turn in 0.. {
@@ -87,7 +87,7 @@ async fn acknowledged_reach(cluster: &Cluster, count: usize) -> Result<()> {
     .await
 }
 
-/// The agent first, for it would start the others again; frontends are left alone.
+/// Kills the agents first, because they would restart the other processes. Frontends keep running.
 fn kill_all(cluster: &Cluster) -> Result<()> {
     for role in [Role::Agent, Role::Holder, Role::Control, Role::Ingress] {
         for node in &cluster.nodes {

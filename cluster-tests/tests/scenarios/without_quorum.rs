@@ -1,5 +1,5 @@
-//! The control processes of two nodes of three stand still: every frontend answers through every
-//! ingress, commands are refused as unavailable within two seconds, and work again when one returns.
+//! Two of three control processes are frozen. Every ingress keeps serving, commands are refused as
+//! unavailable within two seconds, and they work again when one process resumes.
 
 use std::time::{Duration, Instant};
 
@@ -11,10 +11,9 @@ use fleet_cluster_tests::workload::Load;
 use fleet_cluster_tests::{faults, wait};
 use fleet_proto::v1;
 
-/// Exit code "unreachable" of the command line.
 const UNREACHABLE: i32 = 5;
 
-/// How soon a command must be refused (issue: within two seconds).
+/// The time within which a command must be refused.
 const REFUSAL: Duration = Duration::from_secs(2);
 
 #[tokio::test(flavor = "multi_thread")]
@@ -31,7 +30,7 @@ async fn the_data_plane_goes_on() -> Result<()> {
     .start();
     load.more(100).await?;
 
-    // The leader and one more; the third is asked.
+    // The leader and one follower are frozen. Commands go to the third node.
     let leader = cluster.leader().await?;
     let (second, alone) = ((leader + 1) % 3, (leader + 2) % 3);
     let first_frozen = faults::freeze(&cluster.nodes[leader], Role::Control)?;
@@ -57,7 +56,7 @@ async fn the_data_plane_goes_on() -> Result<()> {
     .await?;
     load.more(500).await?;
 
-    // A read that may be old is still answered.
+    // A stale read still works.
     cli.ok(&["env", "describe", "prod", "-a", app::APP, "--stale"])
         .await?;
 

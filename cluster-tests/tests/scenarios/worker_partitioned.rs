@@ -1,7 +1,7 @@
-//! A node is cut off from all others, but not from its users: it ends its singleton by itself before
-//! another may start elsewhere, keeps everything else running, and what was replaced meanwhile is
-//! drained when it is back. No request through the other ingresses is lost, not even one that was under
-//! way to the node when it was cut off: all are such that they may be repeated.
+//! A node is partitioned from the other nodes, but not from its clients. It stops its singleton
+//! before a replacement can start elsewhere, and keeps its other frontends running. After the
+//! partition, the frontends that were replaced are drained. No request through the other ingresses
+//! fails, even if it was in flight to the partitioned node, because all requests are idempotent.
 
 use std::time::{Duration, Instant};
 
@@ -15,7 +15,7 @@ use fleet_cluster_tests::workload::Load;
 use fleet_cluster_tests::{faults, wait};
 use fleet_proto::v1;
 
-/// The shop, and a service of which there may never be two.
+/// The shop with a singleton service.
 pub(crate) const MANIFEST: &str = "\
 services:
   www:
@@ -30,7 +30,7 @@ services:
     singleton: true
 ";
 
-/// A worker is lost after 15 s; then its frontends are replaced.
+/// A worker is considered lost after 15 s, and its frontends are replaced.
 const LOST: Duration = Duration::from_secs(15);
 
 #[tokio::test(flavor = "multi_thread")]
@@ -78,14 +78,14 @@ async fn its_singleton_never_lives_twice() -> Result<()> {
         let clock = replaced(&cluster, &others, "clock", 1, &clock.node).await?;
         replaced(&cluster, &others, "www", 3, &clock).await
     };
-    // Both, so that the cut lasts as long as it should.
+    // The partition lasts until both have finished.
     let (moved, lasted) = tokio::join!(elsewhere, lasting(&outside, seconds * 50));
     moved.and(lasted)?;
     ensure!(
         kept.iter().all(Process::is_alive),
         "www was ended on the node that was cut off"
     );
-    // It has served its users all along, from what it can reach.
+    // The partitioned node has served its clients from its own frontends.
     let alone = inside.so_far();
     let lost = fault.heal(lan).await?;
     let healed = Instant::now();
@@ -115,7 +115,8 @@ async fn lasting(load: &fleet_cluster_tests::workload::Running, requests: usize)
     load.more_within(requests, patience).await
 }
 
-/// Waits until a service has `count` healthy frontends, none of them on `not`; answers that name.
+/// Waits until a service has `count` healthy frontends outside the node `not`, and returns that
+/// name.
 pub(crate) async fn replaced(
     cluster: &Cluster,
     asked: &[usize],
@@ -170,7 +171,8 @@ pub(crate) fn service_on(cluster: &Cluster, node: usize, service: &str) -> Vec<P
         .collect()
 }
 
-/// Each copy that came back left routing first, and was stopped when nothing was sent to it any more.
+/// Each replaced frontend was first removed from routing, and stopped only when it had no requests
+/// left.
 async fn drained_not_shot(cluster: &Cluster, copies: usize) -> Result<()> {
     let leader = cluster.leader().await?;
     let events = cluster.api(leader)?.events().await?;

@@ -98,7 +98,6 @@ async fn frontends_are_replaced_after_a_start_with_a_log_from_the_future() -> Re
     cluster.end()
 }
 
-/// The names of apps whose creation was acknowledged.
 #[derive(Default)]
 struct Writes {
     attempts: usize,
@@ -106,7 +105,7 @@ struct Writes {
 }
 
 impl Writes {
-    /// Sets the clocks, and writes until a write gets the time of the leader's clock.
+    /// Sets the clocks, and writes until a write is stamped with the time of the leader's clock.
     async fn set_clocks(&mut self, cluster: &Cluster, offsets: &[i64]) -> Result<()> {
         for (node, offset) in cluster.nodes.iter().zip(offsets) {
             clocks::set(node, *offset)?;

@@ -1,11 +1,11 @@
-//! The shape of each trace. Seeds move the moments of change, so that no controller meets them at a
-//! lucky point of its period twice, and make the noise.
+//! The shape of each trace. The seed generates the noise and shifts the times of changes, so that
+//! no controller always sees them at a favourable point of its period.
 
 use super::{Lie, LyingTime, QUICK, SLOW, Trace};
 use crate::random::{Random, Stream};
 
-/// A day's wave with noise. The day lasts four hours, which makes every change six times as steep as
-/// it is in life, and the simulation six times as short.
+/// A daily wave with noise. The day lasts four hours, which makes every change six times as steep
+/// and the simulation six times as fast.
 pub(super) fn diurnal(seed: u64) -> Trace {
     let mut noise = Noise::new(seed, 1, 0.12);
     let day = 4 * 3600;
@@ -23,7 +23,7 @@ pub(super) fn diurnal(seed: u64) -> Trace {
     )
 }
 
-/// Fifteen times the load within two minutes, which then decays by half in seven.
+/// The load rises to 15 times within two minutes, then decays with a half-life of seven minutes.
 pub(super) fn flash(seed: u64) -> Trace {
     let mut noise = Noise::new(seed, 2, 0.03);
     let begins = 600 + noise.offset(60);
@@ -49,7 +49,7 @@ pub(super) fn flash(seed: u64) -> Trace {
     )
 }
 
-/// Ten times the load from one second to the next, for twenty minutes.
+/// The load rises tenfold within one second and stays there for twenty minutes.
 pub(super) fn step(seed: u64) -> Trace {
     let mut noise = Noise::new(seed, 3, 0.03);
     let begins = 600 + noise.offset(60);
@@ -65,7 +65,7 @@ pub(super) fn step(seed: u64) -> Trace {
     }
 }
 
-/// Ten times the load in twenty minutes, and back.
+/// The load rises tenfold over twenty minutes, then falls again.
 pub(super) fn ramp(seed: u64) -> Trace {
     let mut noise = Noise::new(seed, 4, 0.03);
     let begins = 300 + noise.offset(60);
@@ -79,8 +79,8 @@ pub(super) fn ramp(seed: u64) -> Trace {
     trace("ramp", "x10 in twenty minutes, and back", seed, rate)
 }
 
-/// On and off at the control periods: twenty minutes of 30 s, of 2 minutes and of 10 minutes each.
-/// The first two tempt a controller to follow what is over when it arrives.
+/// A square wave with periods of 30 s, 2 minutes and 10 minutes, for twenty minutes each. With the
+/// first two, a peak is over before new frontends are useful.
 pub(super) fn on_off(seed: u64) -> Trace {
     let mut noise = Noise::new(seed, 5, 0.03);
     let shift = noise.offset(600);
@@ -122,7 +122,7 @@ pub(super) fn slow_starters(seed: u64) -> Trace {
     }
 }
 
-/// Waves of twenty minutes while samples are missing, repeated, or no numbers.
+/// Waves of twenty minutes while samples are missing, repeated or invalid.
 pub(super) fn lying(seed: u64) -> Trace {
     let mut noise = Noise::new(seed, 7, 0.05);
     let shift = noise.offset(120);
@@ -139,8 +139,8 @@ pub(super) fn lying(seed: u64) -> Trace {
         lie,
     };
     let lies = vec![
-        // Half of the samples are gone for a whole wave, then all at the top of one, then for two
-        // minutes of a rise.
+        // Half of the samples are missing for a whole wave. Then all are missing at the peak of a
+        // wave, and stale for two minutes of a rise.
         time(1200, 2400, 50, Lie::Missing),
         time(2900, 3200, 100, Lie::Missing),
         time(3360, 3480, 100, Lie::Stale),
@@ -170,20 +170,21 @@ fn trace(name: &'static str, title: &'static str, seed: u64, rate: Vec<f64>) -> 
     }
 }
 
-/// From 0 up to 1 at one half and back, smooth at its ends and its top: the cubic 3x^2 - 2x^3, which
-/// differs from a raised cosine by less than 0.011 and needs no library.
+/// Rises smoothly from 0 to 1 at phase 0.5, and falls back. The cubic 3x^2 - 2x^3 differs from a
+/// raised cosine by less than 0.011 and needs no library.
 fn hill(phase: f64) -> f64 {
     let x = 1.0 - (2.0 * phase - 1.0).abs();
     x * x * (3.0 - 2.0 * x)
 }
 
-/// How much of a straight rise that begins at `begins` and takes `takes` seconds is done.
+/// Returns the completed fraction of a linear rise that starts at `begins` and lasts `takes`
+/// seconds.
 fn share(second: u32, begins: u32, takes: u32) -> f64 {
     f64::from(second.saturating_sub(begins).min(takes)) / f64::from(takes)
 }
 
-/// Noise that lasts: the sum of a factor that forgets half of itself in ten seconds and of one that
-/// takes two minutes, of equal deviation.
+/// Correlated noise: the sum of two components with equal deviation and half-lives of ten seconds
+/// and two minutes.
 struct Noise {
     random: Random,
     deviation: f64,
@@ -201,13 +202,13 @@ impl Noise {
         }
     }
 
-    /// A moment of change within `bound` seconds.
+    /// Returns a random shift of less than `bound` seconds.
     fn offset(&mut self, bound: u32) -> u32 {
         u32::try_from(self.random.below(bound as usize)).unwrap_or(0)
     }
 
-    /// The rate of one second: each part is first-order autoregressive with the stationary deviation
-    /// `deviation`.
+    /// Returns the rate with noise for one second. Each component is first-order autoregressive
+    /// with the stationary deviation `deviation`.
     fn around(&mut self, rate: f64) -> f64 {
         // 0.933^10 = 0.5 and sqrt(1 - 0.933^2) = 0.36; 0.99424^120 = 0.5 and its root is 0.1072.
         self.quick = 0.933 * self.quick + 0.36 * self.deviation * self.random.normal();

@@ -1,4 +1,4 @@
-//! The goals, and whether a campaign reaches them.
+//! The goals for the `target` policy, and whether a campaign reaches them.
 
 use std::fmt::Write as _;
 
@@ -14,13 +14,14 @@ pub struct Ratio {
     pub hours: f64,
 }
 
-/// At most so much of the HPA's missed minutes, at so much of its instance-hours.
+/// The maximum ratios to the HPA's missed minutes and instance-hours.
 pub const MISSED: f64 = 0.5;
 pub const HOURS: f64 = 1.05;
-/// Seconds from a leap of the load until more frontends are ordered.
+/// The maximum number of seconds from a step in the load to the first scale-up.
 pub const REACTION: u32 = 3;
 
-/// The traces in which `one` has both more missed minutes and more instance-hours than `other`.
+/// Returns the traces in which `one` has both more missed minutes and more instance-hours than
+/// `other`.
 pub fn worse_in_both(campaign: &Campaign, one: Contender, other: Contender) -> Vec<&'static str> {
     let names = load::traces(0).into_iter().map(|trace| trace.name);
     names
@@ -31,7 +32,7 @@ pub fn worse_in_both(campaign: &Campaign, one: Contender, other: Contender) -> V
         .collect()
 }
 
-/// The goals as sentences, reached or not.
+/// Returns a list of the goals with their status.
 pub(super) fn text(campaign: &Campaign) -> String {
     let mut text =
         String::from("Goals, with `target` against the others at the common set point:\n\n");
@@ -81,7 +82,7 @@ fn seconds(reaction: Option<u32>) -> String {
     reaction.map_or("never".to_owned(), |seconds| format!("{seconds} s"))
 }
 
-/// By halving: the power is a product, where logarithms differ between libraries.
+/// Uses bisection, because logarithms differ between libraries.
 pub fn geometric_mean(values: &[f64]) -> f64 {
     if values.is_empty() {
         return 1.0;

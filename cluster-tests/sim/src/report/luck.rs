@@ -1,4 +1,4 @@
-//! How much of a campaign is luck: many more seeds, and what each three of them would have shown.
+//! Shows how much the results depend on the seeds, by evaluating many seeds in groups of three.
 
 use std::fmt::Write as _;
 
@@ -7,14 +7,14 @@ use crate::campaign::Campaign;
 use crate::contender::Contender;
 use crate::load;
 
-/// Seeds that a campaign which people read is made of.
+/// The number of seeds in a normal campaign.
 const THREE: usize = 3;
 
-/// `target` beside the HPA and the KPA, all at the common set point.
+/// `target`, the HPA and the KPA, all at the common set point.
 pub const FIELD: [Contender; 3] = [Contender::TARGET, Contender::HPA, Contender::KPA];
 
-/// Sums over all seeds; and of every three of them whether `target` is worse than a peer in both, and
-/// its ratios to the HPA.
+/// Returns the sums over all seeds, the number of groups in which `target` is worse than another
+/// autoscaler in both measures, and the range of its ratios to the HPA.
 pub fn luck(campaign: &Campaign) -> String {
     let threes: Vec<Campaign> = campaign
         .seeds
@@ -64,7 +64,7 @@ pub fn luck(campaign: &Campaign) -> String {
     text
 }
 
-/// The least and the most.
+/// The minimum and the maximum.
 #[derive(Default)]
 struct Range(Option<(f64, f64)>);
 

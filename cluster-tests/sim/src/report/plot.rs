@@ -1,6 +1,6 @@
-//! A trace as a picture: the load, the counts, and the minutes in which each autoscaler missed.
+//! Plots a trace: the load, the counts, and the minutes in which each autoscaler missed the goal.
 //!
-//! Plain SVG, written by hand so that the same campaign makes the same bytes.
+//! The SVG is generated without a library, so that the same campaign produces the same bytes.
 
 use std::fmt::Write as _;
 
@@ -14,13 +14,13 @@ const LEFT: f64 = 110.0;
 const RIGHT: f64 = 20.0;
 const TOP: f64 = 30.0;
 const HEIGHT: f64 = 240.0;
-/// Of the strip of one autoscaler.
+/// The height of the strip of one autoscaler.
 const STRIP: f64 = 16.0;
-/// Seconds per point of the load.
+/// Seconds per point of the load curve.
 const STEP: usize = 20;
 
-/// Who is drawn, and how: colours that most colour-blind people tell apart (M. Okabe, K. Ito,
-/// "Color universal design", 2008).
+/// The plotted autoscalers. Most colour-blind people can distinguish these colours (M. Okabe, K.
+/// Ito, "Color universal design", 2008).
 const DRAWN: [(Contender, &str, &str); 4] = [
     (Contender::HPA, "#e69f00", "HPA"),
     (Contender::KPA, "#009e73", "KPA"),
@@ -28,7 +28,7 @@ const DRAWN: [(Contender, &str, &str); 4] = [
     (Contender::TARGET, "#0072b2", "target"),
 ];
 
-/// File names and pictures, one per trace, of the campaign's first seed.
+/// Returns a file name and a plot for each trace of the campaign's first seed.
 pub fn plots(campaign: &Campaign) -> Vec<(String, String)> {
     let Some(seed) = campaign.seeds.first() else {
         return Vec::new();
@@ -74,12 +74,13 @@ fn plot(campaign: &Campaign, trace: &Trace) -> String {
     svg
 }
 
-/// Counts and requests share the vertical axis: what one frontend carries safely is one frontend high.
+/// Counts and request rates share the vertical axis: one unit is the rate that one frontend serves
+/// safely.
 #[derive(Clone, Copy)]
 struct Scale {
     /// The highest count drawn.
     count: f64,
-    /// Requests per second that one frontend carries.
+    /// The requests per second that one frontend serves.
     each: f64,
 }
 
@@ -161,7 +162,7 @@ fn count_line(svg: &mut String, trace: &Trace, result: &Result, colour: &str, sc
     );
 }
 
-/// A line per autoscaler with a mark for every minute missed.
+/// Draws a line for one autoscaler, with a mark for every missed minute.
 fn strip(svg: &mut String, trace: &Trace, result: &Result, (colour, name): (&str, &str), top: f64) {
     let score = result.run.score();
     let _ = writeln!(

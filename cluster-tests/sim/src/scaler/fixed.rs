@@ -1,4 +1,4 @@
-//! The same count all the time: enough for the highest load, known beforehand.
+//! A constant count that is enough for the peak of the trace.
 
 use super::{Autoscaler, View};
 use crate::load::Trace;

@@ -1,9 +1,9 @@
-//! Ours: the leader's memory of signals and the function it decides by, as they are.
+//! Fleet's autoscaler: the leader's own store of signals and its decision function.
 //!
-//! Samples go in as an agent sends them and the answer comes out as the leader commits it; what is
-//! simulated is only who calls. Of the state there is what the leader's memory looks at: the frontends,
-//! and the release whose count may follow the load. Time is the leader's, in milliseconds from a fixed
-//! moment on, since zero is no time for a leader to begin at.
+//! Only the callers are simulated. Samples have the form that an agent sends, and the result is
+//! what the leader commits. The state contains only what the signals need: the frontends and the
+//! autoscaled release. Time is in milliseconds and starts at a fixed date, because a real leader
+//! never starts at time zero.
 
 use std::sync::Arc;
 
@@ -24,10 +24,10 @@ use fleet_model::{State, Time};
 use super::{Autoscaler, Seen, View};
 use crate::world::{CORES, INGRESSES, MAX, MIN, Sample, Traffic};
 
-/// When the trace begins: 2025-01-01.
+/// The start of the trace: 2025-01-01.
 const BEGIN: u64 = 1_735_689_600_000;
 const NODE: NodeId = NodeId(1);
-/// Nobody scales by it here, but an agent always tells of it.
+/// An agent always reports memory, but no policy here uses it.
 const MEMORY_BYTES: u64 = 128 << 20;
 
 #[derive(Debug)]
@@ -38,13 +38,13 @@ pub struct Fleet {
     state: State,
     signals: Signals,
     past: Past,
-    /// Before anything was heard.
+    /// The signals before the first sample arrives.
     silence: ServiceSignals,
 }
 
 impl Fleet {
     /// # Errors
-    /// The names it gives its service are not names any more.
+    /// If the model rejects the names of the simulated app, environment or service.
     pub fn new(policy: Policy) -> Result<Fleet, InvalidName> {
         let app = AppName::parse("shop")?;
         let name = EnvironmentName::parse("prod")?;
@@ -64,9 +64,9 @@ impl Fleet {
         })
     }
 
-    /// What the leader's state says of the frontends now.
+    /// Updates the frontends in the leader's state.
     fn observe(&mut self, view: &View<'_>) {
-        // What is gone is left among the signals: they are forgotten with their release.
+        // Removed frontends stay in the signals, which are deleted with their release.
         let here = |id: &FrontendId| {
             view.frontends
                 .iter()
@@ -169,7 +169,7 @@ impl Autoscaler for Fleet {
     }
 }
 
-/// One active release with one service, whose count may be anything from the least to the most.
+/// Returns a state with one active release and one service that scales between `MIN` and `MAX`.
 fn stage(key: &LoadedKey, service: &ServiceName) -> State {
     let mut state = State::default();
     let limits = Limits { min: MIN, max: MAX };
@@ -217,7 +217,7 @@ fn stage(key: &LoadedKey, service: &ServiceName) -> State {
     state
 }
 
-/// A counter cannot be "not a number": what a nonsense sample makes of it runs backwards.
+/// An integer counter cannot be NaN. An invalid sample converts to zero, so the counter decreases.
 fn usage(sample: &Sample) -> FrontendUsage {
     FrontendUsage {
         frontend: frontend_id(sample.frontend),

@@ -1,51 +1,52 @@
 //! The Horizontal Pod Autoscaler of Kubernetes on CPU, with the defaults of its controller.
 //!
-//! Written from "Horizontal Pod Autoscaling" of the Kubernetes documentation
-//! (kubernetes.io/docs/concepts/workloads/autoscaling/horizontal-pod-autoscale), sections "Algorithm
-//! details", "Scaling policies", "Stabilization window" and "Default Behavior", as of 1.30. The
-//! metrics come as from metrics-server at its default resolution of 15 s (its FAQ): a pod's figure is
-//! its mean usage between two scrapes. Scrapes fall one second before the controller's look, which is
-//! the luckiest phase there is.
+//! Implemented from "Horizontal Pod Autoscaling" in the Kubernetes documentation
+//! (kubernetes.io/docs/concepts/workloads/autoscaling/horizontal-pod-autoscale), sections
+//! "Algorithm details", "Scaling policies", "Stabilization window" and "Default Behavior", as of
+//! 1.30. The metrics behave like those of metrics-server at its default resolution of 15 s (see its
+//! FAQ): the value of a pod is its mean usage between two scrapes. Each scrape happens one second
+//! before the controller's sync, which is the best case.
 //!
-//! What the page leaves open is decided in the HPA's favour: a sample that is no number counts as
-//! missing, and a pod whose time of starting is known is told ready exactly.
+//! Where the documentation is not specific, this model favours the HPA: an invalid sample counts as
+//! missing, and the time at which a pod became ready is known exactly.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use super::{Autoscaler, Seen, View};
 use crate::world::{CORES, MAX, MIN, Sample};
 
-/// Between two looks of the controller.
+/// The sync period of the controller, in seconds.
 const SYNC: u32 = 15;
-/// Between two scrapes of metrics-server.
+/// The scrape interval of metrics-server.
 const SCRAPE: u32 = 15;
 const TOLERANCE: f64 = 0.1;
-/// Recommendations of so long ago still hold a count up.
+/// The stabilisation window for scaling down.
 const DOWN_STABILISATION: u32 = 300;
-/// For so long after its start a pod's CPU counts only if all of it was measured when it was ready.
+/// For this long after a pod starts, its CPU usage counts only if the pod was ready during the
+/// whole measurement.
 const CPU_INITIALISATION: u32 = 300;
-/// What may be added in `UP_PERIOD`: the larger of these.
+/// The controller adds at most the larger of `UP_PODS` and `UP_PERCENT` per `UP_PERIOD`.
 const UP_PODS: u32 = 4;
 const UP_PERCENT: u32 = 100;
 const UP_PERIOD: u32 = 15;
 
 #[derive(Debug)]
 pub struct Hpa {
-    /// Share of a pod's request, which here is all its processors.
+    /// The target as a fraction of a pod's CPU request, which is all its cores here.
     target: f64,
     scraped: BTreeMap<u32, Scraped>,
-    /// (when, count), newest last.
+    /// Pairs of time and count, newest last.
     recommendations: VecDeque<(u32, u32)>,
-    /// (when, pods added), newest last.
+    /// Pairs of time and the number of added pods, newest last.
     added: VecDeque<(u32, u32)>,
     newest: BTreeMap<u32, Sample>,
 }
 
-/// What metrics-server knows of one pod.
+/// The data that metrics-server has for one pod.
 #[derive(Clone, Copy, Debug)]
 struct Scraped {
     last: Sample,
-    /// Mean usage in shares of the request, since when, until when.
+    /// The mean usage as a fraction of the request, and the start of the measurement.
     usage: Option<(f64, u32)>,
 }
 
@@ -79,8 +80,8 @@ impl Hpa {
         self.newest.clear();
     }
 
-    /// The count that the metrics ask for, before stabilisation, policies and bounds; `None` when
-    /// there are no metrics to go by.
+    /// Returns the count that the metrics recommend, before stabilisation, policies and bounds.
+    /// Returns `None` without metrics.
     fn recommended(&self, view: &View<'_>) -> Option<u32> {
         let (mut sum, mut measured, mut missing, mut unready) = (0.0, 0_u32, 0_u32, 0_u32);
         for seen in view.frontends {
@@ -108,7 +109,8 @@ impl Hpa {
                 (ratio * f64::from(measured)).ceil() as u32
             });
         }
-        // Missing pods use nothing when growing and all they should when shrinking.
+        // Pods without metrics count as idle when scaling up, and as at the target when scaling
+        // down.
         let mut counted = measured + missing;
         if growing {
             counted += unready;
@@ -128,7 +130,8 @@ impl Hpa {
         Some(if reverses { view.desired } else { count })
     }
 
-    /// The highest recommendation of the stabilisation window; growth is not stabilised.
+    /// Returns the highest recommendation in the stabilisation window. Scaling up is not
+    /// stabilised.
     fn stabilised(&mut self, now: u32, count: u32) -> u32 {
         self.recommendations.push_back((now, count));
         while self
@@ -142,7 +145,8 @@ impl Hpa {
         highest.unwrap_or(count)
     }
 
-    /// What the policy of scaling up lets through: so much more than at the period's start.
+    /// Returns the highest count that the scale-up policy allows, based on the count at the start
+    /// of the period.
     fn limit(&mut self, now: u32, current: u32) -> u32 {
         while self
             .added
@@ -179,7 +183,7 @@ impl Autoscaler for Hpa {
             self.added.push_back((view.now, to - view.desired));
             return to;
         }
-        // All may go at once: 100 % in 15 s.
+        // The scale-down policy allows 100 % in 15 s.
         stabilised.min(view.desired)
     }
 }
@@ -197,8 +201,8 @@ fn measured_while_starting(seen: &Seen, since: u32, now: u32) -> bool {
 mod tests {
     use super::*;
 
-    /// Frontends that use so many percent of their request, all ready for long, for as long as `look`
-    /// says; the counts that were wanted at each look of the controller.
+    /// Runs `syncs` sync periods with ready pods that use `percent` of their request. Returns the
+    /// desired count after each.
     fn counts(hpa: &mut Hpa, from: u32, looks: u32, start: u32, percent: f64) -> Vec<u32> {
         let mut desired = start;
         let mut counts = Vec::new();
@@ -232,8 +236,8 @@ mod tests {
         counts
     }
 
-    /// The examples of the page: twice the target doubles, half of it halves, within a tenth nothing
-    /// happens. A pod needs two scrapes before it counts.
+    /// The examples from the documentation: twice the target doubles the count, half of it halves
+    /// the count, and a deviation within 10 % changes nothing. A pod counts after two scrapes.
     #[test]
     fn the_examples_of_its_description() {
         let last = |percent| {
@@ -247,7 +251,7 @@ mod tests {
         assert_eq!(counts(&mut Hpa::new(50), 1000, 4, 8, 25.0)[2], 4);
     }
 
-    /// At most the larger of four and as many again in 15 s.
+    /// The count grows by at most four pods or 100 % in 15 s, whichever is larger.
     #[test]
     fn growth_keeps_to_its_policies() {
         let grown = counts(&mut Hpa::new(10), 1000, 4, 3, 100.0);

@@ -1,15 +1,16 @@
-//! The Knative Pod Autoscaler on concurrency, with its defaults except the target.
+//! The Knative Pod Autoscaler on concurrency, with its defaults except for the target.
 //!
-//! Written from "Additional autoscaling configuration for Knative Pod Autoscaler"
-//! (knative.dev/docs/serving/autoscaling/kpa-specific), "Configuring concurrency" and "Configuring
-//! targets" beside it, the description of the package `autoscaler` (pkg.go.dev/knative.dev/serving)
-//! and the explained defaults of its `config-autoscaler`: windows of 60 s and 6 s, panic at twice the
-//! capacity, a rate of at most 1000 up and 2 down, a look every 2 s. Each pod's mean concurrency of a
-//! second is scraped every second; the mean over the pods that answered stands for all.
+//! Implemented from "Additional autoscaling configuration for Knative Pod Autoscaler"
+//! (knative.dev/docs/serving/autoscaling/kpa-specific), the neighbouring pages "Configuring
+//! concurrency" and "Configuring targets", the description of the package `autoscaler`
+//! (pkg.go.dev/knative.dev/serving) and the documented defaults of `config-autoscaler`: windows of
+//! 60 s and 6 s, panic mode at twice the capacity, a maximum rate of 1000 up and 2 down, and a tick
+//! of 2 s. The mean concurrency of each pod is scraped every second, and the mean of the responding
+//! pods is extrapolated to all pods.
 //!
-//! Left out: scale to zero, and the activator, which holds requests back when burst capacity is
-//! short; here neither side has one. What is left open is decided in the KPA's favour: what is no
-//! number counts as not answered.
+//! Scale to zero and the activator, which buffers requests when burst capacity is low, are omitted;
+//! no other autoscaler here has them. Where the documentation is not specific, this model favours
+//! the KPA: an invalid sample counts as missing.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -19,7 +20,7 @@ use crate::world::Sample;
 const STABLE: u32 = 60;
 const PANIC: u32 = 6;
 const TICK: u32 = 2;
-/// Wanted by the panic window, in multiples of the ready pods.
+/// Panic mode starts when the panic window needs this multiple of the ready pods.
 const PANIC_THRESHOLD: f64 = 2.0;
 const MAX_UP_RATE: f64 = 1000.0;
 const MAX_DOWN_RATE: f64 = 2.0;
@@ -29,21 +30,21 @@ pub struct Kpa {
     /// Requests in flight per pod: concurrency times target utilisation.
     target: f64,
     last: BTreeMap<u32, Sample>,
-    /// (second, concurrency of the whole service), newest last.
+    /// Pairs of second and total concurrency of the service, newest last.
     seconds: VecDeque<(u32, f64)>,
     panic: Option<Panic>,
 }
 
 #[derive(Clone, Copy, Debug)]
 struct Panic {
-    /// When the threshold was last passed.
+    /// When the threshold was last exceeded.
     since: u32,
-    /// The most pods wanted meanwhile.
+    /// The highest desired count during this panic.
     most: f64,
 }
 
 impl Kpa {
-    /// A target in hundredths of a request in flight per pod.
+    /// Takes the target in hundredths of a request in flight per pod.
     pub fn new(target_hundredths: u32) -> Kpa {
         Kpa {
             target: f64::from(target_hundredths) / 100.0,
@@ -82,7 +83,7 @@ impl Kpa {
         }
     }
 
-    /// Mean of the seconds heard of within a window.
+    /// Returns the mean over the seconds in the window that have samples.
     fn mean(&self, now: u32, window: u32) -> Option<f64> {
         let within = self.seconds.iter().filter(|(at, _)| at + window > now);
         let (sum, count) = within.fold((0.0, 0_u32), |(sum, count), (_, value)| {
@@ -124,7 +125,7 @@ impl Autoscaler for Kpa {
         let Some(panic) = &mut self.panic else {
             return stable as u32;
         };
-        // Never fewer than were wanted while in panic.
+        // The count never decreases in panic mode.
         panic.most = panic.most.max(wanted_in_panic).max(stable);
         panic.most as u32
     }
@@ -135,7 +136,8 @@ mod tests {
     use super::*;
     use crate::scaler::Seen;
 
-    /// What is wanted of ten ready pods after each second of so many requests in flight in each.
+    /// Returns the desired count after each second, for ten ready pods with `in_flight` requests
+    /// each.
     fn counts(in_flight: impl Fn(u32) -> f64, seconds: u32) -> Vec<u32> {
         let mut kpa = Kpa::new(700);
         let mut occupied = 0.0;
@@ -170,7 +172,7 @@ mod tests {
             .collect()
     }
 
-    /// A hundred in flight at a limit of ten and 70 %: ceil(100 / 7) = 15.
+    /// 100 requests in flight, a limit of 10 and 70 % utilisation give ceil(100 / 7) = 15.
     #[test]
     fn the_example_of_its_description() {
         assert_eq!(counts(|_| 10.0, 70).last(), Some(&15));

@@ -1,15 +1,15 @@
-//! Who knows the load of every second to come, and waits for frontends to start like everybody else.
+//! An autoscaler that knows the future load, but has the same start-up delay as the others.
 //!
-//! It asks for what the highest load needs between now and when a frontend that is ordered now is
-//! ready for certain. Loads are averaged over some seconds, since the queues of frontends carry a
-//! second's noise. No other autoscaler can be both as cheap and as quick; how far one is from it is
-//! what could still be gained.
+//! It requests enough frontends for the highest load between now and the latest time at which a new
+//! frontend is ready. The load is averaged over a few seconds, because the queues absorb shorter
+//! noise. No real autoscaler can be both cheaper and faster, so the distance to the oracle shows
+//! the possible gain.
 
 use super::{Autoscaler, View};
 use crate::load::Trace;
 use crate::world;
 
-/// Seconds over which the load is averaged.
+/// The number of seconds over which the load is averaged.
 const SMOOTHED: usize = 10;
 
 #[derive(Debug)]

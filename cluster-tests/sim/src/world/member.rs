@@ -1,4 +1,4 @@
-//! A frontend from the order to start it until its last request has ended.
+//! A frontend from its creation until its last request has completed.
 
 use super::{BACKLOG, CORES, INGRESSES, book};
 use crate::frontend::Queue;
@@ -11,15 +11,15 @@ pub(super) struct Member {
     pub(super) ordered: u32,
     pub(super) phase: Phase,
     pub(super) queue: Queue,
-    /// What each ingress knows of it.
+    /// The counters of each ingress.
     pub(super) sent: [Sent; INGRESSES],
 }
 
-/// Requests that one ingress has sent to a frontend.
+/// The requests that one ingress has sent to a frontend.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Sent {
     pub(super) in_flight: u64,
-    /// Since it last reported, refused ones too.
+    /// The number since the last report, including refused requests.
     pub(super) requests: u64,
     pub(super) refused: u64,
 }
@@ -29,12 +29,12 @@ pub(super) enum Phase {
     Starting {
         until: f64,
     },
-    /// Since a second, and at full speed from another.
+    /// Ready from second `since`, and at full speed from second `warm`.
     Ready {
         since: u32,
         warm: u32,
     },
-    /// Takes no more requests, ends those it has.
+    /// Accepts no new requests and completes the current ones.
     Leaving,
 }
 
@@ -98,7 +98,7 @@ impl Member {
         });
     }
 
-    /// As an autoscaler sees it; one that is leaving no longer counts.
+    /// Returns the state that an autoscaler sees, or `None` for a stopping frontend.
     pub(super) fn seen(&self) -> Option<Seen> {
         let ready = match self.phase {
             Phase::Starting { .. } => None,

@@ -1,4 +1,4 @@
-//! What is measured of each frontend once a second, and how that lies.
+//! Samples the frontends once per second, and injects the faults of the trace.
 
 use std::collections::BTreeMap;
 
@@ -6,37 +6,38 @@ use super::INGRESSES;
 use super::member::Member;
 use crate::load::{Lie, Trace};
 
-/// One look at one frontend.
+/// The counters of one frontend.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Sample {
     pub frontend: u32,
     /// The second at whose end it was taken.
     pub taken: u32,
-    /// Seconds of one core since the frontend began; NaN in a nonsense sample.
+    /// The core-seconds since the frontend started. NaN in an invalid sample.
     pub used: f64,
-    /// Integral of its requests over time, in request seconds; NaN in a nonsense sample.
+    /// The integral of its requests in flight over time, in request-seconds. NaN in an invalid
+    /// sample.
     pub occupied: f64,
 }
 
-/// What one ingress tells of all frontends that it has sent to.
+/// The report of one ingress about the frontends that it has used.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Report {
     pub ingress: u8,
     pub traffic: Vec<Traffic>,
 }
 
-/// Of one frontend since the ingress last reported.
+/// The traffic to one frontend since the last report.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Traffic {
     pub frontend: u32,
-    /// Sent to it, answered or not.
+    /// The number of sent requests, whether or not they have completed.
     pub requests: u64,
     pub refused: u64,
-    /// Now.
     pub in_flight: u64,
 }
 
-/// Every ingress reports, unless all lie: then they are silent, and tell later of what they counted.
+/// Returns a report of every ingress. During a total outage there are none, and the next reports
+/// include the requests of the outage.
 pub(super) fn reports(trace: &Trace, now: u32, members: &mut [Member]) -> Vec<Report> {
     if trace.is_silent(now) {
         return Vec::new();
@@ -67,7 +68,7 @@ impl Sample {
     }
 }
 
-/// Keeps the last honest sample of each frontend, for when it is repeated.
+/// Keeps the last correct sample of each frontend, to repeat it as a stale one.
 #[derive(Default)]
 pub(super) struct Sampler(BTreeMap<u32, Sample>);
 

@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-/// Prints each step when it is done, with the time since the one before.
+/// Prints each finished step with its duration.
 pub(super) struct Table {
     began: Instant,
     last: Instant,

@@ -1,4 +1,4 @@
-//! An authority to test against: pebble, with a name service that leads every host here.
+//! The test CA pebble, with a DNS server that resolves every host to this machine.
 
 use std::fs::File;
 use std::net::SocketAddr;
@@ -16,10 +16,10 @@ use serde_json::json;
 
 use crate::certificates::client::Client;
 
-/// What it refuses to give a certificate for.
+/// A domain for which the CA rejects orders.
 pub(super) const BLOCKED: &str = "blocked.example.org";
 
-/// Seconds that its certificates live: they are renewed after two thirds of that.
+/// The lifetime of certificates in seconds. They are renewed after two thirds of it.
 pub(super) const LIFE: u32 = 45;
 
 const PROGRAMS: [&str; 2] = ["pebble", "pebble-challtestsrv"];
@@ -29,12 +29,12 @@ pub(super) struct Pebble {
     children: Vec<Child>,
     client: Client,
     ports: Block,
-    /// File with the authority of its own server.
+    /// The file with the CA certificate of pebble's own HTTPS server.
     pub(super) server_ca: PathBuf,
     dir: PathBuf,
 }
 
-/// Why there can be none; `None` when there can.
+/// Returns the name of a required program that is not installed.
 pub(super) fn missing() -> Option<&'static str> {
     let installed = |program: &&str| {
         let paths = std::env::var_os("PATH").unwrap_or_default();
@@ -44,7 +44,8 @@ pub(super) fn missing() -> Option<&'static str> {
 }
 
 impl Pebble {
-    /// Starts it. It looks at `http` and `https`, whatever the host. Its certificates live for `life` seconds.
+    /// Starts pebble. It validates challenges at `http` and `https` for every host, and issues
+    /// certificates that last `life` seconds.
     pub(super) async fn start(
         dir: &Path,
         http: SocketAddr,
@@ -100,7 +101,8 @@ impl Pebble {
                 .arg("-config")
                 .arg(config)
                 .args(["-dnsserver", &names])
-                // At once; many nonces refused, which is as if they were too old; each order looked at.
+                // Validates without delay, rejects 15 % of the nonces, and never reuses an
+                // authorization.
                 .env("PEBBLE_VA_NOSLEEP", "1")
                 .env("PEBBLE_WFE_NONCEREJECT", "15")
                 .env("PEBBLE_AUTHZREUSE", "0"),
@@ -128,7 +130,8 @@ impl Pebble {
         Ok(())
     }
 
-    /// Starts `fixtures/acme_proxy.py` in front of it, and returns the directory of that proxy.
+    /// Starts `fixtures/acme_proxy.py` in front of pebble, and returns the directory URL of the
+    /// proxy.
     pub(super) async fn start_proxy(&mut self) -> Result<String> {
         let (proxy, pebble) = (self.ports.https(), self.ports.api());
         self.run(
@@ -148,7 +151,7 @@ impl Pebble {
         format!("https://localhost:{}/dir", self.ports.api().port())
     }
 
-    /// The certificate by which what it gives is believed: PEM, new at each start.
+    /// Returns the root of the issued certificates as PEM. It is new after each start.
     pub(super) async fn root(&self) -> Result<String> {
         let answer = self.client.get(self.ports.http(), "localhost", "/roots/0");
         let (status, pem) = answer.await?;
@@ -156,7 +159,7 @@ impl Pebble {
         Ok(pem)
     }
 
-    /// What it wrote, for the context of a failure.
+    /// Returns pebble's log, as context for errors.
     pub(super) fn log(&self) -> String {
         std::fs::read_to_string(self.dir.join("log")).unwrap_or_default()
     }
@@ -165,14 +168,14 @@ impl Pebble {
 impl Drop for Pebble {
     fn drop(&mut self) {
         for child in &mut self.children {
-            // It may have ended by itself.
+            // It may have exited already.
             drop(child.kill());
             drop(child.wait());
         }
     }
 }
 
-/// PEM of an authority, and of a server on this machine with its key.
+/// Returns a CA certificate, a certificate for localhost and its key, as PEM.
 fn server() -> Result<(String, String, String)> {
     let named = |name: &str, hosts: Vec<String>| -> Result<CertificateParams> {
         let mut params = CertificateParams::new(hosts)?;

@@ -1,4 +1,4 @@
-//! An HTTPS client that says what it believes.
+//! An HTTPS client with explicit trust roots.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-/// For one handshake or one answer, on a machine that is shared with a compiler.
+/// The timeout of one handshake or response, long enough for a busy machine.
 const WITHIN: Duration = Duration::from_secs(30);
 
 #[derive(Clone)]
@@ -41,7 +41,7 @@ impl Client {
         Ok(Self(config))
     }
 
-    /// Resumes sessions; clones remember together.
+    /// Enables session resumption. Clones share the session cache.
     pub(crate) fn remembering(mut self) -> Self {
         self.0.resumption = Resumption::in_memory_sessions(32);
         self
@@ -61,7 +61,7 @@ impl Client {
             .context("no handshake")
     }
 
-    /// Status and body of one GET on a connection of its own.
+    /// Sends a GET on a new connection, and returns the status and the body.
     pub(crate) async fn get(
         &self,
         address: SocketAddr,
@@ -87,14 +87,14 @@ impl Client {
         answer
     }
 
-    /// Whether the next handshake takes up an earlier session.
+    /// Returns whether the next handshake resumes an earlier session.
     pub(crate) async fn resumes(&self, address: SocketAddr, host: &str) -> Result<bool> {
         let stream = self.shake(address, host).await?;
         Ok(stream.get_ref().1.handshake_kind() == Some(HandshakeKind::Resumed))
     }
 }
 
-/// The head of what is answered to a GET in plain HTTP.
+/// Returns the response head of a GET over plain HTTP.
 pub(crate) async fn plain_head(address: SocketAddr, host: &str, path: &str) -> Result<String> {
     let mut stream = TcpStream::connect(address).await?;
     let request = format!("GET {path} HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n");

@@ -1,4 +1,4 @@
-//! Certificates as operators have them: PEM, in files.
+//! Generates certificates as PEM files, the form in which operators have them.
 
 use std::path::PathBuf;
 
@@ -13,22 +13,22 @@ use rcgen::{
 pub(super) struct Made {
     pub(super) pem: String,
     pub(super) key: String,
-    /// What must lie open nowhere: the middle of the key's DER, where its number is.
+    /// The raw private key from the DER encoding. It must not be stored unencrypted.
     pub(super) secret: Vec<u8>,
 }
 
-/// A server, and the two that signed it, that of the server last.
+/// A server certificate with an intermediate and a root CA.
 pub(super) struct Chained {
     pub(super) server: Made,
     pub(super) high: Made,
-    /// In the right order.
+    /// The intermediate, then the root.
     pub(super) chain: [String; 2],
 }
 
 impl Made {
-    /// Signed by itself.
+    /// Returns a self-signed certificate.
     pub(super) fn server(hosts: &[&str]) -> Result<Self> {
-        // Clients that believe many try all of one name, and not for ever.
+        // A client tries only a limited number of roots with the same name.
         let name = format!("{:032x}", rand::random::<u128>());
         Self::of(named(&name, hosts)?)
     }
@@ -66,7 +66,8 @@ impl Made {
         Ok(Self {
             pem,
             key: key_to_pem(&NodeKey::from_pkcs8(&der)?),
-            // PKCS #8 on P-256: 36 bytes of structure, then the number itself (RFC 5208, RFC 5915).
+            // PKCS #8 on P-256: 36 bytes of structure, then the private scalar (RFC 5208, RFC
+            // 5915).
             secret: der[36..68].to_vec(),
         })
     }
@@ -88,10 +89,10 @@ fn authority(name: &str) -> Result<CertificateParams> {
     Ok(params)
 }
 
-/// Where the blocks are put for the command line.
+/// The directory of the PEM files for the command line.
 pub(super) struct Files(PathBuf);
 
-/// The command that adds what was written.
+/// The paths of the certificate, the chain and the key.
 pub(super) struct Paths([String; 3]);
 
 impl Files {

@@ -121,7 +121,7 @@ async fn power_off_until(cluster: &Cluster, day: i64) -> Result<()> {
     Ok(())
 }
 
-/// In RFC 3339 form, which sorts by time.
+/// Returns the dates in RFC 3339 form, which sorts by time.
 async fn expiry_dates(cluster: &Cluster) -> Result<Vec<String>> {
     let mut dates = Vec::new();
     for node in &cluster.nodes {

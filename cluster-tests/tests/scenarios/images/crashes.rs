@@ -27,7 +27,8 @@ enum Victim {
     Agent,
     Holder,
     Control,
-    /// Of the container that is starting; in other phases, of the one that it is going to replace.
+    /// The keeper of the starting container or, in other phases, of the container that will be
+    /// replaced.
     Keeper,
     /// The process that builds or pulls.
     Builder,
@@ -126,7 +127,7 @@ async fn crash(
     phase: Phase,
     victim: Victim,
 ) -> Result<()> {
-    // An unpack can end between two looks at it.
+    // An unpack can finish between two polls.
     for attempt in 0..10 {
         let version = format!("{victim:?}-{attempt}");
         app.running(1).await?;
@@ -241,7 +242,7 @@ async fn kill(node: &mut Node, victim: Victim) -> Result<()> {
     Ok(())
 }
 
-/// The node's `fleetd NAME` processes.
+/// Returns the node's `fleetd NAME` processes.
 fn subcommands(node: &Node, name: &str) -> Vec<Process> {
     let mut processes = node.frontends();
     processes.retain(|process| process.argv.get(1).is_some_and(|word| word == name));

@@ -8,7 +8,7 @@ use fleet_cluster_tests::images::{DEADLINE, entries};
 use fleet_cluster_tests::node::Node;
 use fleet_cluster_tests::wait;
 
-/// Names by kind.
+/// The names of the resources, by kind.
 #[derive(Debug)]
 pub(super) struct Resources(BTreeMap<&'static str, BTreeSet<PathBuf>>);
 
@@ -43,8 +43,8 @@ impl Resources {
         ])))
     }
 
-    /// The kinds of which there are more than `before`. Counts are compared, because a replaced
-    /// frontend has another name.
+    /// Returns the kinds that have more entries than `before`. Counts are compared, because a
+    /// replaced frontend has another name.
     pub(super) fn grown_since(&self, before: &Resources) -> Vec<&'static str> {
         let grown = self
             .0
@@ -68,7 +68,7 @@ impl Resources {
     }
 }
 
-/// Layers that are being unpacked.
+/// Returns the layers that are being unpacked.
 pub(super) fn partial_layers(node: &Node) -> BTreeSet<PathBuf> {
     let hidden = |path: &PathBuf| {
         path.file_name()
@@ -80,7 +80,7 @@ pub(super) fn partial_layers(node: &Node) -> BTreeSet<PathBuf> {
         .collect()
 }
 
-/// Those in which a mount refers to the data directory, wherever their processes are.
+/// Returns the mount namespaces of all processes that have a mount in the data directory.
 fn mount_namespaces(node: &Node) -> BTreeSet<PathBuf> {
     let dir = node.dir.to_string_lossy();
     entries(Path::new("/proc"))

@@ -77,7 +77,8 @@ fn spawn(cli: &Cli, script: &str) -> Result<(Child, ChildStdin, ChildStdout)> {
         .context("no pipes")
 }
 
-/// About 1 MiB with every byte value. The odd period reveals lost, repeated or swapped messages.
+/// Returns about 1 MiB with every byte value. The odd period reveals lost, repeated or swapped
+/// messages.
 fn block(number: u32) -> Vec<u8> {
     let period: Vec<u8> = (0..=255).chain(format!("{number:07}").bytes()).collect();
     period.repeat(4000)

@@ -1,4 +1,4 @@
-//! Callers that are not what they say, at every port that nodes listen on.
+//! Callers with missing or wrong credentials, on every internal port of the nodes.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -21,11 +21,11 @@ use tokio::net::TcpStream;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request, Status};
 
-/// Long enough for a daemon that shares its processor with a compiler.
+/// Long enough for a daemon on a busy machine.
 const WITHIN: Duration = Duration::from_secs(20);
 
-/// Whatever a node listens on, but for the public entry, HTTP, HTTPS and SSH, which is for everybody, and for
-/// metrics, which are shown only where an operator wants them read by whoever reaches them.
+/// Checks every listening port except the public ones (HTTP, HTTPS and SSH) and the metrics ports,
+/// which an operator enables explicitly and which have no authentication.
 pub(super) async fn only_those_who_are_who_they_say(
     cluster: &Cluster,
     worker: usize,
@@ -57,7 +57,7 @@ pub(super) async fn only_those_who_are_who_they_say(
     Ok(())
 }
 
-/// The preface of HTTP/2 is answered by an alert of TLS or by nothing, and the connection is closed.
+/// A plain-text request gets a TLS alert or no response, and the connection is closed.
 async fn plain_text_is_not_answered(address: SocketAddr) -> Result<()> {
     for hello in [
         &b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0"[..],
@@ -66,7 +66,7 @@ async fn plain_text_is_not_answered(address: SocketAddr) -> Result<()> {
         let mut stream = TcpStream::connect(address).await?;
         stream.write_all(hello).await?;
         let mut answer = Vec::new();
-        // A reset is as good an end as any.
+        // A reset also counts as closed.
         let read = tokio::time::timeout(WITHIN, stream.read_to_end(&mut answer)).await;
         let _ = read.with_context(|| format!("{address} keeps a caller in plain text"))?;
         const ALERT: u8 = 21;
@@ -78,8 +78,8 @@ async fn plain_text_is_not_answered(address: SocketAddr) -> Result<()> {
     Ok(())
 }
 
-/// Over TLS, without a certificate: with no token, a wrong one, and the operator's, which is good for
-/// the public API and nothing else.
+/// Calls over TLS without a client certificate: with no token, a wrong token, and the operator's
+/// token, which is valid only for the public API.
 async fn strangers_are_refused(address: SocketAddr, cluster: &Cluster) -> Result<()> {
     let tls = pinned(&[cluster.keys.ca_fingerprint.parse()?])?;
     let connector = connector(ExpectedPeer::Control, move || tls.clone());
@@ -102,7 +102,7 @@ async fn strangers_are_refused(address: SocketAddr, cluster: &Cluster) -> Result
     Ok(())
 }
 
-/// A node of a cluster of the same name, whose authority is another.
+/// Calls as a node of a cluster with the same name and another CA.
 async fn other_authorities_are_refused(address: SocketAddr) -> Result<()> {
     let authority = Authority::found("c1", SystemTime::now())?;
     let key = NodeKey::generate()?;
@@ -110,7 +110,7 @@ async fn other_authorities_are_refused(address: SocketAddr) -> Result<()> {
     let signed = authority.sign(1, roles, &key.public(), SystemTime::now())?;
     let authorities = vec![authority.certificate().clone()];
     let credentials = Credentials::new(&signed.certificate, &key, authorities, signed.begins)?;
-    // It does not believe the node, before the node can say that it does not believe it.
+    // The caller rejects the node's certificate before the node can reject the caller's.
     let connected = Caller::node(address, credentials).await;
     ensure!(
         connected.is_err(),
@@ -119,7 +119,7 @@ async fn other_authorities_are_refused(address: SocketAddr) -> Result<()> {
     Ok(())
 }
 
-/// A worker's certificate opens its own session, as itself.
+/// A worker's certificate is valid only for its own session.
 async fn a_worker_is_nothing_else(address: SocketAddr, node: &Node) -> Result<()> {
     let mut caller = Caller::node(address, Shown::by(node)?.credentials()?).await?;
     let id = caller.node;
@@ -127,7 +127,7 @@ async fn a_worker_is_nothing_else(address: SocketAddr, node: &Node) -> Result<()
         caller.node = claimed;
         for (what, refusal) in caller.everything().await {
             let own = what == "worker session" && claimed == id;
-            // Its own is opened to it, or it is told that it has one already.
+            // Its own session is accepted, or refused because one is already open.
             let expected = match own {
                 true => refusal.is_none_or(|code| code == Code::AlreadyExists),
                 false => refusal == Some(Code::PermissionDenied),
@@ -141,12 +141,12 @@ async fn a_worker_is_nothing_else(address: SocketAddr, node: &Node) -> Result<()
     Ok(())
 }
 
-/// A control node's certificate, for a node that it is not.
+/// A control node's certificate is not valid for another node id.
 async fn nobody_speaks_for_another(address: SocketAddr, founder: &Node) -> Result<()> {
     let mut caller = Caller::node(address, Shown::by(founder)?.credentials()?).await?;
     caller.node = 1000;
     for (what, refusal) in caller.everything().await {
-        // The API asks for no node's id: control nodes pass on what operators ask them.
+        // The API does not check a node id, because control nodes forward the calls of operators.
         let expected = (what != "api").then_some(Code::PermissionDenied);
         ensure!(
             refusal == expected,
@@ -156,7 +156,7 @@ async fn nobody_speaks_for_another(address: SocketAddr, founder: &Node) -> Resul
     Ok(())
 }
 
-/// Its certificate is good for months, and opens nothing.
+/// The certificate of a removed node is refused although it has not expired.
 pub(super) async fn a_removed_node_is_nobody(cluster: &Cluster, worker: usize) -> Result<()> {
     let credentials = Shown::by(&cluster.nodes[worker])?.credentials()?;
     let caller = Caller::node(cluster.nodes[0].api(), credentials).await?;
@@ -171,12 +171,12 @@ pub(super) async fn a_removed_node_is_nobody(cluster: &Cluster, worker: usize) -
     .await
 }
 
-/// The certificates that nodes show now.
+/// Returns the current certificates of the nodes.
 pub(super) fn certificates(cluster: &Cluster) -> Result<Vec<Shown>> {
     cluster.nodes.iter().map(Shown::by).collect()
 }
 
-/// A certificate of an authority that is believed no more, shown by somebody who believes the new one.
+/// A caller that trusts the new CA but presents a certificate from the old one is refused.
 pub(super) async fn old_certificates_are_refused(
     before: &Shown,
     after: &Shown,
@@ -186,7 +186,7 @@ pub(super) async fn old_certificates_are_refused(
     shown.authorities.extend(after.authorities.iter().cloned());
     let caller = Caller::node(address, shown.credentials()?).await?;
     let status = caller.vote().await.err().context("it was let in")?;
-    // TLS ends the connection: nobody is left who could refuse in words.
+    // The TLS handshake fails, so there is no gRPC status from the server.
     let words = [
         Code::PermissionDenied,
         Code::Unauthenticated,
@@ -199,7 +199,7 @@ pub(super) async fn old_certificates_are_refused(
     Ok(())
 }
 
-/// What a node shows.
+/// The certificate, the key and the trusted CAs of a node.
 #[derive(Clone, PartialEq, Eq)]
 pub(super) struct Shown {
     certificate: CertificateDer<'static>,
@@ -236,7 +236,7 @@ fn endpoint(address: SocketAddr) -> Result<Endpoint> {
     Ok(Endpoint::from_shared(format!("https://{address}"))?.connect_timeout(WITHIN))
 }
 
-/// Somebody at the other end of a connection, and who it says it is.
+/// A connection, and the identity that the caller claims on it.
 struct Caller {
     channel: Channel,
     cluster: String,
@@ -245,7 +245,7 @@ struct Caller {
 }
 
 impl Caller {
-    /// A node that begins by saying what its certificate says.
+    /// Connects with the identity from the certificate.
     async fn node(address: SocketAddr, credentials: Credentials) -> Result<Self> {
         let name = credentials.name().clone();
         let connector = connector(ExpectedPeer::Control, move || credentials.client());
@@ -258,7 +258,7 @@ impl Caller {
         })
     }
 
-    /// One call to each kind of service, and what is wrong with it.
+    /// Calls each kind of service once, and returns the error codes.
     async fn everything(&self) -> Vec<(&'static str, Option<Code>)> {
         let code = |answer: Result<(), Status>| answer.err().map(|status| status.code());
         vec![

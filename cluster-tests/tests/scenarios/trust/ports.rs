@@ -1,14 +1,14 @@
-//! Which TCP ports the processes of a node listen on, as the kernel says.
+//! Reads the listening TCP ports of a node's processes from `/proc`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context as _, Result};
 use fleet_cluster_tests::node::Node;
 
-/// State of a listening socket in `/proc/net/tcp`.
+/// The state of a listening socket in `/proc/net/tcp`.
 const LISTEN: &str = "0A";
 
-/// Every port that a process of `node` listens on, whatever it is for.
+/// Returns every port that a process of `node` listens on.
 pub(super) fn listening(node: &Node) -> Result<BTreeSet<u16>> {
     let mut ports = BTreeMap::new();
     for table in ["/proc/net/tcp", "/proc/net/tcp6"] {

@@ -282,7 +282,7 @@ impl Interceptor for Bearer {
 
 /// Retries a call while there is no leader. The call must be idempotent.
 async fn led<T>(mut ask: impl AsyncFnMut() -> Result<T, Status>) -> Result<T> {
-    let answered = wait::until("a leader", wait::GENEROUS, async || match ask().await {
+    let answered = wait::until("a leader", async || match ask().await {
         Err(status) if status.code() == Code::Unavailable => Err(status.into()),
         answered => Ok(answered),
     });

@@ -1,15 +1,20 @@
 //! The app that scenarios and the demo deploy: `examples/shop`, in a Git repository of its own.
 
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::path::Path;
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
 use fleet_proto::v1::EnvironmentDescription;
 
+use crate::api::Api;
 use crate::binaries::source_root;
 use crate::cli::Cli;
-use crate::cluster::DOMAIN;
-use crate::history::History;
+use crate::cluster::{Cluster, DOMAIN};
+use crate::history::{Exchange, History};
 use crate::repository::Repository;
+use crate::wait;
+use crate::workload::{self, Load};
 
 /// The name of the app.
 pub const APP: &str = "shop";
@@ -24,6 +29,25 @@ pub struct Shop {
 }
 
 impl Shop {
+    /// Creates the repository and the app, and makes version `label` [live](go_live).
+    pub async fn deploy(cluster: &Cluster, label: &str) -> Result<Shop> {
+        let mut shop = Shop::create(cluster.path())?;
+        go_live(&cluster.cli, &mut shop, label).await?;
+        Ok(shop)
+    }
+
+    /// Like [`Shop::deploy`], with another `fleet.yml`.
+    pub async fn deploy_with_manifest(
+        cluster: &Cluster,
+        manifest: &str,
+        label: &str,
+    ) -> Result<Shop> {
+        let mut shop = Shop::create(cluster.path())?;
+        shop.repository.write("fleet.yml", manifest)?;
+        go_live(&cluster.cli, &mut shop, label).await?;
+        Ok(shop)
+    }
+
     /// Creates a repository without commits below `root`. Its directory has the name of the app.
     pub fn create(root: &Path) -> Result<Shop> {
         let repository = Repository::create(&root.join(APP))?;
@@ -35,6 +59,17 @@ impl Shop {
     pub fn version(&mut self, label: &str) -> Result<String> {
         self.repository.write("VERSION", &format!("{label}\n"))?;
         self.repository.commit(&format!("Version {label}"))
+    }
+
+    /// Commits a version, then creates and loads its release. Returns the name of the release.
+    pub async fn load_version(&mut self, cli: &Cli, label: &str) -> Result<String> {
+        let name = self.version(label)?;
+        let cli = cli.in_dir(&self.repository.dir);
+        create_release(&cli, &name)
+            .await
+            .context("creating the release")?;
+        load(&cli, &name).await.context("loading the release")?;
+        Ok(name)
     }
 }
 
@@ -88,27 +123,74 @@ pub async fn limit(cli: &Cli, min: u32, max: u32) -> Result<()> {
 /// Commits a version, then creates, loads and activates its release. The first call also creates
 /// the app. Returns the name of the release.
 pub async fn go_live(cli: &Cli, shop: &mut Shop, label: &str) -> Result<String> {
-    let name = shop.version(label)?;
     let cli = cli.in_dir(&shop.repository.dir);
-    if shop.repository.commits == 1 {
+    if shop.repository.commits == 0 {
         cli.ok(&["apps", "create", APP]).await?;
     }
-    create_release(&cli, &name)
+    let name = shop.load_version(&cli, label).await?;
+    activate(&cli, &name)
         .await
-        .context("creating the release")?;
-    load(&cli, &name).await.context("loading it")?;
-    activate(&cli, &name).await.context("activating it")?;
+        .context("activating the release")?;
     Ok(name)
 }
 
+/// Sets the desired count of the active release.
+pub async fn scale(cli: &Cli, count: u32) -> Result<()> {
+    let count = count.to_string();
+    let command = ["env", "prod", "autoscaling", "desired", "active", &count];
+    cli.ok(&[&command[..], &["-a", APP]].concat())
+        .await
+        .map(drop)
+}
+
+/// Returns the variables of the app.
+pub async fn variables(cli: &Cli) -> Result<BTreeMap<String, String>> {
+    let json = cli.json(&["env", "-a", APP]).await?;
+    let variables = json.get("variables").unwrap_or(&json);
+    serde_json::from_value(variables.clone()).with_context(|| json.to_string())
+}
+
+/// Waits until `www` has exactly `count` healthy frontends in the active release.
+pub async fn wait_for_healthy_www(api: &Api, count: u32) -> Result<()> {
+    wait::until(&format!("{count} healthy frontends of www"), async || {
+        let healthy = healthy_www(&api.environment(APP, "prod").await?);
+        ensure!(healthy == Some(count), "{healthy:?} are healthy");
+        Ok(())
+    })
+    .await
+}
+
 /// Returns the number of healthy frontends of `www` in the active release.
-pub fn healthy_www(environment: &EnvironmentDescription) -> Option<u32> {
+fn healthy_www(environment: &EnvironmentDescription) -> Option<u32> {
     let active = environment.releases.iter().find(|release| release.active)?;
     let www = active
         .services
         .iter()
         .find(|service| service.name == "www")?;
     Some(www.healthy)
+}
+
+/// Returns a load of `rate` requests per second for the [`VERSION_PAGE`] of `www`.
+pub fn traffic(ingresses: Vec<SocketAddr>, rate: u32) -> Load {
+    Load {
+        host: host("www"),
+        path: VERSION_PAGE.to_owned(),
+        ingresses,
+        rate,
+    }
+}
+
+/// Requests the [`VERSION_PAGE`] of `www` once.
+pub async fn get_version(ingress: SocketAddr) -> Exchange {
+    workload::get(ingress, &host("www"), VERSION_PAGE).await
+}
+
+/// Checks that version `label` serves one request to `www`.
+pub async fn expect_version(ingress: SocketAddr, label: &str) -> Result<()> {
+    let exchange = get_version(ingress).await;
+    let version = version_in(exchange.body().unwrap_or_default());
+    ensure!(version == label, "expected version {label}: {exchange:?}");
+    Ok(())
 }
 
 /// Returns the version in a body of [`VERSION_PAGE`], or an empty string if there is none.

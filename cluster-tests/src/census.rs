@@ -1,22 +1,8 @@
 //! Samples of the running processes, to detect which ones started or exited.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
 
-use crate::process::{self, Process, Role};
-
-/// Returns the processes with these roles on the nodes with these data directories.
-pub fn of(dirs: &[PathBuf], roles: &[Role]) -> BTreeSet<Process> {
-    dirs.iter()
-        .flat_map(|dir| {
-            let all = process::of_node(dir);
-            roles
-                .iter()
-                .flat_map(|role| process::with_role(&all, *role))
-                .collect::<Vec<_>>()
-        })
-        .collect()
-}
+use crate::process::Process;
 
 /// Fails if a process exited or started between two samples.
 pub fn unchanged(before: &BTreeSet<Process>, after: &BTreeSet<Process>) -> anyhow::Result<()> {

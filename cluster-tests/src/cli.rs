@@ -7,6 +7,14 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result, ensure};
 use tokio::process::{Child, Command};
 
+use crate::wait;
+
+// The exit codes of `fleet`.
+pub const USAGE: i32 = 2;
+pub const REFUSED: i32 = 3;
+pub const NOT_FOUND: i32 = 4;
+pub const UNREACHABLE: i32 = 5;
+
 /// The timeout of any command, including `--wait`.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(180);
 /// Added to commands that must succeed, so that they survive a short stall of the machine. By
@@ -106,6 +114,24 @@ impl Cli {
         Ok(output)
     }
 
+    /// Runs a command that must succeed with `-o json`, and parses its output.
+    pub async fn json(&self, arguments: &[&str]) -> Result<serde_json::Value> {
+        self.ok(&[arguments, &["-o", "json"]].concat())
+            .await?
+            .json()
+    }
+
+    /// Repeats a command until it succeeds, for example during an election.
+    pub async fn retry(&self, arguments: &[&str]) -> Result<Output> {
+        wait::until("a command to succeed", async || self.ok(arguments).await).await
+    }
+
+    /// Repeats a command until it reports that the cluster is unreachable.
+    pub async fn wait_until_unreachable(&self, arguments: &[&str]) -> Result<Output> {
+        let refused = async || self.refused(UNREACHABLE, &[], arguments).await;
+        wait::until("the cluster to be unreachable", refused).await
+    }
+
     /// Runs a command that must exit with `code` and print every text in `why` on standard error.
     pub async fn refused(&self, code: i32, why: &[&str], arguments: &[&str]) -> Result<Output> {
         let output = self.run(arguments).await?;
@@ -143,6 +169,13 @@ impl Cli {
             .stdout(Stdio::piped())
             .stderr(Stdio::piped());
         Ok(command)
+    }
+}
+
+impl Output {
+    /// Parses standard output.
+    pub fn json(&self) -> Result<serde_json::Value> {
+        serde_json::from_str(&self.stdout).with_context(|| self.to_string())
     }
 }
 

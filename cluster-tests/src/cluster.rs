@@ -1,13 +1,14 @@
 //! A cluster of real daemons on one machine, and a command line that is connected to it.
 
+mod conditions;
+
+use std::collections::BTreeSet;
 use std::fs::Permissions;
 use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
-use anyhow::{Context as _, Result, anyhow, ensure};
-use fleet_proto::v1;
+use anyhow::{Context as _, Result, ensure};
 use tempfile::TempDir;
 
 use crate::api::{Api, Keys};
@@ -16,6 +17,7 @@ use crate::cli::{Cli, Output};
 use crate::clocks;
 use crate::netns::{Lan, Seat};
 use crate::node::Node;
+use crate::process::{self, Process, Role};
 use crate::wait;
 
 /// The domain of every test cluster; hosts are `<service>.<env>.<app>.localhost`.
@@ -170,14 +172,26 @@ impl Cluster {
         let token = self.token(&[]).await?;
         // The agent tries only once, with a short timeout. Repeating the command resumes the same
         // join.
-        wait::until("a node to join", wait::GENEROUS, async || {
-            let join = ["node", "join", &address, "--token", &token];
-            self.local(&node).ok(&join).await
-        })
-        .await?;
+        let join = ["node", "join", &address, "--token", &token];
+        self.local(&node).retry(&join).await?;
         self.nodes.push(node);
         self.point_cli();
         Ok(())
+    }
+
+    /// Adds a node from [`Cluster::machine`] with one role, using a token with `token_options`. Does not
+    /// add its address to the command line.
+    pub async fn join_with_role(
+        &mut self,
+        node: Node,
+        role: &str,
+        token_options: &[&str],
+    ) -> Result<()> {
+        let (cli, address) = (self.local(&node), self.nodes[0].api().to_string());
+        self.nodes.push(node);
+        let token = self.token(token_options).await?;
+        let join = ["node", "join", &address, "--token", &token, "--role", role];
+        cli.retry(&join).await.map(drop)
     }
 
     /// Starts a daemon that belongs to no cluster. The caller must end it or add it to `nodes`.
@@ -287,6 +301,36 @@ impl Cluster {
         Api::of(self.nodes[index].api(), &self.keys)
     }
 
+    /// Returns a client of each node.
+    pub fn apis(&self) -> Result<Vec<Api>> {
+        (0..self.nodes.len()).map(|index| self.api(index)).collect()
+    }
+
+    /// Returns the index of the node with this name.
+    pub fn index_of(&self, name: &str) -> Result<usize> {
+        let index = self.nodes.iter().position(|node| node.name == name);
+        index.with_context(|| format!("the cluster has no node {name}"))
+    }
+
+    /// Returns the processes with these roles on all nodes.
+    pub fn processes(&self, roles: &[Role]) -> BTreeSet<Process> {
+        let mut found = BTreeSet::new();
+        for node in &self.nodes {
+            let all = node.processes();
+            found.extend(
+                roles
+                    .iter()
+                    .flat_map(|role| process::with_role(&all, *role)),
+            );
+        }
+        found
+    }
+
+    /// Returns the processes of the frontends on all nodes.
+    pub fn frontends(&self) -> BTreeSet<Process> {
+        self.processes(&[Role::Frontend])
+    }
+
     /// Returns the HTTP address of every ingress.
     pub fn ingresses(&self) -> Vec<SocketAddr> {
         self.nodes.iter().map(Node::http).collect()
@@ -300,126 +344,6 @@ impl Cluster {
     /// Returns a directory for the test's own files.
     pub fn path(&self) -> &Path {
         &self.path
-    }
-
-    /// Waits until every node is ready and the expected number of nodes vote: one, three or five.
-    /// Returns the index of the leader.
-    pub async fn ready(&self) -> Result<usize> {
-        wait::until(
-            "every node to be ready, and enough of them to vote",
-            Duration::from_secs(90),
-            async || {
-                let leader = self.leader_now().await?;
-                let nodes = self.api(leader)?.nodes().await?;
-                ensure!(
-                    nodes.len() == self.nodes.len(),
-                    "{} nodes are registered",
-                    nodes.len()
-                );
-                let wanted = match nodes.len() {
-                    0..3 => 1,
-                    3..5 => 3,
-                    _ => 5,
-                };
-                let role = |node: &v1::Node| node.raft_role();
-                let votes = |role| matches!(role, v1::RaftRole::Voter | v1::RaftRole::Leader);
-                let voters = nodes.iter().map(role).filter(|role| votes(*role)).count();
-                ensure!(voters == wanted, "{voters} of {wanted} nodes vote");
-                for node in nodes {
-                    ensure!(
-                        node.state() == v1::NodeState::Ready,
-                        "{} is {:?}",
-                        node.name,
-                        node.state()
-                    );
-                    ensure!(
-                        votes(node.raft_role()) || node.raft_role() == v1::RaftRole::Learner,
-                        "{} is {:?}",
-                        node.name,
-                        node.raft_role()
-                    );
-                }
-                // The state of a node refers to its agent. Its control process may still be
-                // restarting.
-                for (index, node) in self.nodes.iter().enumerate() {
-                    let answer = self.api(index)?.status().await;
-                    answer.with_context(|| format!("asking {}", node.name))?;
-                }
-                Ok(leader)
-            },
-        )
-        .await
-        .with_context(|| self.logs())
-    }
-
-    /// Waits for a leader and returns its index.
-    pub async fn leader(&self) -> Result<usize> {
-        wait::until("a leader", wait::GENEROUS, async || self.leader_now().await).await
-    }
-
-    /// Returns the index of the leader of the newest term that any node reports.
-    async fn leader_now(&self) -> Result<usize> {
-        let mut newest: Option<(u64, String)> = None;
-        for index in 0..self.nodes.len() {
-            if let Ok(status) = self.api(index)?.status().await
-                && status.leader_id != 0
-                && newest.as_ref().is_none_or(|(term, _)| *term < status.term)
-            {
-                newest = Some((status.term, status.leader_address));
-            }
-        }
-        let (_, address) = newest.ok_or_else(|| anyhow!("no node knows a leader"))?;
-        let leads = |node: &Node| node.api().to_string() == address;
-        let index = self.nodes.iter().position(leads);
-        let index = index.with_context(|| format!("no node of ours listens on {address}"))?;
-        let status = self.api(index)?.status().await?;
-        ensure!(
-            status.leader_id == status.node_id,
-            "{address} does not think that it leads"
-        );
-        Ok(index)
-    }
-
-    /// Waits until all responding control processes have the same applied index and state hash, and
-    /// returns the hash. At least `least` of them must respond.
-    pub async fn agreed_state(&self, least: usize) -> Result<String> {
-        wait::until("equal states on all nodes", wait::GENEROUS, async || {
-            let mut seen = Vec::new();
-            for index in 0..self.nodes.len() {
-                if let Ok(status) = self.api(index)?.status().await {
-                    seen.push((status.applied_index, status.state_hash));
-                }
-            }
-            ensure!(seen.len() >= least, "only {} nodes answer", seen.len());
-            seen.dedup();
-            match seen.as_slice() {
-                [(_, hash)] if !hash.is_empty() => Ok(hash.clone()),
-                other => Err(anyhow!("applied index and hash differ: {other:?}")),
-            }
-        })
-        .await
-    }
-
-    /// Waits until a release is active and no rollout is in progress.
-    pub async fn activated(&self, app: &str, environment: &str, release: &str) -> Result<()> {
-        wait::until(
-            &format!("{release} to be active"),
-            wait::GENEROUS,
-            async || {
-                let leader = self.leader_now().await?;
-                let now = self.api(leader)?.environment(app, environment).await?;
-                let active = now
-                    .environment
-                    .map(|e| e.active_release)
-                    .unwrap_or_default();
-                ensure!(active == release, "{active:?} is active");
-                let phase = now.rollout.map(|rollout| rollout.phase());
-                ensure!(phase.is_none(), "the rollout is in {phase:?}");
-                Ok(())
-            },
-        )
-        .await
-        .with_context(|| self.logs())
     }
 
     /// Returns the last log lines of every agent.

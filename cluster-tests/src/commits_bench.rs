@@ -44,7 +44,7 @@ pub async fn measure(etcd: &Path, only: &str, mut print: impl FnMut(&str)) -> Re
     );
 
     let cluster = Cluster::start(3).await?;
-    app::go_live(&cluster.cli, &mut Shop::create(cluster.path())?, "one").await?;
+    Shop::deploy(&cluster, "one").await?;
     let etcd = Etcd::start(etcd, &cluster.path().join("etcd"), ETCD_DEFAULTS).await?;
     let controls = cluster.nodes.iter().map(|node| node.process(Role::Control));
     let (controls, members) = (controls.collect::<Result<Vec<_>>>()?, etcd.processes()?);

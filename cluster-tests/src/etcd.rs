@@ -134,7 +134,7 @@ impl Etcd {
 
     /// Waits until all members follow the same leader, and returns its index.
     pub async fn ready(&self) -> Result<usize> {
-        wait::until("etcd to have a leader", wait::GENEROUS, async || {
+        wait::until("etcd to have a leader", async || {
             let mut leaders = Vec::new();
             for address in self.addresses() {
                 let status = post(address, "/v3/maintenance/status", "{}").await?;

@@ -61,9 +61,7 @@ impl std::fmt::Display for Spread {
 /// Kills the leader's control process. Returns the failover time after the cluster has recovered.
 pub async fn fleet(cluster: &Cluster, trial: usize) -> Result<Duration> {
     let leader = cluster.ready().await?;
-    let apis: Vec<_> = (0..cluster.nodes.len())
-        .map(|index| cluster.api(index))
-        .collect::<Result<_>>()?;
+    let apis = cluster.apis()?;
     let victim = cluster.nodes[leader].process(Role::Control)?;
     let began = Instant::now();
     victim.kill()?;

@@ -25,22 +25,18 @@ pub async fn kill(node: &Node, role: Role) -> Result<Process> {
 
 /// Simulates a power loss: kills every process of the node, including the frontends.
 pub async fn power_off(node: &Node) -> Result<()> {
-    wait::until(
-        &format!("the end of {}", node.name),
-        wait::GENEROUS,
-        async || {
-            let running = node.processes();
-            for process in &running {
-                // The process may have exited since it was listed.
-                drop(process.kill());
-            }
-            if running.is_empty() {
-                Ok(())
-            } else {
-                Err(anyhow!("still alive: {running:?}"))
-            }
-        },
-    )
+    wait::until(&format!("the end of {}", node.name), async || {
+        let running = node.processes();
+        for process in &running {
+            // The process may have exited since it was listed.
+            drop(process.kill());
+        }
+        if running.is_empty() {
+            Ok(())
+        } else {
+            Err(anyhow!("still alive: {running:?}"))
+        }
+    })
     .await
 }
 
@@ -82,7 +78,7 @@ pub async fn gone(process: &Process) -> Result<()> {
 /// Waits until another process has the role of `before`.
 pub async fn replaced(node: &Node, before: &Process) -> Result<Process> {
     let what = format!("a new {:?} process on {}", before.role, node.name);
-    wait::until(&what, wait::GENEROUS, async || {
+    wait::until(&what, async || {
         let now = node.process(before.role)?;
         if now.pid == before.pid && now.started == before.started {
             return Err(anyhow!("process {} still runs", now.pid));

@@ -189,7 +189,10 @@ async fn leg(
         }
         Kind::Http2 => load::multiplexed(contender.http2, request(0), STREAMS, REQUESTS).await?,
         Kind::Latency => return latency(contender).await.map(Some),
-        Kind::Idle => return load::resident_with(contender, IDLE).await.map(Some),
+        Kind::Idle => {
+            let _idle = load::open_idle(contender.http1, IDLE).await?;
+            return contender.resident_mib().map(Some);
+        }
     }
     let used = contender.cpu_time()?.saturating_sub(before);
     Ok(Some(used.as_secs_f64() * 100_000.0 / requests as f64))

@@ -40,6 +40,13 @@ pub mod surge;
 pub mod switches;
 pub mod terminal;
 pub mod told;
+pub mod version_app;
 pub mod wait;
 pub mod websocket;
 pub mod workload;
+pub mod writes;
+
+/// Returns whether `FLEET_LONG` is set, which selects the long variants of the scenarios.
+pub fn long_run() -> bool {
+    std::env::var_os("FLEET_LONG").is_some()
+}

@@ -13,6 +13,7 @@ use crate::app::APP;
 use crate::binaries::binaries;
 use crate::cluster::Cluster;
 use crate::process::{self, Process, Role};
+use crate::programs::KillOnDrop;
 use crate::repository::Repository;
 use crate::{programs, wait};
 
@@ -100,7 +101,7 @@ async fn journald(lines: u32) -> Result<Option<Cost>> {
     };
     // Until the flush, journald writes to /run.
     let flush = async || programs::run(&mut inside(&["journalctl", "--flush"]));
-    wait::until("the persistent journal", wait::GENEROUS, flush).await?;
+    wait::until("the persistent journal", flush).await?;
     let (app, dump) = (
         inside(&["systemd-cat", PYTHON]),
         "journalctl -D journal -o cat",
@@ -134,9 +135,9 @@ async fn print_lines(app: &Process) -> Result<Duration> {
         ensure!(status.contains("(stopped)"), "it is running");
         app.cpu_time()
     };
-    let before = wait::until("the app to start", wait::GENEROUS, stopped).await?;
+    let before = wait::until("the app to start", stopped).await?;
     app.signal(Signal::CONT)?;
-    Ok(wait::until("the app to finish", DEADLINE, stopped).await? - before)
+    Ok(wait::until_within("the app to finish", DEADLINE, stopped).await? - before)
 }
 
 /// Waits until the shell command `dump` prints all lines of the app.
@@ -146,7 +147,7 @@ async fn all_stored(lines: u32, dump: &str, dir: &Path) -> Result<()> {
         .arg("-c")
         .arg(format!("{dump} | grep -ac level=info"))
         .current_dir(dir);
-    wait::until("all lines", wait::GENEROUS, async || {
+    wait::until("all lines", async || {
         let stored: u32 = programs::run(&mut count)?.trim().parse()?;
         ensure!(stored == lines, "{stored} of {lines} lines are stored");
         Ok(())
@@ -157,12 +158,4 @@ async fn all_stored(lines: u32, dump: &str, dir: &Path) -> Result<()> {
 fn disk_bytes(dir: &Path) -> Result<u64> {
     let output = programs::run(Command::new("du").arg("-sB1").arg(dir))?;
     Ok(output.split('\t').next().unwrap_or_default().parse()?)
-}
-
-struct KillOnDrop(Child);
-
-impl Drop for KillOnDrop {
-    fn drop(&mut self) {
-        drop(self.0.kill().and_then(|()| self.0.wait()));
-    }
 }

@@ -134,15 +134,11 @@ impl Node {
     pub async fn start(&mut self) -> Result<()> {
         self.spawn()?;
         let socket = self.socket();
-        wait::until(
-            &format!("the agent of {}", self.name),
-            wait::GENEROUS,
-            async || {
-                self.agent_must_live()?;
-                tokio::net::UnixStream::connect(&socket).await?;
-                Ok(())
-            },
-        )
+        wait::until(&format!("the agent of {}", self.name), async || {
+            self.agent_must_live()?;
+            tokio::net::UnixStream::connect(&socket).await?;
+            Ok(())
+        })
         .await
         .with_context(|| self.last_log_lines())
     }
@@ -150,15 +146,11 @@ impl Node {
     /// Starts an agent that is expected to exit by itself, and returns its last log lines.
     pub async fn refuses(&mut self) -> Result<String> {
         self.spawn()?;
-        wait::until(
-            &format!("the agent of {} to end", self.name),
-            wait::GENEROUS,
-            async || {
-                let running = self.agent_must_live();
-                ensure!(running.is_err(), "it lives");
-                Ok(())
-            },
-        )
+        wait::until(&format!("the agent of {} to end", self.name), async || {
+            let running = self.agent_must_live();
+            ensure!(running.is_err(), "it lives");
+            Ok(())
+        })
         .await?;
         self.reap()?;
         Ok(self.last_log_lines())

@@ -1,7 +1,7 @@
 //! Finds and runs programs other than fleet.
 
 use std::path::PathBuf;
-use std::process::Command;
+use std::process::{Child, Command};
 
 use anyhow::{Context as _, Result, bail};
 
@@ -24,4 +24,16 @@ pub fn run(command: &mut Command) -> Result<String> {
         bail!("{command:?}: {}", errors.trim());
     }
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+}
+
+/// A child process that is killed and reaped when the value is dropped.
+#[derive(Debug)]
+pub struct KillOnDrop(pub Child);
+
+impl Drop for KillOnDrop {
+    fn drop(&mut self) {
+        // The process may have exited already.
+        drop(self.0.kill());
+        drop(self.0.wait());
+    }
 }

@@ -71,7 +71,7 @@ pub async fn wanted(
     within: Duration,
     passes: impl Fn(u32) -> bool,
 ) -> Result<()> {
-    wait::until(what, within, async || {
+    wait::until_within(what, within, async || {
         let now = described(api).await?;
         ensure!(
             passes(now.desired),

@@ -137,7 +137,7 @@ async fn live(
 
 /// Waits until at least `count` WebSockets are open.
 pub async fn living(sockets: &Sockets, count: usize) -> Result<()> {
-    wait::until("WebSockets to live", wait::GENEROUS, async || {
+    wait::until("WebSockets to live", async || {
         let living = sockets
             .so_far()
             .iter()

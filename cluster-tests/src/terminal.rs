@@ -61,7 +61,7 @@ impl Terminal {
 
     /// Waits for `text`, and discards the output up to its end.
     pub async fn expect(&mut self, text: &str) -> Result<()> {
-        wait::until(&format!("{text:?}"), wait::GENEROUS, async || {
+        wait::until(&format!("{text:?}"), async || {
             let shown = self.read();
             let (_, rest) = shown
                 .split_once(text)
@@ -73,7 +73,7 @@ impl Terminal {
     }
 
     pub async fn exit_code(&mut self) -> Result<Option<i32>> {
-        wait::until("the exit of the program", wait::GENEROUS, async || {
+        wait::until("the exit of the program", async || {
             let shown = self.read();
             let status = self.child.try_wait()?;
             Ok(status

@@ -19,7 +19,7 @@ const STILL: Duration = Duration::from_secs(1);
 ///
 /// `Err` means "not yet". The last error becomes the cause of the timeout, so a failed test reports
 /// both what it expected and what it observed.
-pub async fn until<T>(
+pub async fn until_within<T>(
     what: &str,
     within: Duration,
     mut check: impl AsyncFnMut() -> Result<T>,
@@ -36,9 +36,14 @@ pub async fn until<T>(
     }
 }
 
+/// Like [`until_within`], with the default deadline.
+pub async fn until<T>(what: &str, check: impl AsyncFnMut() -> Result<T>) -> Result<T> {
+    until_within(what, GENEROUS, check).await
+}
+
 /// Like [`until`], for a boolean condition.
 pub async fn until_true(what: &str, mut check: impl AsyncFnMut() -> bool) -> Result<()> {
-    until(what, GENEROUS, async || {
+    until(what, async || {
         if check().await {
             Ok(())
         } else {
@@ -112,11 +117,12 @@ mod tests {
     #[tokio::test]
     async fn the_last_reason_is_told() {
         let mut looked = 0;
-        let outcome: Result<()> = until("the impossible", Duration::from_millis(1), async || {
-            looked += 1;
-            Err(anyhow!("look {looked} found nothing"))
-        })
-        .await;
+        let outcome: Result<()> =
+            until_within("the impossible", Duration::from_millis(1), async || {
+                looked += 1;
+                Err(anyhow!("look {looked} found nothing"))
+            })
+            .await;
         let text = format!("{:#}", outcome.expect_err("it never comes"));
         assert!(
             text.starts_with("waited 1ms for the impossible: look "),

@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, Result, anyhow};
+use anyhow::{Context as _, Result, anyhow, ensure};
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, Empty};
 use hyper::body::Incoming;
@@ -123,7 +123,7 @@ impl Running {
     /// Like [`Running::more`], with another deadline.
     pub async fn more_within(&self, count: usize, within: Duration) -> Result<()> {
         let goal = self.count() + count;
-        wait::until(&format!("{count} more requests"), within, async || {
+        wait::until_within(&format!("{count} more requests"), within, async || {
             let now = self.count();
             if now >= goal {
                 Ok(())
@@ -140,6 +140,13 @@ impl Running {
             .unwrap_or_else(PoisonError::into_inner)
             .exchanges
             .len()
+    }
+
+    /// Like [`Running::stop`], but fails if any request has failed.
+    pub async fn stop_without_failures(self) -> Result<History> {
+        let history = self.stop().await?;
+        ensure!(history.failed() == 0, "{history}");
+        Ok(history)
     }
 
     /// Stops sending, waits for the requests in flight, and returns the history.
@@ -233,6 +240,16 @@ pub async fn get(ingress: SocketAddr, host: &str, path: &str) -> Exchange {
     Door::to(ingress, Manner::New)
         .exchange(Instant::now(), host, path)
         .await
+}
+
+/// Repeats a request until it succeeds.
+pub async fn wait_until_served(ingress: SocketAddr, host: &str, path: &str) -> Result<()> {
+    wait::until(&format!("{host}{path} at {ingress}"), async || {
+        let exchange = get(ingress, host, path).await;
+        ensure!(exchange.succeeded(), "{:?}", exchange.outcome);
+        Ok(())
+    })
+    .await
 }
 
 /// A client of one ingress, with a pool of idle connections.

@@ -62,8 +62,7 @@ async fn main() -> Result<()> {
         _ => {}
     }
     let cluster = Cluster::start(3).await?;
-    let mut sources = Shop::create(cluster.path())?;
-    app::go_live(&cluster.cli, &mut sources, "one").await?;
+    Shop::deploy(&cluster, "one").await?;
     proxies(&cluster).await?;
     commands(&cluster).await?;
     cluster.end()?;
@@ -402,12 +401,7 @@ async fn start(
         processes: Vec::new(),
         started: Some(child),
     };
-    wait::until(&format!("{name} to answer"), wait::GENEROUS, async || {
-        let answer = workload::get(listen, &app::host("www"), app::VERSION_PAGE).await;
-        ensure!(answer.succeeded(), "{:?}", answer.outcome);
-        Ok(())
-    })
-    .await?;
+    workload::wait_until_served(listen, &app::host("www"), app::VERSION_PAGE).await?;
     proxy.processes = process::of_node(&dir);
     Ok(Some(proxy))
 }

@@ -68,12 +68,10 @@ async fn demo(arguments: &Arguments) -> Result<()> {
     // One of the two ingresses is on the node of the leader, which is killed later.
     let leader = cluster.leader().await?;
     let other = (leader + 1) % 3;
-    let load = Load {
-        host: app::host("www"),
-        path: app::VERSION_PAGE.to_owned(),
-        ingresses: vec![cluster.nodes[leader].http(), cluster.nodes[other].http()],
-        rate: RATE,
-    }
+    let load = app::traffic(
+        vec![cluster.nodes[leader].http(), cluster.nodes[other].http()],
+        RATE,
+    )
     .start();
     load.more(RATE as usize).await?;
     table.row(
@@ -177,13 +175,13 @@ impl Switch {
 async fn switch(cluster: &Cluster, release: &str) -> Result<Switch> {
     let api = cluster.api(cluster.leader().await?)?;
     let mut census = census::Census::default();
-    census.take(&census::of(&cluster.dirs(), &[Role::Frontend]));
+    census.take(&cluster.frontends());
     let before = api.status().await?.committed_index;
     let confirmed = api
         .activate_until_confirmed(app::APP, "prod", release)
         .await?;
     let entries = api.status().await?.committed_index - before;
-    census.take(&census::of(&cluster.dirs(), &[Role::Frontend]));
+    census.take(&cluster.frontends());
     Ok(Switch {
         confirmed,
         entries,
@@ -197,17 +195,17 @@ async fn kill_agent(
     load: &Running,
     table: &mut Table,
 ) -> Result<()> {
-    let before = census::of(&cluster.dirs(), &SURVIVORS);
+    let before = cluster.processes(&SURVIVORS);
     faults::kill(&cluster.nodes[index], Role::Agent).await?;
     load.more(RATE as usize).await?;
-    census::unchanged(&before, &census::of(&cluster.dirs(), &SURVIVORS))
+    census::unchanged(&before, &cluster.processes(&SURVIVORS))
         .context("the agent took others with it")?;
     let name = cluster.nodes[index].name.clone();
     let told = format!("{} other processes live on, same pids", before.len());
     table.row(&format!("kill -9 the agent of {name}"), &told);
     cluster.nodes[index].start().await?;
     cluster.ready().await?;
-    census::unchanged(&before, &census::of(&cluster.dirs(), &SURVIVORS))
+    census::unchanged(&before, &cluster.processes(&SURVIVORS))
         .context("they were not adopted as they were")?;
     table.row("start it again", "it adopted them, same pids");
     Ok(())
@@ -275,8 +273,7 @@ async fn promote(cluster: &Cluster, shop: &mut Shop, idle: &str, table: &mut Tab
     cli.ok(&["build", "-a", app::APP]).await?;
     table.row("build a third", &name);
 
-    let apis = (0..3).map(|index| cluster.api(index));
-    let sampler = Sampler::start(apis.collect::<Result<_>>()?, app::APP, "www");
+    let sampler = Sampler::start(cluster.apis()?, app::APP, "www");
     cli.ok(&["releases", "promote", "-a", app::APP]).await?;
     let samples = sampler.stop().await?;
     let healthy = samples.iter().map(|sample| sample.healthy).min();
@@ -318,23 +315,18 @@ async fn surge(cluster: &Cluster, load: &Running, table: &mut Table) -> Result<(
     let told = format!("{EACH} requests a second for each frontend");
     table.row("let the count follow the load", &told);
 
-    let apis = (0..3).map(|index| cluster.api(index));
-    let counts = Counts::watch(apis.collect::<Result<_>>()?);
+    let counts = Counts::watch(cluster.apis()?);
     let began = Instant::now();
     load.more(CALM * RATE as usize).await?;
     load.change_rate(2 * RATE);
     let doubled = Instant::now();
     let grown = 2 * RATE / EACH;
-    wait::until(
-        "as many frontends as twice the load needs",
-        wait::GENEROUS,
-        async || {
-            let last = counts.so_far().last().copied();
-            let healthy = last.map_or(0, |count| count.healthy);
-            ensure!(healthy >= grown, "{healthy} of {grown} are healthy");
-            Ok(())
-        },
-    )
+    wait::until("as many frontends as twice the load needs", async || {
+        let last = counts.so_far().last().copied();
+        let healthy = last.map_or(0, |count| count.healthy);
+        ensure!(healthy >= grown, "{healthy} of {grown} are healthy");
+        Ok(())
+    })
     .await?;
     let took = doubled.elapsed();
     load.more(2 * CALM * RATE as usize).await?;
@@ -362,23 +354,8 @@ const CALM: usize = 5;
 
 /// Scales the active release to `count` frontends and waits until they are healthy.
 async fn scale(cluster: &Cluster, count: u32) -> Result<()> {
-    let number = count.to_string();
-    let words = ["env", "prod", "autoscaling", "desired", "active"];
-    let words = words
-        .iter()
-        .copied()
-        .chain([number.as_str(), "-a", app::APP]);
-    cluster.cli.ok(&words.collect::<Vec<_>>()).await?;
-    let api = cluster.api(0)?;
-    wait::until("the new count", wait::GENEROUS, async || {
-        let description = api.environment(app::APP, "prod").await?;
-        ensure!(
-            app::healthy_www(&description) == Some(count),
-            "not healthy yet"
-        );
-        Ok(())
-    })
-    .await
+    app::scale(&cluster.cli, count).await?;
+    app::wait_for_healthy_www(&cluster.api(0)?, count).await
 }
 
 /// Deploys `examples/hello`, then a change of one line under load.
@@ -400,8 +377,7 @@ async fn container(cluster: &Cluster, table: &mut Table) -> Result<()> {
     hello.replace("index.html", "Hello", "Hello again")?;
     hello.deploy().await?;
     hello.expect_page("Hello again").await?;
-    let history = load.stop().await?;
-    ensure!(history.failed() == 0, "{history}");
+    let history = load.stop_without_failures().await?;
     let mut new = images::layer_blobs(&cluster.nodes)?;
     new.retain(|name, _| !before.contains_key(name));
     let (bytes, sent) = (new.values().sum::<u64>(), history.sent());

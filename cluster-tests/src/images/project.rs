@@ -88,7 +88,7 @@ impl Project {
     /// Waits until the app has exactly `count` frontends that have not ended, all of them healthy.
     pub async fn running(&self, count: usize) -> Result<Vec<v1::Process>> {
         use v1::ProcessStatus::{Complete, Failed, Running};
-        wait::until(
+        wait::until_within(
             &format!("{count} healthy frontends"),
             DEADLINE,
             async || {
@@ -125,7 +125,7 @@ impl Project {
 
     async fn poll(&self, service: &str, path: &str, text: &str) -> Result<String> {
         let host = self.host(service);
-        wait::until(&format!("{text:?} at {host}{path}"), DEADLINE, async || {
+        wait::until_within(&format!("{text:?} at {host}{path}"), DEADLINE, async || {
             let exchange = workload::get(self.ingresses[0], &host, path).await;
             let body = exchange.body().filter(|body| body.contains(text));
             body.map(str::to_owned)

@@ -11,7 +11,7 @@ use tempfile::TempDir;
 use super::{DEADLINE, base_image};
 use crate::cluster::Cluster;
 use crate::ports::Block;
-use crate::programs::run;
+use crate::programs::{KillOnDrop, run};
 use crate::wait;
 
 /// bcrypt of [`Registry::PASSWORD`].
@@ -20,7 +20,7 @@ const PASSWORD_HASH: &str = "$2b$04$IZV8Ybvr0t6ARk3BUBTo7uxS1BFOaj2ZJh5SmXWYsIkE
 /// Runs until it is dropped.
 #[derive(Debug)]
 pub struct Registry {
-    process: Child,
+    _process: KillOnDrop,
     ports: Block,
     dir: TempDir,
 }
@@ -72,11 +72,11 @@ impl Registry {
             .spawn()
             .context("starting docker-registry")?;
         let registry = Registry {
-            process,
+            _process: KillOnDrop(process),
             ports,
             dir,
         };
-        wait::until("the registry to listen", DEADLINE, async || {
+        wait::until_within("the registry to listen", DEADLINE, async || {
             Ok(tokio::net::TcpStream::connect(registry.address()).await?)
         })
         .await?;
@@ -114,12 +114,5 @@ impl Registry {
 
     pub(super) fn login_option(name: &str) -> String {
         format!("{name}={}:{}", Self::USER, Self::PASSWORD)
-    }
-}
-
-impl Drop for Registry {
-    fn drop(&mut self) {
-        drop(self.process.kill());
-        drop(self.process.wait());
     }
 }

@@ -108,7 +108,7 @@ impl Baseline {
         let mut start = self.runner.command(&start);
         let mut container = start.stdin(Stdio::piped()).stdout(Stdio::null()).spawn()?;
         let address = SocketAddr::from((Ipv4Addr::LOCALHOST, 80));
-        let sample = wait::until("the baseline to serve", DEADLINE, async || {
+        let sample = wait::until_within("the baseline to serve", DEADLINE, async || {
             let exchange = workload::get(address, "localhost", "/").await;
             let body = exchange.body().unwrap_or_default();
             ensure!(body.contains(page), "{exchange:?}");

@@ -11,7 +11,7 @@ use super::backend::Backend;
 use super::entry::Certificate;
 use super::{load, lone};
 use crate::cluster::Cluster;
-use crate::programs::installed;
+use crate::programs::{KillOnDrop, installed};
 use crate::wait;
 use crate::workload;
 
@@ -22,7 +22,7 @@ pub struct Contender {
     pub(super) http1: SocketAddr,
     pub(super) http2: SocketAddr,
     pub(super) https: SocketAddr,
-    process: Child,
+    process: KillOnDrop,
 }
 
 /// Starts the ingress, and haproxy and nginx if they are installed.
@@ -38,7 +38,7 @@ pub(super) async fn start(
         http1: address,
         http2: address,
         https: cluster.nodes[0].https(),
-        process,
+        process: KillOnDrop(process),
     }];
     // The node runs no frontends, so their ports are free.
     let ports = cluster.nodes[0].ports.frontends();
@@ -69,9 +69,9 @@ pub(super) async fn start(
             http1,
             http2,
             https,
-            process,
+            process: KillOnDrop(process),
         };
-        wait::until(&format!("{name} to answer"), wait::GENEROUS, async || {
+        wait::until(&format!("{name} to answer"), async || {
             let answer = workload::get(http1, &load::host(routes - 1), "/").await;
             let errors = std::fs::read_to_string(dir.join("errors")).unwrap_or_default();
             ensure!(answer.succeeded(), "{:?}\n{errors}", answer.outcome);
@@ -87,7 +87,7 @@ impl Contender {
     /// Returns the CPU time of all threads from the scheduler's nanosecond counters. The 10 ms
     /// ticks of `/proc/<pid>/stat` are too coarse for one run.
     pub(super) fn cpu_time(&self) -> Result<Duration> {
-        let threads = std::fs::read_dir(format!("/proc/{}/task", self.process.id()))?;
+        let threads = std::fs::read_dir(format!("/proc/{}/task", self.process.0.id()))?;
         let mut nanos = 0;
         for thread in threads {
             let text = std::fs::read_to_string(thread?.path().join("schedstat"))?;
@@ -98,18 +98,11 @@ impl Contender {
     }
 
     pub(super) fn resident_mib(&self) -> Result<f64> {
-        let text = std::fs::read_to_string(format!("/proc/{}/status", self.process.id()))?;
+        let text = std::fs::read_to_string(format!("/proc/{}/status", self.process.0.id()))?;
         let line = text.lines().find_map(|line| line.strip_prefix("VmRSS:"));
         let kib = line.and_then(|line| line.trim().strip_suffix("kB"));
         let kib: f64 = kib.context("no resident size")?.trim().parse()?;
         Ok(kib / 1024.0)
-    }
-}
-
-impl Drop for Contender {
-    fn drop(&mut self) {
-        drop(self.process.kill());
-        drop(self.process.wait());
     }
 }
 

@@ -13,7 +13,6 @@ use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 
 use super::backend::ANSWER;
-use super::contenders::Contender;
 use super::entry::{Entry, Stream};
 use crate::wait;
 
@@ -126,18 +125,16 @@ pub(super) async fn multiplexed(
 }
 
 /// Opens connections and sends one request on each. The caller keeps them idle.
-pub(super) async fn resident_with(contender: &Contender, connections: usize) -> Result<f64> {
+pub(super) async fn open_idle(to: SocketAddr, connections: usize) -> Result<Vec<TcpStream>> {
     let request = Request { routes: 1, body: 0 };
     let mut idle = Vec::with_capacity(connections);
     for turn in 0..connections {
-        let mut stream = connect(contender.http1).await?;
+        let mut stream = connect(to).await?;
         stream.write_all(&request.bytes(turn)).await?;
         answered(&mut stream, &mut Vec::new()).await?;
         idle.push(stream);
     }
-    let resident = contender.resident_mib()?;
-    drop(idle);
-    Ok(resident)
+    Ok(idle)
 }
 
 /// Hands out request numbers up to a limit.

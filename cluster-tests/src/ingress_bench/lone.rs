@@ -52,12 +52,7 @@ pub(super) async fn start(
         .stderr(log)
         .spawn()
         .context("starting an ingress")?;
-    wait::until("the ingress to answer", wait::GENEROUS, async || {
-        let answer = workload::get(address, &load::host(routes - 1), "/").await;
-        ensure!(answer.succeeded(), "{:?}", answer.outcome);
-        Ok(())
-    })
-    .await?;
+    workload::wait_until_served(address, &load::host(routes - 1), "/").await?;
     Ok((child, address))
 }
 

@@ -38,12 +38,7 @@ pub async fn measure() -> Result<Switching> {
     for label in ["one", "two"] {
         releases.push(app::go_live(&cluster.cli, &mut sources, label).await?);
     }
-    let load = Load {
-        host: app::host("www"),
-        path: app::VERSION_PAGE.to_owned(),
-        ingresses: vec![cluster.nodes[0].http()],
-        rate: RATE,
-    };
+    let load = app::traffic(vec![cluster.nodes[0].http()], RATE);
     let load = load.start();
     // The second release is active, so the cycle starts with the first.
     let mut next = releases.iter().cycle();
@@ -61,8 +56,7 @@ pub async fn measure() -> Result<Switching> {
         let ((), turns) = busy.during(&cluster, both).await?;
         switches += turns;
     }
-    let history = load.stop().await?;
-    ensure!(history.failed() == 0, "{history}");
+    let history = load.stop_without_failures().await?;
     ensure!(switches > 0, "no release was activated");
     cluster.end()?;
     let (calm, lasted) = (calm.share(), busy.lasted.as_secs_f64());

@@ -172,7 +172,7 @@ impl Fault {
             .collect();
         for (from, to) in reaches {
             let seat = lan.seat(from)?.clone();
-            wait::until("a healed network", Duration::from_secs(10), async || {
+            wait::until_within("a healed network", Duration::from_secs(10), async || {
                 let (seat, to) = (seat.clone(), to);
                 let reached = tokio::task::spawn_blocking(move || seat.reaches(to)).await??;
                 ensure!(reached, "{} does not reach {to}", seat_name(from));

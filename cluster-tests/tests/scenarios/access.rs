@@ -27,8 +27,7 @@ const LOOPBACK: &str = "127.0.0.0/8";
 #[tokio::test(flavor = "multi_thread")]
 async fn no_answer_is_wrong_once_a_change_is_acknowledged() -> Result<()> {
     let cluster = Cluster::start(2).await?;
-    let mut sources = Shop::create(cluster.path())?;
-    app::go_live(&cluster.cli, &mut sources, "one").await?;
+    Shop::deploy(&cluster, "one").await?;
     made_and_given(&cluster.cli).await?;
     closed_and_opened_under_load(&cluster).await?;
     limited(&cluster).await?;
@@ -94,7 +93,7 @@ async fn closed_and_opened_under_load(cluster: &Cluster) -> Result<()> {
             let from = Instant::now();
             // The change also applies to new connections.
             for ingress in cluster.ingresses() {
-                let answer = workload::get(ingress, &app::host("www"), app::VERSION_PAGE).await;
+                let answer = app::get_version(ingress).await;
                 let Outcome::Answered { status: got, .. } = answer.outcome else {
                     bail!("{answer:?} after {verb}");
                 };
@@ -222,7 +221,7 @@ async fn limited(cluster: &Cluster) -> Result<()> {
     let ingress = cluster.nodes[0].http();
     let mut refused = 0;
     for _ in 0..10 {
-        let answer = workload::get(ingress, &app::host("www"), app::VERSION_PAGE).await;
+        let answer = app::get_version(ingress).await;
         refused += usize::from(matches!(
             answer.outcome,
             Outcome::Answered { status: 429, .. }
@@ -231,7 +230,7 @@ async fn limited(cluster: &Cluster) -> Result<()> {
     ensure!(refused > 0, "ten requests in a row at one a second");
     cluster.cli.ok(&limits("off")).await?;
     for _ in 0..10 {
-        let answer = workload::get(ingress, &app::host("www"), app::VERSION_PAGE).await;
+        let answer = app::get_version(ingress).await;
         ensure!(answer.succeeded(), "{answer:?}");
     }
     Ok(())
@@ -248,22 +247,19 @@ async fn remembered_without_control(cluster: &Cluster) -> Result<()> {
         .collect::<Result<_>>()?;
     let node = &cluster.nodes[0];
     let killed = faults::kill(node, Role::Ingress).await?;
-    let answer = workload::get(node.http(), &app::host("www"), app::VERSION_PAGE).await;
+    let answer = app::get_version(node.http()).await;
     ensure!(
         matches!(answer.outcome, Outcome::Answered { status: 403, .. }),
         "{answer:?}"
     );
     faults::replaced(node, &killed).await?;
     drop(frozen);
-    wait::until("control to be back", wait::GENEROUS, async || {
-        cluster.cli.ok(&["whitelist", "list"]).await
-    })
-    .await?;
+    cluster.cli.retry(&["whitelist", "list"]).await?;
     let opened = ["whitelist", "allow", "office", LOOPBACK, "--wait"];
     cluster.cli.ok(&opened).await?;
     // `--wait` does not wait for an ingress that has been silent for a long time.
-    wait::until("the node to let in again", wait::GENEROUS, async || {
-        let answer = workload::get(node.http(), &app::host("www"), app::VERSION_PAGE).await;
+    wait::until("the node to let in again", async || {
+        let answer = app::get_version(node.http()).await;
         ensure!(answer.succeeded(), "{answer:?}");
         Ok(())
     })

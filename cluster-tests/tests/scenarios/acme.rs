@@ -103,11 +103,7 @@ async fn ordered(cluster: &Cluster, pebble: &Pebble) -> Result<()> {
 
 /// Returns the JSON output of `cert show`.
 async fn look(cluster: &Cluster, name: &str) -> Result<Value> {
-    let said = cluster
-        .cli
-        .ok(&["cert", "show", name, "-o", "json"])
-        .await?;
-    Ok(serde_json::from_str(&said.stdout)?)
+    cluster.cli.json(&["cert", "show", name]).await
 }
 
 fn chain(seen: &Value) -> &str {
@@ -116,7 +112,7 @@ fn chain(seen: &Value) -> &str {
 
 /// Waits until the certificate has been issued, and returns its current chain.
 async fn given(cluster: &Cluster, name: &str) -> Result<String> {
-    wait::until(&format!("{name} to be given"), wait::GENEROUS, async || {
+    wait::until(&format!("{name} to be given"), async || {
         let seen = look(cluster, name).await?;
         ensure!(!chain(&seen).is_empty(), "{seen}");
         let issuer = seen["issuer"].as_str().unwrap_or_default();
@@ -130,7 +126,7 @@ async fn given(cluster: &Cluster, name: &str) -> Result<String> {
 async fn renewed(cluster: &Cluster, name: &str) -> Result<()> {
     let first = given(cluster, name).await?;
     let within = wait::GENEROUS + std::time::Duration::from_secs(pebble::LIFE.into());
-    wait::until(&format!("{name} to be renewed"), within, async || {
+    wait::until_within(&format!("{name} to be renewed"), within, async || {
         let seen = look(cluster, name).await?;
         ensure!(chain(&seen) != first.as_str(), "{seen}");
         ensure!(seen["acme"]["failures"] == 0, "{seen}");
@@ -143,7 +139,7 @@ async fn renewed(cluster: &Cluster, name: &str) -> Result<()> {
 async fn shown(cluster: &Cluster, pebble: &Pebble) -> Result<()> {
     let client = Client::trusting_pem(&[&pebble.root().await?])?;
     for node in &cluster.nodes {
-        wait::until("the certificate to be shown", wait::GENEROUS, async || {
+        wait::until("the certificate to be shown", async || {
             let answer = client.get(node.https(), DOMAIN, app::VERSION_PAGE).await;
             let (status, body) = answer?;
             ensure!(
@@ -167,7 +163,7 @@ async fn refused(cluster: &Cluster, pebble: &Pebble) -> Result<()> {
         .cli
         .ok(&[&add[..], &["--directory", &directory]].concat())
         .await?;
-    let seen = wait::until("a refusal", wait::GENEROUS, async || {
+    let seen = wait::until("a refusal", async || {
         let seen = look(cluster, "blocked").await?;
         ensure!(seen["acme"]["failures"] == 1, "{seen}");
         Ok(seen)

@@ -12,16 +12,17 @@ use anyhow::{Context as _, Result, ensure};
 use fleet_cluster_tests::binaries::source_root;
 use fleet_cluster_tests::cluster::{Cluster, DOMAIN};
 use fleet_cluster_tests::history::{Exchange, History};
+use fleet_cluster_tests::long_run;
 use fleet_cluster_tests::node::Node;
 use fleet_cluster_tests::repository::Repository;
 use fleet_cluster_tests::sockets::{self, Life, Sockets};
 use fleet_cluster_tests::switches::{Switch, Switches};
+use fleet_cluster_tests::version_app::{self, APP, host};
 use fleet_cluster_tests::wait;
 use fleet_cluster_tests::websocket::Heard;
 use fleet_cluster_tests::workload::{Load, Manner, Running};
 use rustls::{ClientConfig, RootCertStore};
 
-pub(crate) const APP: &str = "life";
 /// The drain time in the app's manifest.
 const DRAIN: Duration = Duration::from_secs(1);
 /// The close code "going away" of RFC 6455.
@@ -31,13 +32,10 @@ const SOCKETS: usize = 4;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn they_cost_no_request_and_websockets_live_for_the_drain_time() -> Result<()> {
-    let turns = match std::env::var_os("FLEET_LONG") {
-        Some(_) => 100,
-        None => 12,
-    };
+    let turns = if long_run() { 100 } else { 12 };
     let cluster = Cluster::start(3).await?;
     // With three releases, a response from the second-to-last one is detected even during a switch.
-    let releases = live(&cluster, &["one", "two", "three"]).await?;
+    let releases = version_app::deploy(&cluster, &["one", "two", "three"]).await?;
     let now = Instant::now();
     let mut switches = vec![Switch {
         release: releases[0].0.clone(),
@@ -193,52 +191,6 @@ impl Clients {
         }
         Ok((histories, self.sockets.stop().await?))
     }
-}
-
-pub(crate) fn host() -> String {
-    format!("web.prod.{APP}.{DOMAIN}")
-}
-
-/// Loads one release for each label and activates the first. Returns the labels with the release
-/// names.
-pub(crate) async fn live(cluster: &Cluster, labels: &[&str]) -> Result<Vec<(String, String)>> {
-    live_with(cluster, None, labels).await
-}
-
-/// Like [`deploy`], optionally with another manifest.
-pub(crate) async fn live_with(
-    cluster: &Cluster,
-    manifest: Option<&str>,
-    labels: &[&str],
-) -> Result<Vec<(String, String)>> {
-    let mut sources = Repository::create(&cluster.path().join(APP))?;
-    sources.copy_from(&source_root().join("cluster-tests/fixtures/life"))?;
-    if let Some(manifest) = manifest {
-        sources.write("fleet.yml", manifest)?;
-    }
-    let cli = cluster.cli.in_dir(&sources.dir);
-    cli.ok(&["apps", "create", APP]).await?;
-    let mut releases = Vec::new();
-    for label in labels {
-        sources.write("VERSION", label)?;
-        let name = sources.commit(label)?;
-        cli.ok(&["release", "create", &name, "-a", APP, "--wait"])
-            .await?;
-        cli.ok(&["env", "prod", "load", &name, "-a", APP, "--wait"])
-            .await?;
-        releases.push(((*label).to_owned(), name));
-    }
-    cli.ok(&[
-        "env",
-        "prod",
-        "activate",
-        &releases[0].1,
-        "-a",
-        APP,
-        "--wait",
-    ])
-    .await?;
-    Ok(releases)
 }
 
 /// Returns a TLS configuration for HTTP/2 that trusts the cluster's self-signed certificate.

@@ -14,18 +14,12 @@ use super::worker_partitioned::{MANIFEST, count_of, replaced, service_on};
 #[tokio::test(flavor = "multi_thread")]
 async fn the_holder_ends_its_singleton() -> Result<()> {
     let cluster = Cluster::start(3).await?;
-    let mut sources = Shop::create(cluster.path())?;
-    sources.repository.write("fleet.yml", MANIFEST)?;
-    app::go_live(&cluster.cli, &mut sources, "one").await?;
+    Shop::deploy_with_manifest(&cluster, MANIFEST, "one").await?;
     let lives = Lives::watch(cluster.dirs(), "clock");
     let clock = count_of(&cluster, "clock", 1, wait::GENEROUS)
         .await?
         .remove(0);
-    let node = cluster
-        .nodes
-        .iter()
-        .position(|node| node.name == clock.node);
-    let node = node.with_context(|| format!("{} is no node of ours", clock.node))?;
+    let node = cluster.index_of(&clock.node)?;
     let first = service_on(&cluster, node, "clock");
     ensure!(first.len() == 1, "{first:?}");
     let kept = service_on(&cluster, node, "www");

@@ -13,40 +13,25 @@ const SURVIVORS: [Role; 4] = [Role::Holder, Role::Control, Role::Ingress, Role::
 #[tokio::test(flavor = "multi_thread")]
 async fn everything_else_survives_and_is_adopted() -> Result<()> {
     let mut cluster = Cluster::start(3).await?;
-    let mut sources = Shop::create(cluster.path())?;
-    app::go_live(&cluster.cli, &mut sources, "one").await?;
-    let load = Load {
-        host: app::host("www"),
-        path: app::VERSION_PAGE.to_owned(),
-        ingresses: cluster.ingresses(),
-        rate: 100,
-    }
-    .start();
+    Shop::deploy(&cluster, "one").await?;
+    let load = app::traffic(cluster.ingresses(), 100).start();
     load.more(100).await?;
 
     for index in 0..cluster.nodes.len() {
-        let before = census::of(&cluster.dirs(), &SURVIVORS);
+        let before = cluster.processes(&SURVIVORS);
         faults::kill(&cluster.nodes[index], Role::Agent).await?;
         load.more(200).await?;
-        census::unchanged(&before, &census::of(&cluster.dirs(), &SURVIVORS))?;
+        census::unchanged(&before, &cluster.processes(&SURVIVORS))?;
 
         cluster.nodes[index].start().await?;
         cluster.ready().await?;
         load.more(100).await?;
-        census::unchanged(&before, &census::of(&cluster.dirs(), &SURVIVORS))?;
+        census::unchanged(&before, &cluster.processes(&SURVIVORS))?;
     }
 
     // The cluster still controls the adopted frontends: it can scale the service.
     app::limit(&cluster.cli, 3, 10).await?;
-    let api = cluster.api(0)?;
-    wait::until("three frontends of www", wait::GENEROUS, async || {
-        let description = api.environment(app::APP, "prod").await?;
-        let healthy = app::healthy_www(&description);
-        ensure!(healthy == Some(3), "{healthy:?} are healthy");
-        Ok(())
-    })
-    .await?;
-    let history = load.stop().await?;
-    ensure!(history.failed() == 0, "{history}");
+    app::wait_for_healthy_www(&cluster.api(0)?, 3).await?;
+    load.stop_without_failures().await?;
     cluster.end()
 }

@@ -18,8 +18,7 @@ const REFUSALS: [i32; 3] = [1, 2, 3];
 #[tokio::test(flavor = "multi_thread")]
 async fn bad_archives_are_refused_by_name() -> Result<()> {
     let cluster = Cluster::start(1).await?;
-    let mut sources = Shop::create(cluster.path())?;
-    app::go_live(&cluster.cli, &mut sources, "one").await?;
+    let mut sources = Shop::deploy(&cluster, "one").await?;
     let shop = cluster.cli.in_dir(&sources.repository.dir);
     let outside = cluster.path().join("outside");
     let reach = format!("../../../../../../../../{}", outside.display()).replace("//", "/");

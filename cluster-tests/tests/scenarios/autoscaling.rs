@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result, ensure};
 use fleet_cluster_tests::app::{self, Shop};
 use fleet_cluster_tests::cluster::Cluster;
+use fleet_cluster_tests::long_run;
 use fleet_cluster_tests::scaling::{self, Counts, MANIFEST, MAX, MIN, RPS, described};
 use fleet_cluster_tests::wait;
 
@@ -18,11 +19,9 @@ const BACK_WITHIN: Duration = Duration::from_secs(180);
 #[tokio::test(flavor = "multi_thread")]
 async fn the_count_follows_the_load() -> Result<()> {
     let cluster = Cluster::start(3).await?;
-    let mut sources = Shop::create(cluster.path())?;
-    sources.repository.write("fleet.yml", MANIFEST)?;
-    app::go_live(&cluster.cli, &mut sources, "one").await?;
-    let apis = (0..3).map(|index| cluster.api(index));
-    let counts = Counts::watch(apis.collect::<Result<_>>()?);
+    Shop::deploy_with_manifest(&cluster, MANIFEST, "one").await?;
+
+    let counts = Counts::watch(cluster.apis()?);
     let load = scaling::load(&cluster, &[0, 1, 2], CALM);
     load.more(2 * CALM as usize).await?;
     let calm = load.so_far().percentile(0.95);
@@ -31,7 +30,7 @@ async fn the_count_follows_the_load() -> Result<()> {
     load.change_rate(CROWD);
     let wanted = CROWD.div_ceil(RPS);
     let api = cluster.api(0)?;
-    let ready = wait::until("the count to follow", wait::GENEROUS, async || {
+    let ready = wait::until("the count to follow", async || {
         let now = described(&api).await?;
         // The autoscaler tolerates 10 % more load than the target, so one frontend fewer is enough.
         ensure!(
@@ -45,7 +44,7 @@ async fn the_count_follows_the_load() -> Result<()> {
     .await?;
     let took = grew.elapsed();
     // The requests that queued before the scale-up are served first.
-    let recovered = wait::until("quick answers", wait::GENEROUS, async || {
+    let recovered = wait::until("quick answers", async || {
         let mark = Instant::now();
         load.more(CROWD as usize).await?;
         let p95 = load.since(mark).percentile(0.95);
@@ -57,7 +56,7 @@ async fn the_count_follows_the_load() -> Result<()> {
         Ok(p95)
     })
     .await?;
-    if std::env::var_os("FLEET_LONG").is_some() {
+    if long_run() {
         // The count does not drop while the high load lasts.
         let stay = Duration::from_secs(180);
         wait::holds_for("the count", stay, async || {
@@ -74,7 +73,7 @@ async fn the_count_follows_the_load() -> Result<()> {
     }
 
     load.change_rate(CALM);
-    wait::until("the count to come back", BACK_WITHIN, async || {
+    wait::until_within("the count to come back", BACK_WITHIN, async || {
         let now = described(&api).await?;
         ensure!(
             now.desired == MIN,

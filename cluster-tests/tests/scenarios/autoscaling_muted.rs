@@ -7,6 +7,7 @@ use anyhow::{Context as _, Result, ensure};
 use fleet_cluster_tests::api::Api;
 use fleet_cluster_tests::app::{self, Shop};
 use fleet_cluster_tests::cluster::Cluster;
+use fleet_cluster_tests::long_run;
 use fleet_cluster_tests::process::Role;
 use fleet_cluster_tests::scaling::{self, Counts, MANIFEST, MAX, MIN, RPS, described};
 use fleet_cluster_tests::{faults, wait};
@@ -36,7 +37,8 @@ const BACK_WITHIN: Duration = Duration::from_secs(120);
 /// The load drops while the agent and the ingress of one node are frozen.
 #[tokio::test(flavor = "multi_thread")]
 async fn silence_lowers_nothing() -> Result<()> {
-    let (cluster, _sources) = live().await?;
+    let cluster = Cluster::start(3).await?;
+    Shop::deploy_with_manifest(&cluster, MANIFEST, "one").await?;
     let leader = cluster.leader().await?;
     let api = cluster.api(leader)?;
     let mute = (leader + 1) % 3;
@@ -45,9 +47,9 @@ async fn silence_lowers_nothing() -> Result<()> {
     let others: Vec<usize> = (0..3).filter(|index| *index != mute).collect();
     let load = scaling::load(&cluster, &others, CALM);
     // The long run also freezes each process alone.
-    let rounds: &[&[Role]] = match std::env::var_os("FLEET_LONG") {
-        None => &[&[Role::Agent, Role::Ingress]],
-        Some(_) => &[
+    let rounds: &[&[Role]] = match long_run() {
+        false => &[&[Role::Agent, Role::Ingress]],
+        true => &[
             &[Role::Agent, Role::Ingress],
             &[Role::Agent],
             &[Role::Ingress],
@@ -91,14 +93,13 @@ async fn silence_lowers_nothing() -> Result<()> {
         })
         .await?;
     }
-    let history = load.stop().await?;
-    ensure!(history.failed() == 0, "{history}");
+    load.stop_without_failures().await?;
     cluster.end()
 }
 
 /// Waits until the leader reports that data is missing.
 async fn unheard(api: &Api) -> Result<v1::ScaledService> {
-    wait::until("the silence to be noticed", wait::GENEROUS, async || {
+    wait::until("the silence to be noticed", async || {
         let now = described(api).await?;
         let mut signals = now.signals.iter();
         let deaf = signals.any(|signal| signal.heard < signal.expected);
@@ -143,9 +144,10 @@ async fn a_new_leader_neither_repeats_nor_takes_back() -> Result<()> {
 
 #[allow(clippy::print_stderr, reason = "the steps are worth reading")]
 async fn another_leader() -> Result<()> {
-    let (cluster, _sources) = live().await?;
-    let apis = (0..3).map(|index| cluster.api(index));
-    let counts = Counts::watch(apis.collect::<Result<_>>()?);
+    let cluster = Cluster::start(3).await?;
+    Shop::deploy_with_manifest(&cluster, MANIFEST, "one").await?;
+
+    let counts = Counts::watch(cluster.apis()?);
     let load = scaling::load(&cluster, &[0, 1, 2], CALM);
     load.more(2 * CALM as usize).await?;
     load.change_rate(MANY);
@@ -159,7 +161,7 @@ async fn another_leader() -> Result<()> {
     )
     .await?;
     let killed = faults::kill(&cluster.nodes[leader], Role::Control).await?;
-    let next = wait::until("another leader", wait::GENEROUS, async || {
+    let next = wait::until("another leader", async || {
         let next = cluster.leader().await?;
         let moved = next != leader || faults_replaced(&cluster, leader, killed.pid);
         ensure!(moved, "it is still the one that was killed");
@@ -190,17 +192,8 @@ async fn another_leader() -> Result<()> {
     cluster.end()
 }
 
-/// Starts three nodes with the autoscaled app.
-async fn live() -> Result<(Cluster, Shop)> {
-    let cluster = Cluster::start(3).await?;
-    let mut sources = Shop::create(cluster.path())?;
-    sources.repository.write("fleet.yml", MANIFEST)?;
-    app::go_live(&cluster.cli, &mut sources, "one").await?;
-    Ok((cluster, sources))
-}
-
 async fn reached(api: &Api, count: u32) -> Result<v1::ScaledService> {
-    wait::until(&format!("{count} frontends"), wait::GENEROUS, async || {
+    wait::until(&format!("{count} frontends"), async || {
         let now = described(api).await?;
         ensure!(now.ready >= count, "{} are ready: {}", now.ready, now.next);
         Ok(now)

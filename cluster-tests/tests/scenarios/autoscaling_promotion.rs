@@ -17,15 +17,13 @@ const CROWD: u32 = 250;
 #[tokio::test(flavor = "multi_thread")]
 async fn a_release_goes_live_while_the_count_grows() -> Result<()> {
     let cluster = Cluster::start(3).await?;
-    let mut sources = Shop::create(cluster.path())?;
-    sources.repository.write("fleet.yml", MANIFEST)?;
-    app::go_live(&cluster.cli, &mut sources, "one").await?;
+    let sources = Shop::deploy_with_manifest(&cluster, MANIFEST, "one").await?;
     let cli = cluster.cli.in_dir(&sources.repository.dir);
     let guard = ["env", "guard", "prod", "3", "-a", app::APP];
     cli.ok(&guard).await?;
     cli.ok(&["env", "set", "TURN=two", "-a", app::APP]).await?;
-    let apis = (0..3).map(|index| cluster.api(index));
-    let counts = Counts::watch(apis.collect::<Result<_>>()?);
+
+    let counts = Counts::watch(cluster.apis()?);
     let load = scaling::load(&cluster, &[0, 1, 2], CALM);
     load.more(2 * CALM as usize).await?;
 
@@ -44,13 +42,13 @@ async fn a_release_goes_live_while_the_count_grows() -> Result<()> {
     let over = Instant::now();
 
     let wanted = CROWD.div_ceil(RPS);
-    wait::until("the count to follow", wait::GENEROUS, async || {
+    wait::until("the count to follow", async || {
         let now = described(&api).await?;
         ensure!(now.ready >= wanted, "{} are ready: {}", now.ready, now.next);
         Ok(())
     })
     .await?;
-    let look = wait::until("a look after the rollout", wait::GENEROUS, async || {
+    let look = wait::until("a look after the rollout", async || {
         let seen = counts.so_far();
         let mut later = seen.iter().filter(|count| count.at > over);
         let after = later.find(|count| !count.rolling).copied();

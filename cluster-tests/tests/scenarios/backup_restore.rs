@@ -10,6 +10,7 @@ use anyhow::{Context as _, Result, ensure};
 use fleet_cluster_tests::api::{Api, Keys};
 use fleet_cluster_tests::app::{self, Shop};
 use fleet_cluster_tests::cli::Output;
+use fleet_cluster_tests::cli::REFUSED;
 use fleet_cluster_tests::cluster::Cluster;
 use fleet_cluster_tests::wait;
 use fleet_cluster_tests::workload::Load;
@@ -20,13 +21,10 @@ use futures::{StreamExt as _, TryStreamExt as _};
 const RELEASES: usize = 1_000;
 const ENVIRONMENTS: usize = 50;
 
-const REFUSED: i32 = 3;
-
 #[tokio::test(flavor = "multi_thread")]
 async fn the_same_state_comes_back() -> Result<()> {
     let cluster = Cluster::start(1).await?;
-    let mut sources = Shop::create(cluster.path())?;
-    app::go_live(&cluster.cli, &mut sources, "one").await?;
+    Shop::deploy(&cluster, "one").await?;
     make_releases(&cluster).await?;
 
     let kept = tempfile::tempdir()?;
@@ -50,7 +48,7 @@ async fn the_same_state_comes_back() -> Result<()> {
 /// The restored cluster has all data and serves requests.
 async fn with_artefacts(backup: &BackedUp, releases: &[String], old_keys: &Keys) -> Result<()> {
     let (mut restored, said) = Cluster::restore(&backup.path).await?;
-    let said = json(&said)?;
+    let said = said.json()?;
     ensure!(
         said["state_hash"] == backup.state_hash,
         "{said} is not {backup:?}"
@@ -67,37 +65,25 @@ async fn with_artefacts(backup: &BackedUp, releases: &[String], old_keys: &Keys)
         Api::of(api.address, old_keys)?.status().await.is_err(),
         "the old keys are good"
     );
-    let load = Load {
-        host: app::host("www"),
-        path: app::VERSION_PAGE.to_owned(),
-        ingresses: restored.ingresses(),
-        rate: 50,
-    };
-    wait::until(
-        "the frontends to be placed anew",
-        wait::GENEROUS,
-        async || {
-            let frontends = restored.api(0)?.frontends(app::APP).await?;
-            let healthy = frontends
-                .iter()
-                .filter(|frontend| frontend.status() == v1::ProcessStatus::Running)
-                .count();
-            ensure!(
-                healthy == frontends.len() && healthy > 0,
-                "{healthy} of {}",
-                frontends.len()
-            );
-            Ok(())
-        },
-    )
+    let load = app::traffic(restored.ingresses(), 50);
+    wait::until("the frontends to be placed anew", async || {
+        let frontends = restored.api(0)?.frontends(app::APP).await?;
+        let healthy = frontends
+            .iter()
+            .filter(|frontend| frontend.status() == v1::ProcessStatus::Running)
+            .count();
+        ensure!(
+            healthy == frontends.len() && healthy > 0,
+            "{healthy} of {}",
+            frontends.len()
+        );
+        Ok(())
+    })
     .await
     .with_context(|| restored.logs())?;
-    let history = {
-        let load = load.start();
-        load.more(100).await?;
-        load.stop().await?
-    };
-    ensure!(history.failed() == 0, "{history}");
+    let load = load.start();
+    load.more(100).await?;
+    load.stop_without_failures().await?;
     // It works like any other cluster: it survives a restart, and nodes can join.
     restored.nodes[0].stop().await?;
     restored.nodes[0].start().await?;
@@ -112,7 +98,7 @@ async fn with_artefacts(backup: &BackedUp, releases: &[String], old_keys: &Keys)
 async fn without_artefacts(backup: &BackedUp, old_id: &str) -> Result<()> {
     refuse_damage(backup).await?;
     let (restored, said) = Cluster::restore(&backup.path).await?;
-    let said = json(&said)?;
+    let said = said.json()?;
     ensure!(
         said["state_hash"] == backup.state_hash,
         "{said} is not {backup:?}"
@@ -178,7 +164,7 @@ async fn backed_up(
     let file = path.to_string_lossy();
     let mut command = vec!["cluster", "backup", &file, "-o", "json"];
     command.extend(options);
-    let said = json(&cluster.cli.ok(&command).await?)?;
+    let said = cluster.cli.ok(&command).await?.json()?;
     let number = |key: &str| said[key].as_u64().context(key.to_owned());
     Ok(BackedUp {
         index: number("index")?,
@@ -240,19 +226,12 @@ async fn releases(api: &Api) -> Result<Vec<String>> {
 #[tokio::test(flavor = "multi_thread")]
 async fn backups_are_taken_by_schedule() -> Result<()> {
     let cluster = Cluster::start(1).await?;
-    let listed = async || {
-        json(
-            &cluster
-                .cli
-                .ok(&["cluster", "backup", "list", "-o", "json"])
-                .await?,
-        )
-    };
+    let listed = async || cluster.cli.json(&["cluster", "backup", "list"]).await;
     let schedule = ["cluster", "backup", "schedule", "60s", "--keep", "2"];
     // Not even root can create a file there.
     let nowhere = [&schedule[..], &["--dir", "/proc/backups"]].concat();
     cluster.cli.ok(&nowhere).await?;
-    wait::until("a failure to be told", wait::GENEROUS, async || {
+    wait::until("a failure to be told", async || {
         let list = listed().await?;
         ensure!(
             list["failure"].is_string() && list["backups"] == serde_json::json!([]),
@@ -269,7 +248,7 @@ async fn backups_are_taken_by_schedule() -> Result<()> {
     ensure!(told, "no event of the failure: {events:?}");
 
     cluster.cli.ok(&schedule).await?;
-    let taken = wait::until("a backup to be taken", wait::GENEROUS, async || {
+    let taken = wait::until("a backup to be taken", async || {
         let list = listed().await?;
         let taken = list["backups"]
             .as_array()
@@ -299,12 +278,8 @@ async fn backups_are_taken_by_schedule() -> Result<()> {
     cluster.end()?;
     let (restored, said) = Cluster::restore(&copy).await?;
     ensure!(
-        json(&said)?["state_hash"] == taken["state_hash"],
+        said.json()?["state_hash"] == taken["state_hash"],
         "{said} is not {taken}"
     );
     restored.end()
-}
-
-fn json(output: &Output) -> Result<serde_json::Value> {
-    serde_json::from_str(&output.stdout).with_context(|| output.to_string())
 }

@@ -17,18 +17,11 @@ const PATIENCE: Duration = Duration::from_secs(150);
 #[tokio::test(flavor = "multi_thread")]
 async fn a_release_that_cannot_run_fails_and_says_why() -> Result<()> {
     let cluster = Cluster::start(3).await?;
-    let mut sources = Shop::create(cluster.path())?;
-    app::go_live(&cluster.cli, &mut sources, "good").await?;
+    let mut sources = Shop::deploy(&cluster, "good").await?;
     let shop = cluster.cli.in_dir(&sources.repository.dir);
     let api = cluster.api(0)?;
-    let before = census::of(&cluster.dirs(), &[Role::Frontend]);
-    let load = Load {
-        host: app::host("www"),
-        path: app::VERSION_PAGE.to_owned(),
-        ingresses: cluster.ingresses(),
-        rate: 60,
-    }
-    .start();
+    let before = cluster.frontends();
+    let load = app::traffic(cluster.ingresses(), 60).start();
 
     for (fault, last_line) in [
         ("exit", "exits at once, as FAIL asks"),
@@ -41,7 +34,7 @@ async fn a_release_that_cannot_run_fails_and_says_why() -> Result<()> {
         app::create_release(&shop, &name).await?;
         shop.ok(&["env", "prod", "load", &name, "-a", app::APP])
             .await?;
-        let reason = wait::until(&format!("{fault} to fail"), PATIENCE, async || {
+        let reason = wait::until_within(&format!("{fault} to fail"), PATIENCE, async || {
             let description = api.environment(app::APP, "prod").await?;
             let release = description.releases.into_iter();
             let release = release.into_iter().find(|release| release.name == name);
@@ -67,13 +60,12 @@ async fn a_release_that_cannot_run_fails_and_says_why() -> Result<()> {
             .await?;
     }
 
-    let after = census::of(&cluster.dirs(), &[Role::Frontend]);
+    let after = cluster.frontends();
     ensure!(
         after == before,
         "the active release was touched: {before:?}, {after:?}"
     );
-    let history = load.stop().await?;
-    ensure!(history.failed() == 0, "{history}");
+    let history = load.stop_without_failures().await?;
     ensure!(
         app::answers_of(&history, "good") == history.sent(),
         "{:?}",

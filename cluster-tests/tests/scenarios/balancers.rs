@@ -84,12 +84,7 @@ async fn deploy(cluster: &Cluster, shop: &mut Shop, label: &str) -> Result<()> {
 
 async fn load(balancer: SocketAddr, environment: &str) -> Result<Running> {
     let host = format!("www.{environment}.{APP}.{DOMAIN}");
-    wait::until("the balancer to answer", wait::GENEROUS, async || {
-        let answer = workload::get(balancer, &host, "/").await;
-        ensure!(answer.succeeded(), "{:?}", answer.outcome);
-        Ok(())
-    })
-    .await?;
+    workload::wait_until_served(balancer, &host, "/").await?;
     let load = Load {
         host,
         path: app::VERSION_PAGE.to_owned(),

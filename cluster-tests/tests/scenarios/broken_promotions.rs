@@ -52,19 +52,11 @@ const LATE: [(&[&str], &[&str]); 3] = [
 #[tokio::test(flavor = "multi_thread")]
 async fn each_is_taken_back_with_its_own_sentence() -> Result<()> {
     let cluster = Cluster::start(3).await?;
-    let mut sources = Shop::create(cluster.path())?;
-    sources.repository.write("fleet.yml", MANIFEST)?;
-    app::go_live(&cluster.cli, &mut sources, "good").await?;
+    let mut sources = Shop::deploy_with_manifest(&cluster, MANIFEST, "good").await?;
     let shop = cluster.cli.in_dir(&sources.repository.dir);
     let api = cluster.api(0)?;
     let before = api.environment(app::APP, "prod").await?;
-    let load = Load {
-        host: app::host("www"),
-        path: app::VERSION_PAGE.to_owned(),
-        ingresses: cluster.ingresses(),
-        rate: 50,
-    }
-    .start();
+    let load = app::traffic(cluster.ingresses(), 50).start();
 
     for (variables, says) in FAULTS {
         let mut words = vec!["env", "set"];
@@ -100,8 +92,7 @@ async fn each_is_taken_back_with_its_own_sentence() -> Result<()> {
         .await?;
     as_before(&cluster, &before).await?;
 
-    let history = load.stop().await?;
-    ensure!(history.failed() == 0, "{history}");
+    load.stop_without_failures().await?;
 
     sources.repository.write("fleet.yml", MANIFEST)?;
     sources.version("late")?;
@@ -143,7 +134,7 @@ async fn promote_in_vain(
 /// Waits until the same release is the only loaded one, with the same number of frontends.
 async fn as_before(cluster: &Cluster, before: &EnvironmentDescription) -> Result<()> {
     let api = cluster.api(0)?;
-    wait::until("the environment as it was", wait::GENEROUS, async || {
+    wait::until("the environment as it was", async || {
         let now = api.environment(app::APP, "prod").await?;
         let releases = |description: &EnvironmentDescription| {
             let each = description.releases.iter();

@@ -93,9 +93,9 @@ async fn agents_die(cluster: &mut Cluster, sources: &std::path::Path) -> Result<
         let id = newest.split_whitespace().next().context("no id")?;
         Ok(id.to_owned())
     };
-    let build = wait::until("the build to run", wait::GENEROUS, running).await?;
+    let build = wait::until("the build to run", running).await?;
     let step = format!("logs/b-{}-1.0/current", build.to_lowercase());
-    wait::until("the step to begin", wait::GENEROUS, async || {
+    wait::until("the step to begin", async || {
         let logs = cluster.dirs().into_iter().map(|dir| dir.join(&step));
         let begun = logs
             .filter_map(|log| std::fs::read_to_string(log).ok())

@@ -14,16 +14,9 @@ use fleet_proto::v1::ProcessStatus;
 #[tokio::test(flavor = "multi_thread")]
 async fn it_costs_no_request() -> Result<()> {
     let cluster = Cluster::start(3).await?;
-    let mut sources = Shop::create(cluster.path())?;
-    app::go_live(&cluster.cli, &mut sources, "one").await?;
+    let sources = Shop::deploy(&cluster, "one").await?;
     let shop = cluster.cli.in_dir(&sources.repository.dir);
-    let load = Load {
-        host: app::host("www"),
-        path: app::VERSION_PAGE.to_owned(),
-        ingresses: cluster.ingresses(),
-        rate: 100,
-    }
-    .start();
+    let load = app::traffic(cluster.ingresses(), 100).start();
 
     let before = frontends(&cluster, 2).await?;
     shop.ok(&["restart", "-a", app::APP, "--wait"]).await?;
@@ -45,7 +38,7 @@ async fn it_costs_no_request() -> Result<()> {
     let shrunk = frontends(&cluster, 2).await?;
     shop.ok(&["scale", "www", "--memory", "256", "-a", app::APP, "--wait"])
         .await?;
-    wait::until("frontends of the new size", wait::GENEROUS, async || {
+    wait::until("frontends of the new size", async || {
         let resized = frontends(&cluster, 2).await?;
         ensure!(shrunk.is_disjoint(&resized), "{shrunk:?}, then {resized:?}");
         Ok(())
@@ -59,8 +52,7 @@ async fn it_costs_no_request() -> Result<()> {
     .await?;
 
     cancel(&cluster, &shop).await?;
-    let history = load.stop().await?;
-    ensure!(history.failed() == 0, "{history}");
+    load.stop_without_failures().await?;
     cluster.end()
 }
 
@@ -77,7 +69,7 @@ async fn cancel(cluster: &Cluster, shop: &Cli) -> Result<()> {
     shop.ok(&["env", "set", "COLOUR=red", "-a", app::APP])
         .await?;
     let promotion = shop.spawn(&["releases", "promote", "-a", app::APP])?;
-    wait::until("the takeover", wait::GENEROUS, async || {
+    wait::until("the takeover", async || {
         let now = active().await?;
         ensure!(now != before, "{now:?} is active");
         Ok(())
@@ -90,7 +82,7 @@ async fn cancel(cluster: &Cluster, shop: &Cli) -> Result<()> {
         told.status.code() == Some(1) && complaint.contains("cancelled by"),
         "{told:?}"
     );
-    wait::until("the release from before", wait::GENEROUS, async || {
+    wait::until("the release from before", async || {
         let description = api.environment(app::APP, "prod").await?;
         let now = active().await?;
         ensure!(now == before, "{now:?} is active, {before:?} was");
@@ -105,7 +97,7 @@ async fn cancel(cluster: &Cluster, shop: &Cli) -> Result<()> {
 async fn frontends(cluster: &Cluster, count: usize) -> Result<BTreeSet<String>> {
     let api = cluster.api(0)?;
     let what = format!("{count} healthy frontends of www");
-    wait::until(&what, wait::GENEROUS, async || {
+    wait::until(&what, async || {
         let all = api.frontends(app::APP).await?;
         let www: Vec<_> = all.into_iter().filter(|f| f.service == "www").collect();
         let healthy = www.iter().filter(|f| f.status() == ProcessStatus::Running);

@@ -11,20 +11,17 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::{Context as _, Result, ensure};
 use fleet_cluster_tests::app::{self, Shop};
+use fleet_cluster_tests::cli::{REFUSED, USAGE};
 use fleet_cluster_tests::cluster::Cluster;
 use fleet_cluster_tests::{faults, process::Role, wait, workload};
 
 use self::client::Client;
 use self::material::{Files, Made};
 
-const USAGE: i32 = 2;
-const REFUSED: i32 = 3;
-
 #[tokio::test(flavor = "multi_thread")]
 async fn hosts_show_what_they_are_given_and_no_handshake_fails() -> Result<()> {
     let cluster = Cluster::start(2).await?;
-    let mut sources = Shop::create(cluster.path())?;
-    app::go_live(&cluster.cli, &mut sources, "one").await?;
+    Shop::deploy(&cluster, "one").await?;
     let files = Files::in_dir(cluster.path().join("pem"))?;
 
     the_clusters_own_is_believed(&cluster).await?;
@@ -34,11 +31,9 @@ async fn hosts_show_what_they_are_given_and_no_handshake_fails() -> Result<()> {
     sessions_move(&cluster, &first).await?;
     let last = replaced_under_load(&cluster, &files, first).await?;
     // An ingress uses a route table before it saves it.
-    wait::until(
-        "keys to lie where they should",
-        wait::GENEROUS,
-        async || keys_lie_nowhere_else(&cluster, &last),
-    )
+    wait::until("keys to lie where they should", async || {
+        keys_lie_nowhere_else(&cluster, &last)
+    })
     .await?;
     an_ingress_starts_with_its_certificates(&cluster, &last).await?;
     cluster.end()
@@ -46,14 +41,10 @@ async fn hosts_show_what_they_are_given_and_no_handshake_fails() -> Result<()> {
 
 /// Waits for the cluster's self-signed certificate and returns it.
 pub(crate) async fn the_clusters_own(cluster: &Cluster) -> Result<String> {
-    wait::until(
-        "the cluster's own certificate",
-        wait::GENEROUS,
-        async || {
-            let shown = cluster.cli.ok(&["cert", "show", "self-signed"]).await?;
-            Ok(shown.stdout)
-        },
-    )
+    wait::until("the cluster's own certificate", async || {
+        let shown = cluster.cli.ok(&["cert", "show", "self-signed"]).await?;
+        Ok(shown.stdout)
+    })
     .await
 }
 
@@ -62,23 +53,19 @@ async fn the_clusters_own_is_believed(cluster: &Cluster) -> Result<()> {
     let pem = the_clusters_own(cluster).await?;
     let client = Client::trusting_pem(&[&pem])?;
     for node in &cluster.nodes {
-        wait::until(
-            "the own certificate to be shown",
-            wait::GENEROUS,
-            async || {
-                let (status, body) = client
-                    .get(node.https(), &app::host("www"), app::VERSION_PAGE)
-                    .await?;
-                ensure!(
-                    status == 200 && app::version_in(&body) == "one",
-                    "{status} {body}"
-                );
-                Ok(())
-            },
-        )
+        wait::until("the own certificate to be shown", async || {
+            let (status, body) = client
+                .get(node.https(), &app::host("www"), app::VERSION_PAGE)
+                .await?;
+            ensure!(
+                status == 200 && app::version_in(&body) == "one",
+                "{status} {body}"
+            );
+            Ok(())
+        })
         .await?;
         // An environment with only the self-signed certificate does not redirect to HTTPS.
-        let plain = workload::get(node.http(), &app::host("www"), app::VERSION_PAGE).await;
+        let plain = app::get_version(node.http()).await;
         ensure!(plain.succeeded(), "{:?}", plain.outcome);
     }
     Ok(())
@@ -173,7 +160,7 @@ async fn given_to_an_environment(cluster: &Cluster, files: &Files, made: &Made) 
     ensure!(described.contains("ssl certificate   shop"), "{described}");
     let client = Client::trusting_pem(&[&made.pem])?;
     for node in &cluster.nodes {
-        wait::until("the certificate to be shown", wait::GENEROUS, async || {
+        wait::until("the certificate to be shown", async || {
             client
                 .get(node.https(), &app::host("www"), app::VERSION_PAGE)
                 .await
@@ -205,7 +192,7 @@ async fn sessions_move(cluster: &Cluster, made: &Made) -> Result<()> {
     let client = Client::trusting_pem(&[&made.pem])?.remembering();
     let [one, other] = [0, 1].map(|index| cluster.nodes[index].https());
     // The first tickets may be older than the shared keys, so this retries.
-    wait::until("a session to move", wait::GENEROUS, async || {
+    wait::until("a session to move", async || {
         client.get(one, &app::host("www"), "/").await?;
         ensure!(
             client.resumes(other, &app::host("www")).await?,
@@ -251,11 +238,9 @@ async fn replaced_under_load(cluster: &Cluster, files: &Files, first: Made) -> R
     let last = all.pop().context("there is one")?;
     let newest = Client::trusting_pem(&[&last.pem])?;
     for node in &cluster.nodes {
-        wait::until(
-            "the last certificate to be shown",
-            wait::GENEROUS,
-            async || newest.get(node.https(), &app::host("www"), "/").await,
-        )
+        wait::until("the last certificate to be shown", async || {
+            newest.get(node.https(), &app::host("www"), "/").await
+        })
         .await?;
     }
     over.store(true, Ordering::SeqCst);

@@ -15,13 +15,7 @@ async fn the_activation_goes_on_without_it() -> Result<()> {
     let mut sources = Shop::create(cluster.path())?;
     let first = app::go_live(&cluster.cli, &mut sources, "one").await?;
     let second = app::go_live(&cluster.cli, &mut sources, "two").await?;
-    let load = Load {
-        host: app::host("www"),
-        path: app::VERSION_PAGE.to_owned(),
-        ingresses: cluster.ingresses(),
-        rate: 100,
-    }
-    .start();
+    let load = app::traffic(cluster.ingresses(), 100).start();
     let api = cluster.api(0)?;
 
     // Each turn kills later: before it connects, while it waits, or after the response.
@@ -36,7 +30,7 @@ async fn the_activation_goes_on_without_it() -> Result<()> {
         if tokio::time::timeout(moment, command.wait()).await.is_err() {
             command.kill().await?;
         }
-        let description = wait::until("the rollout to end", wait::GENEROUS, async || {
+        let description = wait::until("the rollout to end", async || {
             let description = api.environment(app::APP, "prod").await?;
             let phase = description.rollout.as_ref().map(|rollout| rollout.phase());
             ensure!(phase.is_none(), "it is in {phase:?}");
@@ -51,15 +45,14 @@ async fn the_activation_goes_on_without_it() -> Result<()> {
     }
     // The environment accepts another command after the last kill. This retries, because the
     // rollout of the killed command may have started only now.
-    wait::until("a command to be obeyed", wait::GENEROUS, async || {
+    wait::until("a command to be obeyed", async || {
         let now = api.environment(app::APP, "prod").await?.environment;
         let active = now.context("an environment")?.active_release;
         let other = if active == first { &second } else { &first };
         app::activate(&cluster.cli, other).await
     })
     .await?;
-    let history = load.stop().await?;
-    ensure!(history.failed() == 0, "{history}");
+    load.stop_without_failures().await?;
     cluster.agreed_state(3).await?;
     cluster.end()
 }

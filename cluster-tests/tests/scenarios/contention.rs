@@ -9,29 +9,15 @@ use fleet_cluster_tests::workload;
 #[tokio::test(flavor = "multi_thread")]
 async fn one_wins_and_the_other_is_told() -> Result<()> {
     let cluster = Cluster::start(3).await?;
-    let mut sources = Shop::create(cluster.path())?;
-    app::go_live(&cluster.cli, &mut sources, "zero").await?;
+    let mut sources = Shop::deploy(&cluster, "zero").await?;
     let shop = cluster.cli.in_dir(&sources.repository.dir);
     let mut names = Vec::new();
     for label in ["one", "two"] {
-        let name = sources.version(label)?;
-        app::create_release(&shop, &name).await?;
-        app::load(&shop, &name).await?;
-        names.push(name);
+        names.push(sources.load_version(&shop, label).await?);
     }
     // Warming up takes a moment, so the first rollout is still running when the second command
     // arrives.
-    shop.ok(&[
-        "env",
-        "prod",
-        "autoscaling",
-        "desired",
-        "active",
-        "4",
-        "-a",
-        app::APP,
-    ])
-    .await?;
+    app::scale(&shop, 4).await?;
 
     // The commands use different nodes, so only the leader can order them.
     let (left, right) = (cluster.cli_to(&[0]), cluster.cli_to(&[1]));
@@ -70,11 +56,7 @@ async fn one_wins_and_the_other_is_told() -> Result<()> {
         "the winner {other} is not named: {loser}"
     );
     for ingress in cluster.ingresses() {
-        let answer = workload::get(ingress, &app::host("www"), app::VERSION_PAGE).await;
-        ensure!(
-            app::version_in(answer.body().unwrap_or_default()) == active,
-            "{answer:?}"
-        );
+        app::expect_version(ingress, active).await?;
     }
     cluster.end()
 }

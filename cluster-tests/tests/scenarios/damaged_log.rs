@@ -78,7 +78,7 @@ async fn recover_reports_entries_that_every_node_lost() -> Result<()> {
         node.start().await?;
     }
     for index in 0..3 {
-        wait::until("the damage to be reported", wait::GENEROUS, async || {
+        wait::until("the damage to be reported", async || {
             let status = cluster.api(index)?.status().await?;
             let reported = status.problems.concat().contains("log was damaged");
             ensure!(reported && status.leader_id == 0, "{status:?}");
@@ -87,16 +87,8 @@ async fn recover_reports_entries_that_every_node_lost() -> Result<()> {
         .await?;
     }
     let cli = cluster.local(&cluster.nodes[0]);
-    let recover = [
-        "cluster",
-        "recover",
-        "--from",
-        "this-node",
-        "--no-confirm",
-        "-o",
-        "json",
-    ];
-    let report: serde_json::Value = serde_json::from_str(&cli.ok(&recover).await?.stdout)?;
+    let recover = ["cluster", "recover", "--from", "this-node", "--no-confirm"];
+    let report = cli.json(&recover).await?;
     ensure!(
         report["damage"]["lost_entries"].as_u64() >= Some(1),
         "{report}"
@@ -121,10 +113,7 @@ async fn prepared() -> Result<Cluster> {
 }
 
 async fn variables(cli: &Cli) -> Result<String> {
-    wait::until("the variables", wait::GENEROUS, async || {
-        Ok(cli.ok(&["env", "-a", "shop"]).await?.stdout)
-    })
-    .await
+    Ok(cli.retry(&["env", "-a", "shop"]).await?.stdout)
 }
 
 /// Returns the highest index in the two slots of the durable mark.

@@ -14,6 +14,7 @@ use fleet_cluster_tests::node::Node;
 use fleet_cluster_tests::process::Role;
 use fleet_cluster_tests::programs::run;
 use fleet_cluster_tests::workload::Load;
+use fleet_cluster_tests::writes::Writes;
 use fleet_cluster_tests::{faults, netns, wait};
 use serde_json::Value;
 
@@ -37,10 +38,10 @@ async fn builds_are_deleted_with_their_releases() -> Result<()> {
     for object in fs::read_dir(&objects)? {
         File::open(object?.path())?.set_modified(earlier)?;
     }
-    wait::until("20 builds and their objects", wait::GENEROUS, async || {
+    wait::until("20 builds and their objects", async || {
         let stored = fs::read_dir(&objects)?.count();
         ensure!(stored == 20, "{stored} objects");
-        let builds = json(&cli, &["builds", "--limit", "100"]).await?;
+        let builds = cli.json(&["builds", "--limit", "100"]).await?;
         ensure!(builds.as_array().map(Vec::len) == Some(20), "{builds}");
         Ok(())
     })
@@ -51,38 +52,16 @@ async fn builds_are_deleted_with_their_releases() -> Result<()> {
 #[test]
 fn three_nodes_serve_while_disks_fill_and_are_freed() -> Result<()> {
     on_small_disks(3, async |cluster| {
-        let mut shop = Shop::create(cluster.path())?;
-        app::go_live(&cluster.cli, &mut shop, "one").await?;
+        let mut shop = Shop::deploy(&cluster, "one").await?;
         cluster.cli.ok(&["apps", "create", "writes"]).await?;
-        let load = Load {
-            host: app::host("www"),
-            path: app::VERSION_PAGE.to_owned(),
-            ingresses: cluster.ingresses(),
-            rate: 200,
-        }
-        .start();
-        let mut acknowledged = Vec::new();
-        let writer = async {
-            for number in 0.. {
-                let variable = format!("V{number}=set");
-                let set = ["env", "set", &variable, "-a", "writes"];
-                if cluster.cli.ok(&set).await.is_ok() {
-                    acknowledged.push(variable);
-                }
-                load.more(50).await?;
-            }
-            anyhow::Ok(())
-        };
+        let load = app::traffic(cluster.ingresses(), 200).start();
+        let mut writes = Writes::variables_of("writes");
         tokio::select! {
-            result = writer => result?,
+            result = writes.write_during(&cluster.cli, &load) => result?,
             result = fill_and_free(cluster, &mut shop) => result?,
         }
-        let history = load.stop().await?;
-        ensure!(history.failed() == 0, "{history}");
-        ensure!(!acknowledged.is_empty(), "no write was acknowledged");
-        let stored = cluster.cli.ok(&["env", "-a", "writes"]).await?.stdout;
-        acknowledged.retain(|variable| !stored.contains(variable));
-        ensure!(acknowledged.is_empty(), "lost: {acknowledged:?}");
+        load.stop_without_failures().await?;
+        writes.check(&cluster.cli).await?;
         cluster.agreed_state(3).await.map(drop)
     })
 }
@@ -124,8 +103,7 @@ async fn fill_and_free(cluster: &Cluster, shop: &mut Shop) -> Result<()> {
 fn a_single_node_reports_its_full_disk_and_still_commits() -> Result<()> {
     on_small_disks(1, async |cluster| {
         let node = &cluster.nodes[0];
-        let mut shop = Shop::create(cluster.path())?;
-        app::go_live(&cluster.cli, &mut shop, "one").await?;
+        let mut shop = Shop::deploy(&cluster, "one").await?;
         let cli = cluster.cli.in_dir(&shop.repository.dir);
         let stored = shop.version("two")?;
         app::create_release(&cli, &stored).await?;
@@ -144,15 +122,11 @@ fn a_single_node_reports_its_full_disk_and_still_commits() -> Result<()> {
 
         // Nothing is left, not even for the worker's ledger. The Raft log is preallocated.
         let rest = fill(node)?;
-        wait::until(
-            "a failure to write the ledger",
-            wait::GENEROUS,
-            async || {
-                // The node can free a few pages meanwhile.
-                append_until_full(&rest)?;
-                cli.refused(1, &[FULL, "ledger"], &load).await
-            },
-        )
+        wait::until("a failure to write the ledger", async || {
+            // The node can free a few pages meanwhile.
+            append_until_full(&rest)?;
+            cli.refused(1, &[FULL, "ledger"], &load).await
+        })
         .await?;
         drop(rest);
 
@@ -168,7 +142,7 @@ fn a_single_node_reports_its_full_disk_and_still_commits() -> Result<()> {
 }
 
 async fn check_usage(cli: &Cli) -> Result<()> {
-    let usage = json(cli, &["node", "disk"]).await?;
+    let usage = cli.json(&["node", "disk"]).await?;
     let text = cli.ok(&["node", "disk"]).await?.stdout;
     ensure!(usage["total_bytes"] == DISK_BYTES, "{usage}");
     ensure!(text.contains("200.00 MiB"), "{text}");
@@ -247,15 +221,10 @@ fn append_until_full(mut file: &File) -> Result<()> {
 }
 
 async fn shows_full_disk(cli: &Cli, command: &[&str]) -> Result<()> {
-    wait::until(&command.join(" "), wait::GENEROUS, async || {
+    wait::until(&command.join(" "), async || {
         let shown = cli.ok(command).await?.stdout;
         ensure!(shown.contains(FULL), "{shown}");
         Ok(())
     })
     .await
-}
-
-async fn json(cli: &Cli, command: &[&str]) -> Result<Value> {
-    let output = cli.ok(&[command, &["-o", "json"]].concat()).await?;
-    Ok(serde_json::from_str(&output.stdout)?)
 }

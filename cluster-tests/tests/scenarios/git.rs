@@ -174,13 +174,8 @@ async fn fleet(cluster: &Cluster, line: &str) -> Result<String> {
 }
 
 async fn serves(cluster: &Cluster, version: &str) -> Result<()> {
-    wait::until(&format!("version {version}"), wait::GENEROUS, async || {
-        let answer = workload::get(
-            cluster.nodes[0].http(),
-            &app::host("www"),
-            app::VERSION_PAGE,
-        )
-        .await;
+    wait::until(&format!("version {version}"), async || {
+        let answer = app::get_version(cluster.nodes[0].http()).await;
         let body = answer.body().context("no response")?;
         ensure!(app::version_in(body) == version, "{body}");
         Ok(())

@@ -10,6 +10,7 @@ use fleet_cluster_tests::app::{self, Shop};
 use fleet_cluster_tests::cli::Cli;
 use fleet_cluster_tests::cluster::Cluster;
 use fleet_cluster_tests::history::History;
+use fleet_cluster_tests::long_run;
 use fleet_cluster_tests::workload::Load;
 use tokio::io::AsyncReadExt as _;
 
@@ -36,11 +37,9 @@ const FAULTS: [(&str, u64, &str, bool); 6] = [
 
 #[tokio::test(flavor = "multi_thread")]
 async fn no_request_fails_after_a_failure_is_detected() -> Result<()> {
-    let long = std::env::var_os("FLEET_LONG").is_some();
+    let long = long_run();
     let cluster = Cluster::start(3).await?;
-    let mut sources = Shop::create(cluster.path())?;
-    sources.repository.write("fleet.yml", MANIFEST)?;
-    app::go_live(&cluster.cli, &mut sources, "good").await?;
+    Shop::deploy_with_manifest(&cluster, MANIFEST, "good").await?;
     let api = cluster.api(0)?;
     let processes = async || {
         let all = api.frontends(app::APP).await?;
@@ -59,13 +58,7 @@ async fn no_request_fails_after_a_failure_is_detected() -> Result<()> {
         if *fault == "memory" && !rustix::process::geteuid().is_root() {
             continue;
         }
-        let load = Load {
-            host: app::host("www"),
-            path: app::VERSION_PAGE.to_owned(),
-            ingresses: cluster.ingresses(),
-            rate: RATE,
-        }
-        .start();
+        let load = app::traffic(cluster.ingresses(), RATE).start();
         load.more(RATE as usize).await?;
         let (detected, errors) = promote(&cluster.cli, fault, *seconds).await?;
         load.more(RATE as usize).await?;

@@ -27,7 +27,7 @@ async fn members_that_do_not_follow_are_reported() -> Result<()> {
         reported(&cluster, asked, 2, "NOT_FOLLOWING", "its agent runs").await?;
         reported(&cluster, asked, 2, "CONTROL_FAILED", &error).await?;
     }
-    wait::until("the node commands to show it", wait::GENEROUS, async || {
+    wait::until("the node commands to show it", async || {
         let list = cluster.cli_to(&[0]).ok(&["node", "list"]).await?;
         for text in ["DEGRADED", "does not follow the log", "(since 2", &error] {
             ensure!(list.stdout.contains(text), "{list}");
@@ -73,16 +73,11 @@ async fn nodes_without_the_control_role_are_monitored() -> Result<()> {
     let mut cluster = Cluster::start_with_clocks(1).await?;
     for role in ["worker", "ingress"] {
         let node = cluster.machine(role).await?;
-        let (cli, address) = (cluster.local(&node), cluster.nodes[0].api().to_string());
-        cluster.nodes.push(node);
-        let token = cluster.token(&["--role", role]).await?;
-        let join = ["node", "join", &address, "--token", &token, "--role", role];
-        wait::until("a node to join", wait::GENEROUS, async || {
-            cli.ok(&join).await
-        })
-        .await?;
+        cluster
+            .join_with_role(node, role, &["--role", role])
+            .await?;
     }
-    wait::until("reports of all nodes", wait::GENEROUS, async || {
+    wait::until("reports of all nodes", async || {
         for node in cluster.api(0)?.nodes().await? {
             ensure!(node.state() == NodeState::Ready, "{node:?}");
             ensure!(
@@ -126,7 +121,7 @@ async fn nodes_without_the_control_role_are_monitored() -> Result<()> {
 async fn healthy(cluster: &Cluster, asked: &[usize]) -> Result<()> {
     for index in asked {
         let cli = cluster.cli_to(&[*index]);
-        wait::until("no problems", wait::GENEROUS, async || cli.ok(&CHECK).await).await?;
+        cli.retry(&CHECK).await?;
     }
     Ok(())
 }
@@ -145,7 +140,7 @@ async fn reported(
         let message = problem["message"].as_str().unwrap_or_default();
         problem["kind"] == kind && message.starts_with(&subject) && message.contains(text)
     };
-    wait::until(&format!("{subject}{kind}"), wait::GENEROUS, async || {
+    wait::until(&format!("{subject}{kind}"), async || {
         let output = cli.refused(1, &["UNHEALTHY"], &CHECK).await?;
         let status: Value = serde_json::from_str(&output.stdout)?;
         let problems = status["problem_details"].as_array().context("no details")?;
@@ -157,7 +152,7 @@ async fn reported(
 
 async fn responds(address: SocketAddr, path: &str, expected: u16) -> Result<()> {
     let what = format!("{expected} from {address}{path}");
-    wait::until(&what, wait::GENEROUS, async || {
+    wait::until(&what, async || {
         let outcome = workload::get(address, "health", path).await.outcome;
         let matches = matches!(outcome, Outcome::Answered { status, .. } if status == expected);
         ensure!(matches, "{outcome:?}");

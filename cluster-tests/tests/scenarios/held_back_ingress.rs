@@ -15,12 +15,9 @@ use fleet_cluster_tests::{faults, wait};
 #[tokio::test(flavor = "multi_thread")]
 async fn activation_waits_for_it_and_says_so() -> Result<()> {
     let cluster = Cluster::start(3).await?;
-    let mut sources = Shop::create(cluster.path())?;
-    app::go_live(&cluster.cli, &mut sources, "one").await?;
+    let mut sources = Shop::deploy(&cluster, "one").await?;
     let shop = cluster.cli.in_dir(&sources.repository.dir);
-    let next = sources.version("two")?;
-    app::create_release(&shop, &next).await?;
-    app::load(&shop, &next).await?;
+    let next = sources.load_version(&shop, "two").await?;
 
     let held = &cluster.nodes[2];
     let frozen = faults::freeze(held, Role::Ingress)?;
@@ -28,23 +25,19 @@ async fn activation_waits_for_it_and_says_so() -> Result<()> {
     let told = Told::by(&mut waiting)?;
 
     let api = cluster.api(0)?;
-    let sentence = wait::until(
-        "a sentence that names the node",
-        wait::GENEROUS,
-        async || {
-            let description = api.environment(app::APP, "prod").await?;
-            let sentences: Vec<String> = description.waiting.into_iter().map(|w| w.text).collect();
-            sentences
-                .iter()
-                .find(|text| text.contains(&held.name))
-                .cloned()
-                .with_context(|| format!("waiting for {sentences:?}"))
-        },
-    )
+    let sentence = wait::until("a sentence that names the node", async || {
+        let description = api.environment(app::APP, "prod").await?;
+        let sentences: Vec<String> = description.waiting.into_iter().map(|w| w.text).collect();
+        sentences
+            .iter()
+            .find(|text| text.contains(&held.name))
+            .cloned()
+            .with_context(|| format!("waiting for {sentences:?}"))
+    })
     .await?;
     // The command may print its line later than the API shows it, so the ingress stays frozen until
     // then.
-    wait::until("the command to name the node", wait::GENEROUS, async || {
+    wait::until("the command to name the node", async || {
         let said = told.so_far();
         ensure!(said.contains(&held.name), "it said: {said}");
         Ok(())
@@ -64,13 +57,7 @@ async fn activation_waits_for_it_and_says_so() -> Result<()> {
         told.so_far()
     );
 
-    let load = Load {
-        host: app::host("www"),
-        path: app::VERSION_PAGE.to_owned(),
-        ingresses: cluster.ingresses(),
-        rate: 150,
-    }
-    .start();
+    let load = app::traffic(cluster.ingresses(), 150).start();
     load.more(300).await?;
     let history = load.stop().await?.since(returned);
     ensure!(history.failed() == 0, "{history}");

@@ -6,13 +6,16 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use fleet_cluster_tests::cluster::Cluster;
+use fleet_cluster_tests::long_run;
+use fleet_cluster_tests::programs::KillOnDrop;
 use fleet_cluster_tests::wait;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_busy_machine_elects_nobody() -> Result<()> {
-    let span = match std::env::var_os("FLEET_LONG") {
-        Some(_) => Duration::from_secs(300),
-        None => Duration::from_secs(20),
+    let span = if long_run() {
+        Duration::from_secs(300)
+    } else {
+        Duration::from_secs(20)
     };
     let cluster = Cluster::start(3).await?;
     let leader = cluster.ready().await?;
@@ -48,7 +51,7 @@ async fn a_busy_machine_elects_nobody() -> Result<()> {
 }
 
 /// A busy loop that is killed when the value is dropped.
-struct Hog(Child);
+struct Hog(KillOnDrop);
 
 impl Hog {
     fn start() -> Result<Hog> {
@@ -56,17 +59,10 @@ impl Hog {
             .args(["-c", "while :; do :; done"])
             .stdin(Stdio::null())
             .spawn()?;
-        Ok(Hog(child))
+        Ok(Hog(KillOnDrop(child)))
     }
 
     fn runs(&mut self) -> Result<bool> {
-        Ok(self.0.try_wait()?.is_none())
-    }
-}
-
-impl Drop for Hog {
-    fn drop(&mut self) {
-        drop(self.0.kill());
-        drop(self.0.wait());
+        Ok(self.0.0.try_wait()?.is_none())
     }
 }

@@ -16,14 +16,14 @@ use anyhow::{Context as _, Result, ensure};
 use fleet_cluster_tests::attack::{self, Attack};
 use fleet_cluster_tests::cluster::{Cluster, DOMAIN};
 use fleet_cluster_tests::history::History;
+use fleet_cluster_tests::long_run;
 use fleet_cluster_tests::netns::{Lan, alone};
 use fleet_cluster_tests::process::{self, Favoured, Process, Role};
+use fleet_cluster_tests::version_app::{self, APP};
 use fleet_cluster_tests::wait;
 use fleet_cluster_tests::workload::{Load, Running};
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::process::{Child, Command};
-
-use crate::activations::{self, APP};
 
 /// The normal requests per second, and the number of requests in one period.
 const RATE: u32 = 150;
@@ -57,9 +57,9 @@ async fn those_beside_hostile_clients_notice_little() -> Result<()> {
     if !Lan::possible() || alone("hostile_clients::those_beside_hostile_clients_notice_little")? {
         return Ok(());
     }
-    let long = std::env::var_os("FLEET_LONG").is_some();
+    let long = long_run();
     let cluster = Cluster::start(1).await?;
-    activations::live_with(&cluster, Some(MANIFEST), &["one"]).await?;
+    version_app::deploy_with_manifest(&cluster, Some(MANIFEST), &["one"]).await?;
     let mut siege = Siege::lay(&cluster).await?;
     let start = siege.resident()?;
     let mut after_first = start;
@@ -125,7 +125,7 @@ impl Siege {
     async fn lay(cluster: &Cluster) -> Result<Self> {
         let node = &cluster.nodes[0];
         let load = Load {
-            host: activations::host(),
+            host: version_app::host(),
             path: "/".to_owned(),
             ingresses: vec![node.http()],
             rate: RATE,
@@ -184,7 +184,7 @@ impl Siege {
         if let Some(attacker) = attacker {
             attacker.end().await?;
             // Its remaining connections must not affect the next period.
-            wait::until("its connections to end", wait::GENEROUS, async || {
+            wait::until("its connections to end", async || {
                 let left = attack::connections_at(self.address.port())?;
                 ensure!(left == 0, "{left} of its connections are there yet");
                 Ok(())

@@ -10,12 +10,11 @@ use fleet_cluster_tests::cli::Cli;
 use fleet_cluster_tests::cluster::Cluster;
 use fleet_cluster_tests::faults::print_recovery;
 use fleet_cluster_tests::node::Node;
+use fleet_cluster_tests::version_app::{APP, host};
 use fleet_cluster_tests::wait;
 use fleet_cluster_tests::workload::{self, Load, Running};
 use serde_json::Value;
 use tokio::sync::watch;
-
-use crate::activations::{APP, host};
 
 /// 200 requests per second to the app, and writes of variables to the control plane.
 struct Traffic {
@@ -62,34 +61,31 @@ impl Traffic {
     /// Checks that no request failed, and returns the acknowledged writes.
     async fn stop(self) -> Result<Vec<String>> {
         self.progress().await?;
-        let history = self.load.stop().await?;
-        ensure!(history.failed() == 0, "{history}");
+        self.load.stop_without_failures().await?;
         Ok(self.acknowledged.borrow().clone())
     }
 }
 
 async fn check_writes(cluster: &Cluster, names: &[String]) -> Result<()> {
-    let stored = retry(&cluster.cli, &["env", "-a", APP, "-o", "json"]).await?;
+    let stored = cluster
+        .cli
+        .retry(&["env", "-a", APP, "-o", "json"])
+        .await?
+        .stdout;
     for name in names {
         ensure!(stored.contains(name), "{name} is lost: {stored}");
     }
     cluster.agreed_state(3).await.map(drop)
 }
 
-async fn retry(cli: &Cli, command: &[&str]) -> Result<String> {
-    let run = async || Ok(cli.ok(command).await?.stdout);
-    wait::until(&command.join(" "), wait::GENEROUS, run).await
-}
-
 /// Activates a release and waits until every ingress serves it, which proves that it is connected.
 async fn activate(cluster: &Cluster, (label, release): &(String, String)) -> Result<()> {
-    retry(
-        &cluster.cli,
-        &["env", "prod", "activate", release, "-a", APP],
-    )
-    .await?;
+    cluster
+        .cli
+        .retry(&["env", "prod", "activate", release, "-a", APP])
+        .await?;
     for ingress in cluster.ingresses() {
-        wait::until("the new release", wait::GENEROUS, async || {
+        wait::until("the new release", async || {
             let response = workload::get(ingress, &host(), "/").await;
             ensure!(response.body() == Some(label), "{response:?}");
             Ok(())
@@ -100,31 +96,19 @@ async fn activate(cluster: &Cluster, (label, release): &(String, String)) -> Res
     Ok(())
 }
 
-/// Adds a node without the control role.
-async fn join(cluster: &mut Cluster, name: &str, role: &str) -> Result<()> {
-    let token = cluster.token(&[]).await?;
-    let node = cluster.machine(name).await?;
-    let cli = cluster.local(&node);
-    cluster.nodes.push(node);
-    let address = cluster.nodes[0].api().to_string();
-    retry(
-        &cli,
-        &["node", "join", &address, "--token", &token, "--role", role],
-    )
-    .await
-    .map(drop)
-}
-
 /// Returns a field of `fleet node status`.
 async fn status(cluster: &Cluster, node: &Node, field: &str) -> Result<String> {
-    let output = retry(&cluster.local(node), &["node", "status", "-o", "json"]).await?;
-    let status: Value = serde_json::from_str(&output)?;
+    let status = cluster
+        .local(node)
+        .retry(&["node", "status", "-o", "json"])
+        .await?
+        .json()?;
     Ok(status[field].as_str().unwrap_or_default().to_owned())
 }
 
 /// Waits until the cluster has recorded the current addresses of all nodes.
 async fn addresses_recorded(cluster: &Cluster) -> Result<()> {
-    wait::until("the new addresses", wait::GENEROUS, async || {
+    wait::until("the new addresses", async || {
         let recorded = cluster.api(0)?.nodes().await?;
         for node in &cluster.nodes {
             let record = recorded.iter().find(|record| record.name == node.name);

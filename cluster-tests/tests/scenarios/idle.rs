@@ -16,7 +16,7 @@ async fn heartbeats_open_no_connections() -> Result<()> {
         return Ok(());
     }
     let cluster = Cluster::start(3).await?;
-    wait::until("a quiet period", wait::GENEROUS, async || {
+    wait::until("a quiet period", async || {
         let before = connections_opened()?;
         ensure!(before > 0, "connections are not counted");
         wait::holds_for("no new connection", QUIET, async || {

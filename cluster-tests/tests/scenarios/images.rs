@@ -13,6 +13,8 @@ mod sessions;
 mod ssh;
 
 use anyhow::{Context as _, Result, ensure};
+use fleet_cluster_tests::cluster::Cluster;
+use fleet_cluster_tests::images::{Project, Registry};
 use fleet_cluster_tests::workload::Running;
 use fleet_cluster_tests::{images, netns};
 
@@ -36,9 +38,15 @@ fn isolated(base: &str, scenario: impl Future<Output = Result<()>>) -> Result<()
     tokio::runtime::Runtime::new()?.block_on(scenario)
 }
 
+/// Starts a cluster with a registry mirror for busybox, and creates the app `examples/hello`.
+async fn start_with_hello(nodes: usize) -> Result<(Cluster, Registry, Project)> {
+    let cluster = Cluster::start(nodes).await?;
+    let registry = Registry::start_mirror(&cluster, BUSYBOX).await?;
+    let app = Project::example(&cluster, "hello").await?;
+    Ok((cluster, registry, app))
+}
+
 async fn expect_no_failures(load: Running) -> Result<()> {
     load.more(20).await?;
-    let history = load.stop().await?;
-    ensure!(history.failed() == 0, "{history}");
-    Ok(())
+    load.stop_without_failures().await.map(drop)
 }

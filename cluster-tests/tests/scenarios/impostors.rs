@@ -45,7 +45,7 @@ async fn copy_of_a_live_node(cluster: &Cluster, copy: &mut Node, original: usize
     let original = &cluster.nodes[original];
     refusal(cluster, copy, "another machine speaks as node").await?;
     let named = format!("node {}", original.name);
-    wait::until("the history to name the copy", wait::GENEROUS, async || {
+    wait::until("the history to name the copy", async || {
         let events = cluster.api(0)?.events().await?;
         let told = |event: &&fleet_proto::v1::Event| {
             event.text.contains(&named) && event.text.contains("copy")
@@ -96,7 +96,7 @@ async fn removed_while_it_was_off(cluster: &Cluster, node: &mut Node) -> Result<
 /// Waits until `node status` shows why the cluster refuses the node.
 async fn refusal(cluster: &Cluster, node: &Node, why: &str) -> Result<()> {
     let own = cluster.local(node);
-    wait::until("the node to say why", wait::GENEROUS, async || {
+    wait::until("the node to say why", async || {
         let status = own.ok(&["node", "status"]).await?;
         let told = status.stdout.lines().find(|line| line.contains("refused"));
         let told = told.context("nothing was refused")?;

@@ -11,6 +11,7 @@ use fleet_cluster_tests::app::{self, Shop};
 use fleet_cluster_tests::cluster::Cluster;
 use fleet_cluster_tests::faults;
 use fleet_cluster_tests::history::{History, Outcome};
+use fleet_cluster_tests::long_run;
 use fleet_cluster_tests::node::Node;
 use fleet_cluster_tests::process::Role;
 use fleet_cluster_tests::wait;
@@ -23,13 +24,9 @@ const LIVED: Duration = Duration::from_secs(10);
 
 #[tokio::test(flavor = "multi_thread")]
 async fn only_requests_inside_it_may_fail() -> Result<()> {
-    let rounds = match std::env::var_os("FLEET_LONG") {
-        Some(_) => 4,
-        None => 1,
-    };
+    let rounds = if long_run() { 4 } else { 1 };
     let cluster = Cluster::start(3).await?;
-    let mut sources = Shop::create(cluster.path())?;
-    app::go_live(&cluster.cli, &mut sources, "one").await?;
+    let mut sources = Shop::deploy(&cluster, "one").await?;
     let mut kills = Vec::new();
     for round in 0..rounds {
         for node in &cluster.nodes {
@@ -43,11 +40,7 @@ async fn only_requests_inside_it_may_fail() -> Result<()> {
     // The new ingresses are connected: an activation waits for their confirmation.
     app::go_live(&cluster.cli, &mut sources, "two").await?;
     for ingress in cluster.ingresses() {
-        let answer = workload::get(ingress, &app::host("www"), app::VERSION_PAGE).await;
-        ensure!(
-            app::version_in(answer.body().unwrap_or_default()) == "two",
-            "{answer:?}"
-        );
+        app::expect_version(ingress, "two").await?;
     }
     let mut times: Vec<Duration> = kills.iter().map(|kill| kill.until_answered).collect();
     times.sort_unstable();
@@ -76,19 +69,14 @@ async fn killed(cluster: &Cluster, node: &Node) -> Result<Kill> {
         .ingresses()
         .into_iter()
         .filter(|to| *to != node.http());
-    let load = |ingresses, rate| Load {
-        host: app::host("www"),
-        path: app::VERSION_PAGE.to_owned(),
-        ingresses,
-        rate,
-    };
-    let elsewhere = load(others.collect(), 60).start();
-    let kept = load(vec![node.http()], 60).start();
-    let new = load(vec![node.http()], 60).start_in(Manner::New);
+
+    let elsewhere = app::traffic(others.collect(), 60).start();
+    let kept = app::traffic(vec![node.http()], 60).start();
+    let new = app::traffic(vec![node.http()], 60).start_in(Manner::New);
     // These requests are in flight when the process is killed.
     let slow = Load {
         path: "/slow?ms=300".to_owned(),
-        ..load(vec![node.http()], 20)
+        ..app::traffic(vec![node.http()], 20)
     };
     let slow = slow.start_in(Manner::New);
     for load in [&elsewhere, &kept, &new, &slow] {
@@ -99,7 +87,7 @@ async fn killed(cluster: &Cluster, node: &Node) -> Result<Kill> {
     let victim = faults::kill(node, Role::Ingress).await?;
     let gone = Instant::now();
     // No process accepts connections yet, but none is refused.
-    let first = workload::get(node.http(), &app::host("www"), app::VERSION_PAGE).await;
+    let first = app::get_version(node.http()).await;
     let until_answered = struck.elapsed();
     ensure!(first.succeeded(), "the first request: {:?}", first.outcome);
     ensure!(

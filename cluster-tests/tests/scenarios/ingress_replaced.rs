@@ -8,12 +8,13 @@ use anyhow::{Context as _, Result, ensure};
 use fleet_cluster_tests::cluster::Cluster;
 use fleet_cluster_tests::process::{self, Role};
 use fleet_cluster_tests::sockets::Life;
+use fleet_cluster_tests::version_app;
 use fleet_cluster_tests::websocket::{Heard, WebSocket};
 use fleet_cluster_tests::{faults, wait};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
-use crate::activations::{self, Clients};
+use crate::activations::Clients;
 
 /// How long an old process keeps WebSockets open (docs/ingress.md).
 const DRAIN: Duration = Duration::from_secs(30);
@@ -24,13 +25,13 @@ const LONG: Duration = Duration::from_secs(40);
 #[tokio::test(flavor = "multi_thread")]
 async fn no_request_fails() -> Result<()> {
     let cluster = Cluster::start(3).await?;
-    activations::live(&cluster, &["one"]).await?;
+    version_app::deploy(&cluster, &["one"]).await?;
     let clients = Clients::start(&cluster).await?;
     clients.more(100).await?;
     let mut upload = Upload::begin(&cluster).await?;
     let mut replaced = Vec::new();
     for node in &cluster.nodes {
-        let mut socket = WebSocket::open(node.http(), &activations::host(), "/").await?;
+        let mut socket = WebSocket::open(node.http(), &version_app::host(), "/").await?;
         heard(&mut socket).await?;
         let (asked, before) = (Instant::now(), node.process(Role::Ingress)?);
         cluster.local(node).ok(&["node", "replace-ingress"]).await?;
@@ -81,7 +82,7 @@ struct Upload {
 impl Upload {
     /// Starts the request at the first node's ingress.
     async fn begin(cluster: &Cluster) -> Result<Self> {
-        let (host, owed) = (activations::host(), 100_000);
+        let (host, owed) = (version_app::host(), 100_000);
         let head = format!("POST / HTTP/1.1\r\nHost: {host}\r\nContent-Length: {owed}\r\n\r\n");
         let mut stream = TcpStream::connect(cluster.nodes[0].http()).await?;
         stream.write_all(head.as_bytes()).await?;

@@ -209,7 +209,7 @@ async fn ids(cli: &Cli, arguments: &[&str]) -> Result<Vec<String>> {
 }
 
 async fn reach(cli: &Cli, id: &str, status: &str) -> Result<Value> {
-    wait::until(status, wait::GENEROUS, async || {
+    wait::until(status, async || {
         let process = json(cli, &["ps", "info", id]).await?;
         ensure!(process["status"] == status, "{process}");
         Ok(process)

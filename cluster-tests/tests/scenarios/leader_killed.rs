@@ -11,34 +11,15 @@ use fleet_cluster_tests::{faults, wait};
 #[tokio::test(flavor = "multi_thread")]
 async fn the_activation_completes() -> Result<()> {
     let cluster = Cluster::start(3).await?;
-    let mut sources = Shop::create(cluster.path())?;
-    app::go_live(&cluster.cli, &mut sources, "one").await?;
+    let mut sources = Shop::deploy(&cluster, "one").await?;
     let shop = cluster.cli.in_dir(&sources.repository.dir);
-    let next = sources.version("two")?;
-    app::create_release(&shop, &next).await?;
-    app::load(&shop, &next).await?;
+    let next = sources.load_version(&shop, "two").await?;
     // With two more frontends in the old release, the new one must warm up. The leader is killed
     // during that time.
-    shop.ok(&[
-        "env",
-        "prod",
-        "autoscaling",
-        "desired",
-        "active",
-        "4",
-        "-a",
-        app::APP,
-    ])
-    .await?;
-    healthy(&cluster, "one's", 4).await?;
+    app::scale(&shop, 4).await?;
+    app::wait_for_healthy_www(&cluster.api(0)?, 4).await?;
 
-    let load = Load {
-        host: app::host("www"),
-        path: app::VERSION_PAGE.to_owned(),
-        ingresses: cluster.ingresses(),
-        rate: 100,
-    }
-    .start();
+    let load = app::traffic(cluster.ingresses(), 100).start();
     load.more(100).await?;
     let leader = cluster.leader().await?;
     let ingress = cluster.nodes[leader].process(Role::Ingress)?;
@@ -48,17 +29,13 @@ async fn the_activation_completes() -> Result<()> {
     let killed = faults::kill(&cluster.nodes[leader], Role::Control).await?;
 
     cluster.activated(app::APP, "prod", &next).await?;
-    let after = wait::until(
-        "answers of the new release alone",
-        wait::GENEROUS,
-        async || {
-            let mark = std::time::Instant::now();
-            load.more(60).await?;
-            let recent = load.so_far().since(mark);
-            ensure!(app::answers_of(&recent, "one") == 0, "{recent}");
-            Ok(recent)
-        },
-    )
+    let after = wait::until("answers of the new release alone", async || {
+        let mark = std::time::Instant::now();
+        load.more(60).await?;
+        let recent = load.so_far().since(mark);
+        ensure!(app::answers_of(&recent, "one") == 0, "{recent}");
+        Ok(recent)
+    })
     .await?;
     ensure!(after.failed() == 0, "{after}");
     ensure!(
@@ -68,8 +45,7 @@ async fn the_activation_completes() -> Result<()> {
     faults::replaced(&cluster.nodes[leader], &killed).await?;
     cluster.ready().await?;
     cluster.agreed_state(3).await?;
-    let history = load.stop().await?;
-    ensure!(history.failed() == 0, "{history}");
+    load.stop_without_failures().await?;
     cluster.end()
 }
 
@@ -91,19 +67,4 @@ async fn its_death_is_noticed_at_once() -> Result<()> {
     eprintln!("written {:?} after the leader was killed", killed.elapsed());
     ensure!(killed.elapsed() < shortest, "a timer was needed");
     cluster.end()
-}
-
-async fn healthy(cluster: &Cluster, whose: &str, count: u32) -> Result<()> {
-    let api = cluster.api(0)?;
-    wait::until(
-        &format!("{whose} {count} frontends"),
-        wait::GENEROUS,
-        async || {
-            let description = api.environment(app::APP, "prod").await?;
-            let now = app::healthy_www(&description);
-            ensure!(now == Some(count), "{now:?} are healthy");
-            Ok(())
-        },
-    )
-    .await
 }

@@ -7,6 +7,7 @@ use anyhow::{Result, ensure};
 use fleet_cluster_tests::cli::Cli;
 use fleet_cluster_tests::cluster::{Cluster, DOMAIN};
 use fleet_cluster_tests::faults::print_recovery;
+use fleet_cluster_tests::long_run;
 use fleet_cluster_tests::netns::Lan;
 use fleet_cluster_tests::process::Role;
 use fleet_cluster_tests::repository::Repository;
@@ -33,7 +34,7 @@ async fn healthy(
     except: &BTreeSet<String>,
 ) -> Result<BTreeSet<String>> {
     let api = cluster.api(0)?;
-    wait::until("healthy frontends", Duration::from_secs(300), async || {
+    wait::until_within("healthy frontends", Duration::from_secs(300), async || {
         let all = api.frontends(APP).await?.into_iter();
         let running = all.filter(|frontend| frontend.status() == ProcessStatus::Running);
         let ids = &running.map(|frontend| frontend.id).collect::<BTreeSet<_>>() - except;
@@ -122,7 +123,7 @@ async fn failures_that_exceed_a_log_entry_are_recorded() -> Result<()> {
 async fn the_harness_removes_the_cgroups_of_a_node_that_is_off() -> Result<()> {
     let cluster = Cluster::start(1).await?;
     let node = &cluster.nodes[0];
-    let mut cgroups = wait::until("an ingress", wait::GENEROUS, async || node.cgroups()).await?;
+    let mut cgroups = wait::until("an ingress", async || node.cgroups()).await?;
     // Those in a delegated subtree are left to systemd.
     cgroups.retain(|cgroup| !cgroup.to_string_lossy().contains(".slice"));
     if cgroups.is_empty() {
@@ -137,7 +138,7 @@ async fn the_harness_removes_the_cgroups_of_a_node_that_is_off() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_thousand_frontends_run_on_one_node() -> Result<()> {
     const COUNT: usize = 1000;
-    if std::env::var_os("FLEET_LONG").is_none() || !Lan::possible() {
+    if !long_run() || !Lan::possible() {
         return Ok(());
     }
     if programs::installed("busybox").is_none() {
@@ -166,7 +167,7 @@ async fn a_thousand_frontends_run_on_one_node() -> Result<()> {
     scale.kill().await?;
 
     // A new supervisor and a new agent adopt all of them.
-    let mut before = census::of(&cluster.dirs(), &[Role::Frontend]);
+    let mut before = cluster.frontends();
     let holder = cluster.nodes[0].process(Role::Holder)?;
     before.retain(|process| process.parent == holder.pid);
     ensure!(before.len() == COUNT, "{} processes", before.len());

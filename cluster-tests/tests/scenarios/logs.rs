@@ -53,15 +53,11 @@ async fn ok(cli: &Cli, words: &str) -> Result<Output> {
 
 /// Repeats a command until its output contains `text` exactly `count` times.
 async fn until_printed(cli: &Cli, words: &str, text: &str, count: usize) -> Result<Output> {
-    wait::until(
-        &format!("{count} times {text:?}"),
-        wait::GENEROUS,
-        async || {
-            let output = ok(cli, words).await?;
-            ensure!(output.stdout.matches(text).count() == count, "{output}");
-            Ok(output)
-        },
-    )
+    wait::until(&format!("{count} times {text:?}"), async || {
+        let output = ok(cli, words).await?;
+        ensure!(output.stdout.matches(text).count() == count, "{output}");
+        Ok(output)
+    })
     .await
 }
 

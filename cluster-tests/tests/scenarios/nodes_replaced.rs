@@ -21,8 +21,7 @@ const PATIENT: Duration = Duration::from_secs(120);
 #[tokio::test(flavor = "multi_thread")]
 async fn one_by_one_under_load() -> Result<()> {
     let mut cluster = Cluster::start(3).await?;
-    let mut sources = Shop::create(cluster.path())?;
-    app::go_live(&cluster.cli, &mut sources, "one").await?;
+    Shop::deploy(&cluster, "one").await?;
     alone(&cluster).await?;
     let old: Vec<String> = cluster.nodes.iter().map(|node| node.name.clone()).collect();
     let mut failed = Vec::new();
@@ -54,7 +53,7 @@ async fn alone(cluster: &Cluster) -> Result<()> {
         .cli
         .ok(&[&one[..], &["-a", app::APP]].concat())
         .await?;
-    wait::until("one frontend of www", wait::GENEROUS, async || {
+    wait::until("one frontend of www", async || {
         let frontends = cluster.api(0)?.frontends(app::APP).await?;
         let count = frontends.iter().filter(|f| f.service == "www").count();
         ensure!(count == 1, "{count} frontends");
@@ -64,7 +63,7 @@ async fn alone(cluster: &Cluster) -> Result<()> {
 }
 
 async fn replace(cluster: &mut Cluster, name: &str, failed: &mut Vec<String>) -> Result<()> {
-    let index = position(cluster, name)?;
+    let index = cluster.index_of(name)?;
     // The test must show that the frontend and the leadership move, so both start on this node.
     gather(cluster, index).await?;
     lead(cluster, index).await?;
@@ -78,7 +77,7 @@ async fn replace(cluster: &mut Cluster, name: &str, failed: &mut Vec<String>) ->
     ensure!(drained.stdout.contains("OK"), "{}", drained.stdout);
     let left = position_of_www(cluster).await?;
     ensure!(left != index, "the frontend is still on {name}");
-    wait::until("another leader", PATIENT, async || {
+    wait::until_within("another leader", PATIENT, async || {
         let leader = cluster.leader().await?;
         ensure!(leader != index, "{name} leads");
         Ok(())
@@ -112,7 +111,7 @@ async fn gather(cluster: &Cluster, index: usize) -> Result<()> {
     for other in &others {
         cluster.cli.ok(&["node", "drain", other]).await?;
     }
-    wait::until("the frontend to come to the node", PATIENT, async || {
+    wait::until_within("the frontend to come to the node", PATIENT, async || {
         let host = position_of_www(cluster).await?;
         ensure!(host == index, "it is on {}", cluster.nodes[host].name);
         Ok(())
@@ -126,13 +125,7 @@ async fn gather(cluster: &Cluster, index: usize) -> Result<()> {
 }
 
 fn load(ingresses: Vec<SocketAddr>) -> Running {
-    Load {
-        host: app::host("www"),
-        path: app::VERSION_PAGE.to_owned(),
-        ingresses,
-        rate: RATE,
-    }
-    .start()
+    app::traffic(ingresses, RATE).start()
 }
 
 async fn check(load: Running, when: &str, failed: &mut Vec<String>) -> Result<()> {
@@ -146,14 +139,14 @@ async fn check(load: Running, when: &str, failed: &mut Vec<String>) -> Result<()
 /// Makes a node the leader. Demoting the current leader transfers the leadership, and is then
 /// undone.
 async fn lead(cluster: &Cluster, index: usize) -> Result<()> {
-    wait::until("the node to lead", PATIENT, async || {
+    wait::until_within("the node to lead", PATIENT, async || {
         let leader = cluster.leader().await?;
         if leader == index {
             return Ok(());
         }
         let name = &cluster.nodes[leader].name;
         cluster.cli.ok(&["node", "demote", name]).await?;
-        wait::until("another to lead", wait::GENEROUS, async || {
+        wait::until("another to lead", async || {
             ensure!(cluster.leader().await? != leader, "{name} leads");
             Ok(())
         })
@@ -168,16 +161,11 @@ async fn lead(cluster: &Cluster, index: usize) -> Result<()> {
     .with_context(|| cluster.logs())
 }
 
-fn position(cluster: &Cluster, name: &str) -> Result<usize> {
-    let index = cluster.nodes.iter().position(|node| node.name == name);
-    index.with_context(|| format!("{name} is not there"))
-}
-
 async fn position_of_www(cluster: &Cluster) -> Result<usize> {
     let leader = cluster.leader().await?;
     let frontends = cluster.api(leader)?.frontends(app::APP).await?;
     let running = |f: &&v1::Process| f.service == "www" && f.status() == v1::ProcessStatus::Running;
     let mut running = frontends.iter().filter(running);
     let frontend = running.next().context("no frontend of www runs")?;
-    position(cluster, &frontend.node)
+    cluster.index_of(&frontend.node)
 }

@@ -26,8 +26,7 @@ const SETTINGS: &str = "access_log = \"all\"\n";
 #[tokio::test(flavor = "multi_thread")]
 async fn what_is_said_is_what_was_done() -> Result<()> {
     let mut cluster = Cluster::start_configured(2, SETTINGS).await?;
-    let mut sources = Shop::create(cluster.path())?;
-    app::go_live(&cluster.cli, &mut sources, "one").await?;
+    let mut sources = Shop::deploy(&cluster, "one").await?;
     let load = Load {
         host: app::host("www"),
         path: format!("{}?secret=1", app::VERSION_PAGE),
@@ -38,8 +37,7 @@ async fn what_is_said_is_what_was_done() -> Result<()> {
     load.more(120).await?;
     app::go_live(&cluster.cli, &mut sources, "two").await?;
     load.more(120).await?;
-    let history = load.stop().await?;
-    ensure!(history.failed() == 0, "{history}");
+    let history = load.stop_without_failures().await?;
     let answers = by_release(&history)?;
     ensure!(answers.len() == 2, "no switch: {answers:?}");
 
@@ -54,7 +52,7 @@ async fn what_is_said_is_what_was_done() -> Result<()> {
 
 /// The counters of both ingresses add up to the sent requests, in total and per release.
 async fn counted(cluster: &Cluster, answers: &ByRelease) -> Result<()> {
-    wait::until("every request to be counted", wait::GENEROUS, async || {
+    wait::until("every request to be counted", async || {
         let mut counted = ByRelease::new();
         let mut all = 0.0;
         for node in &cluster.nodes {
@@ -83,7 +81,7 @@ async fn counted(cluster: &Cluster, answers: &ByRelease) -> Result<()> {
 
 /// Each request has a log line with the release that served it.
 async fn logged(cluster: &Cluster, answers: &ByRelease) -> Result<()> {
-    wait::until("a line for every request", wait::GENEROUS, async || {
+    wait::until("a line for every request", async || {
         let mut logged = ByRelease::new();
         for node in &cluster.nodes {
             for line in lines(node)? {
@@ -115,26 +113,21 @@ async fn malformed(node: &Node) -> Result<()> {
     let mut answer = String::new();
     client.read_to_string(&mut answer).await?;
     ensure!(answer.starts_with("HTTP/1.1 400 "), "{answer}");
-    wait::until(
-        "what was malformed to be counted",
-        wait::GENEROUS,
-        async || {
-            let now = figures(node.metrics()).await?;
-            let one = |figures: &Figures, name: &str| figures[name].sum(&[]);
-            let malformed = one(&now, "fleet_ingress_connections_malformed_total");
-            ensure!(malformed == 1.0, "{malformed} malformed");
-            let requests =
-                [&before, &now].map(|figures| one(figures, "fleet_ingress_requests_total"));
-            ensure!(requests[0] == requests[1], "it counts as a request");
-            Ok(())
-        },
-    )
+    wait::until("what was malformed to be counted", async || {
+        let now = figures(node.metrics()).await?;
+        let one = |figures: &Figures, name: &str| figures[name].sum(&[]);
+        let malformed = one(&now, "fleet_ingress_connections_malformed_total");
+        ensure!(malformed == 1.0, "{malformed} malformed");
+        let requests = [&before, &now].map(|figures| one(figures, "fleet_ingress_requests_total"));
+        ensure!(requests[0] == requests[1], "it counts as a request");
+        Ok(())
+    })
     .await
 }
 
 /// The metrics of the control processes show one leader and the running frontends.
 async fn control(cluster: &Cluster) -> Result<()> {
-    wait::until("one leader by the figures", wait::GENEROUS, async || {
+    wait::until("one leader by the figures", async || {
         let mut leaders = 0.0;
         for node in &cluster.nodes {
             let mut address = node.metrics();
@@ -159,7 +152,7 @@ async fn replaced(cluster: &Cluster) -> Result<()> {
     cluster.local(node).ok(&["node", "replace-ingress"]).await?;
     faults::gone(&before).await?;
     sent(node, 80).await?;
-    wait::until("the lines of the new ingress", wait::GENEROUS, async || {
+    wait::until("the lines of the new ingress", async || {
         let more = lines(node)?.len() - lines_before;
         ensure!(more == 80, "{more} lines");
         Ok(())
@@ -176,7 +169,7 @@ async fn full(cluster: &mut Cluster) -> Result<()> {
     node.start().await?;
     faults::gone(&before).await?;
     sent(node, 80).await?;
-    wait::until("the lost lines to be counted", wait::GENEROUS, async || {
+    wait::until("the lost lines to be counted", async || {
         let figures = figures(node.metrics()).await?;
         let lines = &figures["fleet_ingress_access_log_lines_total"];
         let [lost, written] = ["lost", "written"].map(|how| lines.sum(&[("result", how)]));
@@ -194,7 +187,7 @@ async fn sent(node: &Node, requests: usize) -> Result<()> {
     let host = app::host("www");
     let history = workload::burst(node.http(), &host, app::VERSION_PAGE, 4, requests).await;
     ensure!(history.failed() == 0, "{history}");
-    wait::until("what was sent to be counted", wait::GENEROUS, async || {
+    wait::until("what was sent to be counted", async || {
         let figures = figures(node.metrics()).await?;
         let counted = figures["fleet_ingress_requests_total"].sum(&[]);
         ensure!(

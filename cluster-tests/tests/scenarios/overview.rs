@@ -11,11 +11,6 @@ use serde_json::Value;
 
 const USER: &str = "deploy@ci";
 
-async fn json(cli: &Cli, arguments: &[&str]) -> Result<Value> {
-    let output = cli.ok(&[arguments, &["-o", "json"]].concat()).await?;
-    Ok(serde_json::from_str(&output.stdout)?)
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn any_node_shows_the_state_and_its_reasons() -> Result<()> {
     let mut cluster = Cluster::start(3).await?;
@@ -23,15 +18,9 @@ async fn any_node_shows_the_state_and_its_reasons() -> Result<()> {
     let follower = (cluster.leader().await? + 1) % 3;
     let cli = cluster.cli_to(&[follower]).with("FLEET_USER", USER);
     app::go_live(&cli, &mut sources, "one").await?;
-    let load = Load {
-        host: app::host("www"),
-        path: app::VERSION_PAGE.to_owned(),
-        ingresses: cluster.ingresses(),
-        rate: 20,
-    }
-    .start();
-    wait::until("requests in the status", wait::GENEROUS, async || {
-        let row = &json(&cli, &["status"]).await?["environments"][0];
+    let load = app::traffic(cluster.ingresses(), 20).start();
+    wait::until("requests in the status", async || {
+        let row = &cli.json(&["status"]).await?["environments"][0];
         ensure!(row["requests_per_second"].as_f64() > Some(0.0), "{row}");
         ensure!(row["errors_per_second"] == 0.0, "{row}");
         ensure!(row["ready"] != 0 && row["ready"] == row["desired"], "{row}");
@@ -40,7 +29,7 @@ async fn any_node_shows_the_state_and_its_reasons() -> Result<()> {
     })
     .await?;
     load.stop().await?;
-    ensure!(json(&cli, &["releases"]).await?[0]["user"] == USER);
+    ensure!(cli.json(&["releases"]).await?[0]["user"] == USER);
     ensure!(cli.ok(&["events"]).await?.stdout.contains(USER));
     let top = cli.ok(&["top", "--count=2", "--interval=1ms"]).await?;
     ensure!(top.stdout.matches(USER).count() == 2, "{}", top.stdout);
@@ -52,8 +41,8 @@ async fn any_node_shows_the_state_and_its_reasons() -> Result<()> {
     for other in [(follower + 1) % 3, (follower + 2) % 3] {
         cluster.nodes[other].end()?;
     }
-    wait::until("the outage in the status", wait::GENEROUS, async || {
-        let status = json(&cli, &["status"]).await?;
+    wait::until("the outage in the status", async || {
+        let status = cli.json(&["status"]).await?;
         ensure!(status["stale"] == true, "{status}");
         ensure!(status["problems"][0].is_object(), "{status}");
         ensure!(status["environments"][0]["app"] == app::APP, "{status}");
@@ -64,10 +53,10 @@ async fn any_node_shows_the_state_and_its_reasons() -> Result<()> {
 }
 
 async fn explains_a_crash(cluster: &Cluster, cli: &Cli) -> Result<()> {
-    let frontends = census::of(&cluster.dirs(), &[Role::Frontend]);
+    let frontends = cluster.frontends();
     frontends.iter().next().context("no frontend")?.kill()?;
-    let name = wait::until("the crash in `why`", wait::GENEROUS, async || {
-        let why = json(cli, &["why", app::APP]).await?;
+    let name = wait::until("the crash in `why`", async || {
+        let why = cli.json(&["why", app::APP]).await?;
         let rows = why["explanations"].as_array().into_iter().flatten();
         let mut past = rows
             .filter(|row| row["current"] == false)

@@ -7,7 +7,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use fleet_cluster_tests::app::{self, APP, Shop};
+use fleet_cluster_tests::cli::UNREACHABLE;
 use fleet_cluster_tests::cluster::Cluster;
+use fleet_cluster_tests::long_run;
 use fleet_cluster_tests::netns::{Fault, Lan};
 use fleet_cluster_tests::wait;
 
@@ -19,8 +21,6 @@ const AGREED_WITHIN: Duration = Duration::from_secs(15);
 /// Without a quorum, a node refuses a command after the proposal timeout at the latest. The rest is
 /// a margin for a busy machine.
 const REFUSED_WITHIN: Duration = Duration::from_secs(15);
-
-const UNREACHABLE: i32 = 5;
 
 #[derive(Debug, Clone, Copy)]
 enum Shape {
@@ -50,13 +50,8 @@ async fn what_was_acknowledged_survives_every_partition() -> Result<()> {
         return Ok(());
     }
     let cluster = Cluster::start_apart(NODES).await?;
-    let mut sources = Shop::create(cluster.path())?;
-    app::go_live(&cluster.cli, &mut sources, "one").await?;
-    let rounds = if std::env::var_os("FLEET_LONG").is_some() {
-        6
-    } else {
-        1
-    };
+    let mut sources = Shop::deploy(&cluster, "one").await?;
+    let rounds = if long_run() { 6 } else { 1 };
     let mut story = Story::default();
     for round in 0..rounds {
         for shape in SHAPES {
@@ -115,9 +110,10 @@ impl Story {
         let what = fault.what.clone();
         let lost = fault.heal(lan).await?;
         let healed = Instant::now();
-        let within = match std::env::var_os("FLEET_LONG") {
-            Some(_) => AGREED_WITHIN,
-            None => wait::GENEROUS,
+        let within = if long_run() {
+            AGREED_WITHIN
+        } else {
+            wait::GENEROUS
         };
         let now = agreed(cluster, within).await?;
         eprintln!(
@@ -138,12 +134,9 @@ impl Story {
             let name = format!("{}_{}", shape.to_uppercase(), self.acknowledged.len());
             let value = format!("{turn}-{}", self.refused);
             let pair = format!("{name}={value}");
-            wait::until("a command to be acknowledged", wait::GENEROUS, async || {
-                // An earlier attempt may have been applied. Setting the same value again is
-                // harmless.
-                cli.ok(&["env", "set", &pair, "-a", APP]).await.map(drop)
-            })
-            .await?;
+            // An earlier attempt may have been applied. Setting the same value again is
+            // harmless.
+            cli.retry(&["env", "set", &pair, "-a", APP]).await?;
             self.acknowledged.insert(name, value);
         }
         Ok(())
@@ -155,21 +148,15 @@ impl Story {
         let pair = format!("REFUSED_{}=1", self.refused);
         let cli = cluster.cli_to(&[index]);
         let refusal = ["env", "set", &pair, "-a", APP];
-        let output = wait::until("a refusal", wait::GENEROUS, async || {
-            cli.refused(UNREACHABLE, &[], &refusal).await
-        });
-        let output = output.await?;
+        let output = cli.wait_until_unreachable(&refusal).await?;
         ensure!(output.took <= REFUSED_WITHIN, "refused too late: {output}");
         Ok(())
     }
 
     async fn all_is_there(&self, cluster: &Cluster) -> Result<()> {
-        let show = ["env", "-a", APP, "-o", "json"];
-        let output = cluster.cli.ok(&show).await?;
-        let parsed: serde_json::Value = serde_json::from_str(&output.stdout)?;
-        let there = parsed.get("variables").unwrap_or(&parsed);
+        let variables = app::variables(&cluster.cli).await?;
         for (name, value) in &self.acknowledged {
-            let found = there.get(name).and_then(serde_json::Value::as_str);
+            let found = variables.get(name);
             ensure!(
                 found == Some(value),
                 "{name}={value} was acknowledged, {found:?} is there"
@@ -182,7 +169,7 @@ impl Story {
 /// Waits until all nodes report the same leader and term. Returns the index of the leader.
 async fn agreed(cluster: &Cluster, within: Duration) -> Result<usize> {
     let what = "all nodes to agree on one leader";
-    wait::until(what, within, async || {
+    wait::until_within(what, within, async || {
         let asked = (0..NODES).map(async |index| cluster.api(index)?.status().await);
         let mut named = Vec::new();
         for (index, status) in futures::future::join_all(asked)

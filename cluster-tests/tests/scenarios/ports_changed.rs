@@ -4,43 +4,34 @@
 use anyhow::{Result, ensure};
 use fleet_cluster_tests::cluster::Cluster;
 use fleet_cluster_tests::process::Role;
+use fleet_cluster_tests::version_app;
 use fleet_cluster_tests::{census, faults, wait, workload};
 use tokio::net::TcpStream;
-
-use crate::activations;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_ingress_moves_with_them() -> Result<()> {
     let mut cluster = Cluster::start(1).await?;
-    activations::live(&cluster, &["one"]).await?;
+    version_app::deploy(&cluster, &["one"]).await?;
     let node = &mut cluster.nodes[0];
     let before = [node.http(), node.https()];
     for address in before {
         TcpStream::connect(address).await?;
     }
-    let frontends = census::of(std::slice::from_ref(&node.dir), &[Role::Frontend]);
+    let frontends = node.frontends().into_iter().collect();
 
     faults::kill(node, Role::Agent).await?;
     node.move_ports();
     node.start().await?;
     let now = node.http();
-    wait::until("an answer at the new port", wait::GENEROUS, async || {
-        let answer = workload::get(now, &activations::host(), "/").await;
-        ensure!(answer.succeeded(), "{:?}", answer.outcome);
-        Ok(())
-    })
-    .await?;
+    workload::wait_until_served(now, &version_app::host(), "/").await?;
     for address in before {
-        wait::until("the old ports to close", wait::GENEROUS, async || {
+        wait::until("the old ports to close", async || {
             let connected = TcpStream::connect(address).await;
             ensure!(connected.is_err(), "{address} takes connections");
             Ok(())
         })
         .await?;
     }
-    census::unchanged(
-        &frontends,
-        &census::of(std::slice::from_ref(&node.dir), &[Role::Frontend]),
-    )?;
+    census::unchanged(&frontends, &cluster.frontends())?;
     cluster.end()
 }

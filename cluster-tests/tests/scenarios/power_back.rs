@@ -16,11 +16,10 @@ use fleet_cluster_tests::{census, faults, wait};
 #[tokio::test(flavor = "multi_thread")]
 async fn apps_come_up_before_control_does() -> Result<()> {
     let mut cluster = Cluster::start(3).await?;
-    let mut sources = Shop::create(cluster.path())?;
-    app::go_live(&cluster.cli, &mut sources, "one").await?;
+    let mut sources = Shop::deploy(&cluster, "one").await?;
     app::limit(&cluster.cli, 3, 10).await?;
     let wanted = 4;
-    wait::until("all frontends", wait::GENEROUS, async || {
+    wait::until("all frontends", async || {
         let leader = cluster.leader().await?;
         let there = cluster.api(leader)?.frontends(app::APP).await?;
         let healthy = there
@@ -32,7 +31,7 @@ async fn apps_come_up_before_control_does() -> Result<()> {
     })
     .await?;
     let told = told_of_frontends(&cluster).await?;
-    let before = census::of(&cluster.dirs(), &[Role::Frontend]);
+    let before = cluster.frontends();
 
     for node in &cluster.nodes {
         faults::power_off(node).await?;
@@ -41,7 +40,7 @@ async fn apps_come_up_before_control_does() -> Result<()> {
     // open for a moment.
     let mut taken = Vec::new();
     for node in &cluster.nodes {
-        let port = wait::until("the port of control", wait::GENEROUS, async || {
+        let port = wait::until("the port of control", async || {
             Ok(TcpListener::bind(node.api())?)
         });
         taken.push(port.await?);
@@ -53,7 +52,7 @@ async fn apps_come_up_before_control_does() -> Result<()> {
         for service in ["www", "admin"] {
             let host = app::host(service);
             let what = format!("{host} through {ingress}");
-            wait::until(&what, wait::GENEROUS, async || {
+            wait::until(&what, async || {
                 let answer = workload::get(ingress, &host, app::VERSION_PAGE).await;
                 ensure!(answer.succeeded(), "{:?}", answer.failure());
                 let body = answer.body().unwrap_or_default();
@@ -64,20 +63,14 @@ async fn apps_come_up_before_control_does() -> Result<()> {
             .with_context(|| cluster.logs())?;
         }
     }
-    let up = wait::until("every frontend", wait::GENEROUS, async || {
-        let up = census::of(&cluster.dirs(), &[Role::Frontend]);
+    let up = wait::until("every frontend", async || {
+        let up = cluster.frontends();
         ensure!(up.len() == wanted, "{up:?}");
         Ok(up)
     })
     .await?;
     ensure!(up.is_disjoint(&before), "a process outlived the power");
-    let load = Load {
-        host: app::host("www"),
-        path: app::VERSION_PAGE.to_owned(),
-        ingresses: cluster.ingresses(),
-        rate: 100,
-    }
-    .start();
+    let load = app::traffic(cluster.ingresses(), 100).start();
     load.more(300).await?;
     let api = cluster.api(0)?;
     ensure!(api.status().await.is_err(), "control was not held back");
@@ -86,12 +79,11 @@ async fn apps_come_up_before_control_does() -> Result<()> {
     cluster.ready().await?;
     cluster.agreed_state(3).await?;
     load.more_within(300, Duration::from_secs(60)).await?;
-    census::unchanged(&up, &census::of(&cluster.dirs(), &[Role::Frontend]))?;
+    census::unchanged(&up, &cluster.frontends())?;
     let now = told_of_frontends(&cluster).await?;
     let news: Vec<_> = now.difference(&told).collect();
     ensure!(news.is_empty(), "control changed something: {news:?}");
-    let history = load.stop().await?;
-    ensure!(history.failed() == 0, "{history}");
+    load.stop_without_failures().await?;
     // The cluster controls the frontends again.
     app::go_live(&cluster.cli, &mut sources, "two").await?;
     cluster.end()

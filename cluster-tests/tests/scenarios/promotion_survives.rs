@@ -6,6 +6,7 @@ use anyhow::{Context as _, Result, ensure};
 use fleet_cluster_tests::app::{self, Shop};
 use fleet_cluster_tests::cli::Cli;
 use fleet_cluster_tests::cluster::Cluster;
+use fleet_cluster_tests::long_run;
 use fleet_cluster_tests::process::Role;
 use fleet_cluster_tests::sampler::Sampler;
 use fleet_cluster_tests::told::Told;
@@ -36,8 +37,7 @@ const VICTIMS: [Victim; 3] = [Victim::Leader, Victim::Agent, Victim::CommandLine
 #[tokio::test(flavor = "multi_thread")]
 async fn whoever_dies_in_it() -> Result<()> {
     let mut cluster = Cluster::start(3).await?;
-    let mut sources = Shop::create(cluster.path())?;
-    app::go_live(&cluster.cli, &mut sources, "one").await?;
+    let sources = Shop::deploy(&cluster, "one").await?;
     let cli = cluster.cli.in_dir(&sources.repository.dir);
     cli.ok(&["env", "guard", "prod", "3", "-a", app::APP])
         .await?;
@@ -45,17 +45,11 @@ async fn whoever_dies_in_it() -> Result<()> {
     let desired = ["env", "prod", "autoscaling", "desired", "active", &count];
     cli.ok(&[&desired[..], &["-a", app::APP, "--wait"]].concat())
         .await?;
-    let load = Load {
-        host: app::host("www"),
-        path: app::VERSION_PAGE.to_owned(),
-        ingresses: cluster.ingresses(),
-        rate: 100,
-    }
-    .start();
+    let load = app::traffic(cluster.ingresses(), 100).start();
 
     // All combinations take long. The short run covers each point once and each victim at least
     // once.
-    let all = std::env::var_os("FLEET_LONG").is_some();
+    let all = long_run();
     for (number, point) in POINTS.into_iter().enumerate() {
         let some = [VICTIMS[number % VICTIMS.len()]];
         let victims = if all { &VICTIMS[..] } else { &some[..] };
@@ -66,8 +60,7 @@ async fn whoever_dies_in_it() -> Result<()> {
         }
     }
 
-    let history = load.stop().await?;
-    ensure!(history.failed() == 0, "{history}");
+    load.stop_without_failures().await?;
     cluster.agreed_state(3).await?;
     cluster.end()
 }
@@ -77,8 +70,7 @@ async fn whoever_dies_in_it() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_machine_dies_in_it() -> Result<()> {
     let cluster = Cluster::start(3).await?;
-    let mut sources = Shop::create(cluster.path())?;
-    app::go_live(&cluster.cli, &mut sources, "one").await?;
+    let sources = Shop::deploy(&cluster, "one").await?;
     let cli = cluster.cli.in_dir(&sources.repository.dir);
     cli.ok(&["env", "guard", "prod", "3", "-a", app::APP])
         .await?;
@@ -89,21 +81,15 @@ async fn a_machine_dies_in_it() -> Result<()> {
     let leader = cluster.leader().await?;
     faults::power_off(&cluster.nodes[(leader + 1) % 3]).await?;
     story.ends_well().await?;
-    let api = cluster.api(leader)?;
-    wait::until("the end of the old release", wait::GENEROUS, async || {
-        let healthy = app::healthy_www(&api.environment(app::APP, "prod").await?);
-        ensure!(healthy == Some(2), "{healthy:?} are healthy");
-        Ok(())
-    })
-    .await?;
+    app::wait_for_healthy_www(&cluster.api(leader)?, 2).await?;
     cluster.end()
 }
 
 async fn survive(cluster: &mut Cluster, cli: &Cli, victim: Victim, point: &str) -> Result<()> {
     let salt = format!("TURN={victim:?}-{}", point.trim().replace(' ', "-"));
     cli.ok(&["env", "set", &salt, "-a", app::APP]).await?;
-    let apis = (0..3).map(|index| cluster.api(index));
-    let sampler = Sampler::start(apis.collect::<Result<_>>()?, app::APP, "www");
+
+    let sampler = Sampler::start(cluster.apis()?, app::APP, "www");
     let mut story = Story::begin(cli)?;
     story.told.until(point).await?;
     match victim {
@@ -144,7 +130,7 @@ async fn survive(cluster: &mut Cluster, cli: &Cli, victim: Victim, point: &str) 
 
 async fn only_one_release_is_left(cluster: &Cluster) -> Result<()> {
     let api = cluster.api(0)?;
-    wait::until("the end of the old release", wait::GENEROUS, async || {
+    wait::until("the end of the old release", async || {
         let releases = api.environment(app::APP, "prod").await?.releases;
         let names: Vec<&str> = releases.iter().map(|r| r.name.as_str()).collect();
         ensure!(releases.len() == 1, "{names:?} are loaded");

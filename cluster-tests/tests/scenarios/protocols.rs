@@ -66,12 +66,7 @@ async fn live(cluster: &Cluster, grpc: &Path) -> Result<()> {
 /// A custom domain routes to its service, and only one environment can use it.
 async fn domains(cluster: &Cluster) -> Result<()> {
     let ingress = cluster.nodes[0].http();
-    wait::until("the domain to answer", wait::GENEROUS, async || {
-        let answer = workload::get(ingress, "apples.test", "/").await;
-        ensure!(answer.succeeded(), "{:?}", answer.outcome);
-        Ok(())
-    })
-    .await?;
+    workload::wait_until_served(ingress, "apples.test", "/").await?;
     let cli = cluster.cli.in_dir(&cluster.path().join(APP));
     cli.ok(&["env", "create", "staging", "-a", APP]).await?;
     cli.ok(&[

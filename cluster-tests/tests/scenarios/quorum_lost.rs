@@ -8,14 +8,11 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use fleet_cluster_tests::app::{self, Shop};
+use fleet_cluster_tests::cli::{REFUSED, UNREACHABLE};
 use fleet_cluster_tests::cluster::Cluster;
 use fleet_cluster_tests::process::Role;
 use fleet_cluster_tests::workload::Load;
 use fleet_cluster_tests::{faults, wait};
-
-const REFUSED: i32 = 3;
-
-const UNREACHABLE: i32 = 5;
 
 const RECOVER: [&str; 7] = [
     "cluster",
@@ -30,8 +27,7 @@ const RECOVER: [&str; 7] = [
 #[tokio::test(flavor = "multi_thread")]
 async fn one_command_on_the_survivor() -> Result<()> {
     let mut cluster = Cluster::start(3).await?;
-    let mut sources = Shop::create(cluster.path())?;
-    app::go_live(&cluster.cli, &mut sources, "one").await?;
+    Shop::deploy(&cluster, "one").await?;
     for turn in 0..20 {
         set(&cluster, turn).await?;
     }
@@ -42,13 +38,7 @@ async fn one_command_on_the_survivor() -> Result<()> {
         .await?;
     ensure!(refused.stderr.contains("3 of 3 voters"), "{refused}");
 
-    let load = Load {
-        host: app::host("www"),
-        path: app::VERSION_PAGE.to_owned(),
-        ingresses: vec![cluster.nodes[survivor].http()],
-        rate: 20,
-    }
-    .start();
+    let load = app::traffic(vec![cluster.nodes[survivor].http()], 20).start();
     load.more(20).await?;
     let frontends = cluster.nodes[survivor].frontends();
     for lost in (0..3).filter(|index| *index != survivor) {
@@ -59,8 +49,7 @@ async fn one_command_on_the_survivor() -> Result<()> {
     let before = cluster.api(survivor)?.status().await?;
 
     let said = cluster.local(&cluster.nodes[survivor]).ok(&RECOVER).await?;
-    let said: serde_json::Value =
-        serde_json::from_str(&said.stdout).with_context(|| said.to_string())?;
+    let said = said.json()?;
     // Recovery also applies entries that were not known to be committed. Here there are rarely any.
     let (last, applied) = (said["last_index"].as_u64(), before.applied_index);
     ensure!(last >= Some(applied), "{said}, applied before: {before:?}");
@@ -80,14 +69,14 @@ async fn one_command_on_the_survivor() -> Result<()> {
     let back = (survivor + 1) % 3;
     cluster.nodes[back].start().await?;
     let survivor_api = cluster.api(survivor)?;
-    wait::until("the survivor to lead", wait::GENEROUS, async || {
+    wait::until("the survivor to lead", async || {
         let status = survivor_api.status().await?;
         ensure!(status.leader_id == status.node_id, "{status:?}");
         Ok(())
     })
     .await
     .with_context(|| cluster.logs())?;
-    let values = variables(&cluster, survivor).await?;
+    let values = app::variables(&cluster.cli_to(&[survivor])).await?;
     for turn in 0..20 {
         let key = format!("KEY_{turn}");
         ensure!(
@@ -120,7 +109,7 @@ async fn one_command_on_the_survivor() -> Result<()> {
     ensure!(history.failed() == 0, "{history}");
     // The three nodes tolerate the loss of the leader again.
     faults::kill(&cluster.nodes[0], Role::Control).await?;
-    wait::until("commands after a failover", wait::GENEROUS, async || {
+    wait::until("commands after a failover", async || {
         set(&cluster, 21).await
     })
     .await?;
@@ -131,7 +120,7 @@ async fn one_command_on_the_survivor() -> Result<()> {
 /// refuses commands.
 async fn strangers(cluster: &Cluster, back: usize, survivor: usize) -> Result<()> {
     let old = cluster.api(back)?;
-    let applied = wait::until("the returned node to answer", wait::GENEROUS, async || {
+    let applied = wait::until("the returned node to answer", async || {
         Ok(old.status().await?.applied_index)
     })
     .await?;
@@ -151,23 +140,11 @@ async fn strangers(cluster: &Cluster, back: usize, survivor: usize) -> Result<()
     .await?;
     let cli = cluster.cli_to(&[back]);
     let set = ["env", "set", "LATE=1", "-a", app::APP];
-    wait::until("a refusal", wait::GENEROUS, async || {
-        cli.refused(UNREACHABLE, &[], &set).await.map(drop)
-    })
-    .await
+    cli.wait_until_unreachable(&set).await.map(drop)
 }
 
 async fn set(cluster: &Cluster, turn: u32) -> Result<()> {
     let pair = format!("KEY_{turn}={turn}");
     let done = cluster.cli.ok(&["env", "set", &pair, "-a", app::APP]).await;
     done.map(drop)
-}
-
-async fn variables(cluster: &Cluster, node: usize) -> Result<BTreeMap<String, String>> {
-    let cli = cluster.cli_to(&[node]);
-    let output = cli.ok(&["env", "-a", app::APP, "-o", "json"]).await?;
-    let parsed: serde_json::Value =
-        serde_json::from_str(&output.stdout).with_context(|| output.to_string())?;
-    let variables = parsed.get("variables").unwrap_or(&parsed);
-    serde_json::from_value(variables.clone()).with_context(|| output.to_string())
 }

@@ -15,12 +15,9 @@ use tokio::process::Command;
 async fn a_stranger_needs_no_files_of_ours() -> Result<()> {
     let python = GRPC.python().await?;
     let cluster = Cluster::start(1).await?;
-    let mut sources = Shop::create(cluster.path())?;
-    app::go_live(&cluster.cli, &mut sources, "one").await?;
+    let mut sources = Shop::deploy(&cluster, "one").await?;
     let shop = cluster.cli.in_dir(&sources.repository.dir);
-    let next = sources.version("two")?;
-    app::create_release(&shop, &next).await?;
-    app::load(&shop, &next).await?;
+    let next = sources.load_version(&shop, "two").await?;
 
     let script = Path::new("fixtures/reflection.py");
     let authorities = cluster.nodes[0].dir.join("trust/authorities.pem");
@@ -42,16 +39,7 @@ async fn a_stranger_needs_no_files_of_ours() -> Result<()> {
     ensure!(output.status.success(), "{told}\n{errors}");
     ensure!(told.contains("environment prod"), "{told}");
     ensure!(told.contains("done"), "{told}");
-    let answer = workload::get(
-        cluster.nodes[0].http(),
-        &app::host("www"),
-        app::VERSION_PAGE,
-    )
-    .await;
-    ensure!(
-        app::version_in(answer.body().unwrap_or_default()) == "two",
-        "{answer:?}"
-    );
+    app::expect_version(cluster.nodes[0].http(), "two").await?;
     events_name_their_app(&cluster).await?;
     cluster.end()
 }

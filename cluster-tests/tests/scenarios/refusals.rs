@@ -2,11 +2,8 @@
 
 use anyhow::Result;
 use fleet_cluster_tests::app::{self, Shop};
+use fleet_cluster_tests::cli::{NOT_FOUND, REFUSED, USAGE};
 use fleet_cluster_tests::cluster::Cluster;
-
-const USAGE: i32 = 2;
-const REFUSED: i32 = 3;
-const NOT_FOUND: i32 = 4;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_no_explains_itself() -> Result<()> {

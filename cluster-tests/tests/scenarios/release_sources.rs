@@ -30,15 +30,7 @@ async fn commits_directories_and_archives_become_releases() -> Result<()> {
         std::fs::copy(sources.repository.dir.join(name), other.join(name))?;
     }
     std::fs::write(other.join("VERSION"), "from-a-directory\n")?;
-    shop.ok(&[
-        "release",
-        "create",
-        &other.to_string_lossy(),
-        "-a",
-        app::APP,
-        "--wait",
-    ])
-    .await?;
+    app::create_release(&shop, &other.to_string_lossy()).await?;
 
     std::fs::write(other.join("VERSION"), "from-an-archive\n")?;
     let archive = cluster.path().join("app.tar.gz");
@@ -50,15 +42,7 @@ async fn commits_directories_and_archives_become_releases() -> Result<()> {
         .arg(".")
         .status()?;
     ensure!(tar.success(), "tar ended with {tar}");
-    shop.ok(&[
-        "release",
-        "create",
-        &archive.to_string_lossy(),
-        "-a",
-        app::APP,
-        "--wait",
-    ])
-    .await?;
+    app::create_release(&shop, &archive.to_string_lossy()).await?;
 
     let output = shop
         .ok(&["release", "list", "-a", app::APP, "-o", "json"])

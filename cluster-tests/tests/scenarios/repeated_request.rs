@@ -13,8 +13,7 @@ use tonic::{Code, Status};
 #[tokio::test(flavor = "multi_thread")]
 async fn it_takes_effect_once() -> Result<()> {
     let cluster = Cluster::start(3).await?;
-    let mut sources = Shop::create(cluster.path())?;
-    app::go_live(&cluster.cli, &mut sources, "one").await?;
+    Shop::deploy(&cluster, "one").await?;
     let request = v1::SetAutoscalingLimitsRequest {
         request_id: "limits-once".to_owned(),
         app: app::APP.to_owned(),
@@ -26,19 +25,7 @@ async fn it_takes_effect_once() -> Result<()> {
     ensure!(!first.repeated_request && !first.unchanged, "{first:?}");
 
     // Another client changes the value meanwhile. The repeated request must not undo that.
-    cluster
-        .cli
-        .ok(&[
-            "env",
-            "prod",
-            "autoscaling",
-            "limits",
-            "2",
-            "9",
-            "-a",
-            app::APP,
-        ])
-        .await?;
+    app::limit(&cluster.cli, 2, 9).await?;
     let second = set_limits(&cluster, 1, &request).await?;
     ensure!(second.repeated_request, "{second:?}");
     ensure!(second.log_index == first.log_index, "{first:?} {second:?}");

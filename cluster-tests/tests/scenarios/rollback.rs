@@ -16,17 +16,11 @@ async fn it_starts_nothing_and_commits_one_switch() -> Result<()> {
     let mut sources = Shop::create(cluster.path())?;
     let first = app::go_live(&cluster.cli, &mut sources, "one").await?;
     let second = app::go_live(&cluster.cli, &mut sources, "two").await?;
-    let load = Load {
-        host: app::host("www"),
-        path: app::VERSION_PAGE.to_owned(),
-        ingresses: cluster.ingresses(),
-        rate: 100,
-    }
-    .start();
+    let load = app::traffic(cluster.ingresses(), 100).start();
     load.more(100).await?;
 
     let mut census = Census::default();
-    let frontends = || census::of(&cluster.dirs(), &[Role::Frontend]);
+    let frontends = || cluster.frontends();
     census.take(&frontends());
     let (mut wanted, mut other) = (first.clone(), second);
     wait::undisturbed(async || {
@@ -48,8 +42,7 @@ async fn it_starts_nothing_and_commits_one_switch() -> Result<()> {
         "started afterwards: {:?}",
         census.started()
     );
-    let history = load.stop().await?;
-    ensure!(history.failed() == 0, "{history}");
+    let history = load.stop_without_failures().await?;
     // Each attempt swaps the names, so `other` is now the active release.
     let before = if other == first { "two" } else { "one" };
     ensure!(

@@ -11,12 +11,9 @@ use fleet_cluster_tests::{wait, workload};
 #[tokio::test(flavor = "multi_thread")]
 async fn hosts_lead_to_services_and_releases() -> Result<()> {
     let cluster = Cluster::start(2).await?;
-    let mut sources = Shop::create(cluster.path())?;
-    app::go_live(&cluster.cli, &mut sources, "one").await?;
+    let mut sources = Shop::deploy(&cluster, "one").await?;
     let shop = cluster.cli.in_dir(&sources.repository.dir);
-    let next = sources.version("two")?;
-    app::create_release(&shop, &next).await?;
-    app::load(&shop, &next).await?;
+    let next = sources.load_version(&shop, "two").await?;
 
     for ingress in cluster.ingresses() {
         for service in ["www", "admin"] {
@@ -31,9 +28,9 @@ async fn hosts_lead_to_services_and_releases() -> Result<()> {
 
     shop.ok(&["env", "prod", "maintenance", "ON", "-a", app::APP])
         .await?;
-    wait::until("503 from every ingress", wait::GENEROUS, async || {
+    wait::until("503 from every ingress", async || {
         for ingress in cluster.ingresses() {
-            let answer = workload::get(ingress, &app::host("www"), app::VERSION_PAGE).await;
+            let answer = app::get_version(ingress).await;
             ensure!(status(&answer.outcome) == Some(503), "{answer:?}");
         }
         Ok(())

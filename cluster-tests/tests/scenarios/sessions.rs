@@ -38,7 +38,7 @@ async fn exec_cp_and_proxy() -> Result<()> {
 /// Starts a cluster with the shop. Also returns the frontend of `admin`.
 async fn start(nodes: usize) -> Result<(Cluster, Process)> {
     let cluster = Cluster::start(nodes).await?;
-    app::go_live(&cluster.cli, &mut Shop::create(cluster.path())?, "one").await?;
+    Shop::deploy(&cluster, "one").await?;
     let frontends = cluster.api(0)?.frontends(app::APP).await?;
     let admin = frontends.into_iter().find(|found| found.service == "admin");
     Ok((cluster, admin.context("no frontend of admin")?))
@@ -46,7 +46,7 @@ async fn start(nodes: usize) -> Result<(Cluster, Process)> {
 
 async fn events_with(cluster: &Cluster, text: &str) -> Result<Vec<Event>> {
     let api = cluster.api(0)?;
-    let mut events = wait::until("the events", wait::GENEROUS, async || api.events().await).await?;
+    let mut events = wait::until("the events", async || api.events().await).await?;
     events.retain(|event| event.text.contains(text));
     Ok(events)
 }

@@ -92,23 +92,13 @@ async fn openssh_works_through_every_node() -> Result<()> {
 async fn join_ingress(cluster: &mut Cluster) -> Result<()> {
     let node = cluster.machine("edge").await?;
     let _taken = TcpListener::bind(node.ssh()).await?;
-    let (cli, address) = (cluster.local(&node), cluster.nodes[0].api().to_string());
-    cluster.nodes.push(node);
-    let token = cluster.token(&[]).await?;
-    let join = [
-        "node", "join", &address, "--token", &token, "--role", "ingress",
-    ];
-    wait::until("a node to join", wait::GENEROUS, async || {
-        cli.ok(&join).await
-    })
-    .await?;
-    Ok(())
+    cluster.join_with_role(node, "ingress", &[]).await
 }
 
 async fn commands(alice: &SshClient) -> Result<()> {
     for node in 0..3 {
         let script = format!("ssh prod.shop@node{node} 'echo $WHO'");
-        let service = wait::until("SSH", wait::GENEROUS, async || alice.ok(&script).await).await?;
+        let service = alice.retry(&script).await?;
         assert_eq!(service, "admin\n");
     }
     let shell = "echo 'echo $WHO $LANG $A' | ssh -o 'SetEnv LANG=POSIX A=1' aaa.prod.shop@node1";
@@ -155,7 +145,7 @@ async fn port_forwarding(cluster: &Cluster, alice: &SshClient) -> Result<()> {
         .spawn()?;
     for server_first in [false, true] {
         let connect = async || Ok(TcpStream::connect(local).await?);
-        let mut sender = wait::until("the local port", wait::GENEROUS, connect).await?;
+        let mut sender = wait::until("the local port", connect).await?;
         let (mut receiver, _) = timeout(wait::GENEROUS, listener.accept()).await??;
         if server_first {
             std::mem::swap(&mut sender, &mut receiver);

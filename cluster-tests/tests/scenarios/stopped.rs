@@ -13,8 +13,7 @@ use tokio::net::TcpStream;
 #[tokio::test(flavor = "multi_thread")]
 async fn nothing_is_left_behind() -> Result<()> {
     let mut cluster = Cluster::start(1).await?;
-    let mut sources = Shop::create(cluster.path())?;
-    app::go_live(&cluster.cli, &mut sources, "one").await?;
+    Shop::deploy(&cluster, "one").await?;
     let ingress = cluster.nodes[0].http();
     let running = cluster.nodes[0].processes();
     let groups: Vec<PathBuf> = running
@@ -54,12 +53,7 @@ async fn nothing_is_left_behind() -> Result<()> {
 
     cluster.nodes[0].start().await?;
     cluster.ready().await?;
-    wait::until("the shop to answer again", wait::GENEROUS, async || {
-        let answer = workload::get(ingress, &app::host("www"), app::VERSION_PAGE).await;
-        ensure!(answer.succeeded(), "{:?}", answer.outcome);
-        Ok(())
-    })
-    .await?;
+    workload::wait_until_served(ingress, &app::host("www"), app::VERSION_PAGE).await?;
     cluster.end()
 }
 

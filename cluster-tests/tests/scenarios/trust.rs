@@ -8,12 +8,10 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use fleet_cluster_tests::cli::{Cli, Output};
+use fleet_cluster_tests::cli::{REFUSED, USAGE};
 use fleet_cluster_tests::cluster::Cluster;
 use fleet_cluster_tests::wait;
 use fleet_trust::JoinToken;
-
-const USAGE: i32 = 2;
-const REFUSED: i32 = 3;
 
 /// The error for every rejected token, regardless of the cause.
 const NO: &str = "the join token is wrong, expired, revoked or used up";
@@ -126,7 +124,7 @@ async fn an_expired_token_is_refused(
     address: &str,
 ) -> Result<()> {
     let short = created(cluster, &["--ttl", "500ms"]).await?;
-    wait::until("the token to expire", wait::GENEROUS, async || {
+    wait::until("the token to expire", async || {
         let later = created(cluster, &["--ttl", "500ms"]).await?;
         ensure!(later.made > short.expires, "it is {}", later.made);
         Ok(())
@@ -168,8 +166,7 @@ struct Created {
 
 async fn created(cluster: &Cluster, options: &[&str]) -> Result<Created> {
     let command = [&["node", "token", "create", "-o", "json"], options].concat();
-    let answer = cluster.cli.ok(&command).await?;
-    let answer: serde_json::Value = serde_json::from_str(&answer.stdout)?;
+    let answer = cluster.cli.ok(&command).await?.json()?;
     let field = |name: &str| {
         let text = answer[name].as_str().map(str::to_owned);
         text.with_context(|| format!("no {name} in {answer}"))
@@ -187,11 +184,7 @@ async fn created(cluster: &Cluster, options: &[&str]) -> Result<Created> {
 async fn the_authority_is_replaced_while_everything_runs() -> Result<()> {
     let cluster = Cluster::start(3).await?;
     let before = callers::certificates(&cluster)?;
-    let begun = cluster
-        .cli
-        .ok(&["cluster", "ca", "rotate", "-o", "json"])
-        .await?;
-    let begun: serde_json::Value = serde_json::from_str(&begun.stdout)?;
+    let begun = cluster.cli.json(&["cluster", "ca", "rotate"]).await?;
     let new = begun["ca_fingerprint"].as_str().context("no fingerprint")?;
     let old = cluster.keys.ca_fingerprint.clone();
     ensure!(new != old, "it is the same");
@@ -204,9 +197,8 @@ async fn the_authority_is_replaced_while_everything_runs() -> Result<()> {
         .cli
         .with("FLEET_CA_FINGERPRINT", &format!("{old},{new}"));
     let within = Duration::from_secs(120);
-    wait::until("the old authority to be dropped", within, async || {
-        let status = both.ok(&["cluster", "status", "-o", "json"]).await?;
-        let status: serde_json::Value = serde_json::from_str(&status.stdout)?;
+    wait::until_within("the old authority to be dropped", within, async || {
+        let status = both.json(&["cluster", "status"]).await?;
         let believed = &status["ca_fingerprints"];
         ensure!(
             *believed == serde_json::json!([new]),
@@ -225,17 +217,13 @@ async fn the_authority_is_replaced_while_everything_runs() -> Result<()> {
         "a node kept its certificate"
     );
     let only_new = cluster.cli.with("FLEET_CA_FINGERPRINT", new);
-    wait::until(
-        "every node to show its new certificate",
-        wait::GENEROUS,
-        async || {
-            for node in &cluster.nodes {
-                let one = only_new.with("FLEET_ADDRESSES", &node.api().to_string());
-                one.ok(&["node", "list"]).await?;
-            }
-            Ok(())
-        },
-    )
+    wait::until("every node to show its new certificate", async || {
+        for node in &cluster.nodes {
+            let one = only_new.with("FLEET_ADDRESSES", &node.api().to_string());
+            one.ok(&["node", "list"]).await?;
+        }
+        Ok(())
+    })
     .await?;
     for index in 0..cluster.nodes.len() {
         let address = cluster.nodes[(index + 1) % 3].api();

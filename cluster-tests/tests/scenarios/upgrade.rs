@@ -16,6 +16,7 @@ use fleet_cluster_tests::faults::print_recovery;
 use fleet_cluster_tests::node::Node;
 use fleet_cluster_tests::process::Role;
 use fleet_cluster_tests::workload::{Load, Running};
+use fleet_cluster_tests::writes::Writes;
 use fleet_cluster_tests::{census, faults, wait};
 use rustix::process::Signal;
 use tempfile::TempDir;
@@ -32,11 +33,10 @@ async fn three_nodes_are_upgraded_and_downgraded_under_load() -> Result<()> {
     };
     let installed = Installed::new(&released)?;
     let mut cluster = Cluster::start_with_daemon(3, &installed.path()).await?;
-    let mut shop = Shop::create(cluster.path())?;
-    app::go_live(&cluster.cli, &mut shop, "one").await?;
-    let frontends = census::of(&cluster.dirs(), &[Role::Frontend]);
-    let load = start_load(&cluster);
-    let mut acknowledged = Vec::new();
+    let mut shop = Shop::deploy(&cluster, "one").await?;
+    let frontends = cluster.frontends();
+    let load = app::traffic(cluster.ingresses(), 200).start();
+    let mut writes = Writes::default();
 
     installed.replace(&binaries()?.fleetd)?;
     // The supervisor of the newer version stays after a downgrade.
@@ -51,7 +51,7 @@ async fn three_nodes_are_upgraded_and_downgraded_under_load() -> Result<()> {
             };
             tokio::select! {
                 ready = restart => drop(ready?),
-                failed = write(&cli, &load, &mut acknowledged) => failed?,
+                failed = writes.write_during(&cli, &load) => failed?,
             }
             print_recovery(&format!("{direction} of one node"), began);
 
@@ -71,15 +71,10 @@ async fn three_nodes_are_upgraded_and_downgraded_under_load() -> Result<()> {
         }
     }
 
-    census::unchanged(&frontends, &census::of(&cluster.dirs(), &[Role::Frontend]))?;
+    census::unchanged(&frontends, &cluster.frontends())?;
     app::go_live(&cluster.cli, &mut shop, "two").await?;
-    let history = load.stop().await?;
-    ensure!(history.failed() == 0, "{history}");
-    let apps = cluster.cli.ok(&["apps"]).await?.stdout;
-    ensure!(!acknowledged.is_empty(), "no write was acknowledged");
-    for name in &acknowledged {
-        ensure!(apps.contains(name), "app {name} was lost");
-    }
+    load.stop_without_failures().await?;
+    writes.check(&cluster.cli).await?;
     cluster.end()
 }
 
@@ -99,10 +94,7 @@ async fn the_released_version_is_kept_out_once_level_2_is_in_use() -> Result<()>
     )
     .await?;
     ensure!(!raised().await?, "a rejected command raised the level");
-    wait::until("a registry", wait::GENEROUS, async || {
-        cli.ok(&ADD_REGISTRY).await
-    })
-    .await?;
+    cli.retry(&ADD_REGISTRY).await?;
     ensure!(raised().await?, "the level was not raised");
     ensure!(
         cli.ok(&["cluster", "upgrade"])
@@ -131,7 +123,7 @@ async fn the_released_version_is_kept_out_once_level_2_is_in_use() -> Result<()>
     late.stop().await.and(refused)?;
 
     restart_agent(&mut cluster.nodes[1]).await?;
-    wait::until("control to refuse its data", wait::GENEROUS, async || {
+    wait::until("control to refuse its data", async || {
         let log = fs::read_to_string(dir.join("logs/control/current"))?;
         ensure!(log.contains("a state has version 2"), "{log}");
         Ok(())
@@ -148,9 +140,9 @@ async fn another_build_with_the_same_version_is_an_upgrade() -> Result<()> {
     let fleetd = binaries()?.fleetd;
     let installed = Installed::new(&fleetd)?;
     let mut cluster = Cluster::start_with_daemon(1, &installed.path()).await?;
-    app::go_live(&cluster.cli, &mut Shop::create(cluster.path())?, "one").await?;
-    let frontends = census::of(&cluster.dirs(), &[Role::Frontend]);
-    let load = start_load(&cluster);
+    Shop::deploy(&cluster, "one").await?;
+    let frontends = cluster.frontends();
+    let load = app::traffic(cluster.ingresses(), 200).start();
     load.more(100).await?;
     installed.replace(&fleetd)?;
     File::options()
@@ -170,9 +162,8 @@ async fn another_build_with_the_same_version_is_an_upgrade() -> Result<()> {
     installed.is_run_by(node, &DAEMONS).await?;
     cluster.ready().await?;
     load.more(100).await?;
-    census::unchanged(&frontends, &census::of(&cluster.dirs(), &[Role::Frontend]))?;
-    let history = load.stop().await?;
-    ensure!(history.failed() == 0, "{history}");
+    census::unchanged(&frontends, &cluster.frontends())?;
+    load.stop_without_failures().await?;
     cluster.end()
 }
 
@@ -186,7 +177,7 @@ async fn a_changed_address_is_recorded_in_a_cluster_at_level_1() -> Result<()> {
     cluster.nodes[1].move_api(2);
     restart_agent(&mut cluster.nodes[1]).await?;
     let address = cluster.nodes[1].api().to_string();
-    wait::until("the new address", wait::GENEROUS, async || {
+    wait::until("the new address", async || {
         let status = cluster.api(0)?.status().await?;
         let recorded = status.members.iter().any(|node| node.address == address);
         ensure!(recorded && status.format_level == 2, "{status:?}");
@@ -202,7 +193,7 @@ async fn earlier_output_is_kept(cli: &Cli, frontends: usize) -> Result<()> {
     if !rustix::process::geteuid().is_root() {
         return Ok(());
     }
-    wait::until("the imported logs", wait::GENEROUS, async || {
+    wait::until("the imported logs", async || {
         let output = cli.ok(&["logs", "-a", app::APP, "--since", "1h"]).await?;
         // A frontend that was replaced may have printed it too.
         ensure!(
@@ -259,7 +250,7 @@ impl Installed {
         let inode = fs::metadata(self.path())?.ino();
         // Without root, the kernel may not allow a new supervisor to take over the sockets.
         let root = rustix::process::geteuid().is_root();
-        wait::until("the installed build to run", wait::GENEROUS, async || {
+        wait::until("the installed build to run", async || {
             for role in roles.iter().filter(|role| root || **role != Role::Holder) {
                 let running = fs::metadata(format!("/proc/{}/exe", node.process(*role)?.pid))?;
                 ensure!(
@@ -276,38 +267,15 @@ impl Installed {
 
 /// Restarts the agent as `systemctl restart fleetd` does.
 async fn restart_agent(node: &mut Node) -> Result<()> {
-    let agent = wait::until("one agent", wait::GENEROUS, async || {
-        node.process(Role::Agent)
-    })
-    .await?;
+    let agent = wait::until("one agent", async || node.process(Role::Agent)).await?;
     agent.signal(Signal::TERM)?;
     faults::gone(&agent).await?;
     node.start().await
 }
 
-fn start_load(cluster: &Cluster) -> Running {
-    Load {
-        host: app::host("www"),
-        path: app::VERSION_PAGE.to_owned(),
-        ingresses: cluster.ingresses(),
-        rate: 200,
-    }
-    .start()
-}
-
-async fn write(cli: &Cli, load: &Running, acknowledged: &mut Vec<String>) -> Result<()> {
-    loop {
-        let name = format!("w{:08x}", rand::random::<u32>());
-        if cli.ok(&["apps", "create", &name]).await.is_ok() {
-            acknowledged.push(name);
-        }
-        load.more(50).await?;
-    }
-}
-
 /// Repeats a command until it fails for `reason`: on a busy machine it can time out first.
 async fn is_refused(cli: &Cli, command: &[&str], reason: &str) -> Result<()> {
-    wait::until(reason, wait::GENEROUS, async || {
+    wait::until(reason, async || {
         let output = cli.run(command).await?;
         ensure!(
             output.code != 0 && output.stderr.contains(reason),

@@ -11,13 +11,13 @@ use fleet_cluster_tests::census;
 use fleet_cluster_tests::cli::Cli;
 use fleet_cluster_tests::cluster::Cluster;
 use fleet_cluster_tests::process::Role;
+use fleet_cluster_tests::wait;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn nothing_acknowledged_is_lost() -> Result<()> {
     let mut cluster = Cluster::start(3).await?;
-    let mut sources = Shop::create(cluster.path())?;
-    app::go_live(&cluster.cli, &mut sources, "one").await?;
-    let frontends = census::of(&cluster.dirs(), &[Role::Frontend]);
+    let mut sources = Shop::deploy(&cluster, "one").await?;
+    let frontends = cluster.frontends();
     ensure!(!frontends.is_empty(), "no frontend runs");
 
     let stop = AtomicBool::new(false);
@@ -39,7 +39,7 @@ async fn nothing_acknowledged_is_lost() -> Result<()> {
         cluster.nodes[index].start().await?;
     }
     cluster.ready().await?;
-    let variables = variables(&cluster).await?;
+    let variables = app::variables(&cluster.cli).await?;
     for (name, value) in acknowledged.iter().flatten() {
         ensure!(
             variables.get(name) == Some(value),
@@ -47,7 +47,7 @@ async fn nothing_acknowledged_is_lost() -> Result<()> {
         );
     }
     cluster.agreed_state(3).await?;
-    let now = census::of(&cluster.dirs(), &[Role::Frontend]);
+    let now = cluster.frontends();
     ensure!(
         now == frontends,
         "frontends before: {frontends:?}, after: {now:?}"
@@ -75,15 +75,11 @@ async fn write(cli: Cli, writer: usize, stop: &AtomicBool) -> BTreeMap<String, S
 }
 
 async fn acknowledged_reach(cluster: &Cluster, count: usize) -> Result<()> {
-    fleet_cluster_tests::wait::until(
-        "variables to be set",
-        fleet_cluster_tests::wait::GENEROUS,
-        async || {
-            let now = variables(cluster).await?.len();
-            ensure!(now >= count, "{now} are set");
-            Ok(())
-        },
-    )
+    wait::until("variables to be set", async || {
+        let now = app::variables(&cluster.cli).await?.len();
+        ensure!(now >= count, "{now} are set");
+        Ok(())
+    })
     .await
 }
 
@@ -95,15 +91,4 @@ fn kill_all(cluster: &Cluster) -> Result<()> {
         }
     }
     Ok(())
-}
-
-async fn variables(cluster: &Cluster) -> Result<BTreeMap<String, String>> {
-    let output = cluster
-        .cli
-        .ok(&["env", "-a", app::APP, "-o", "json"])
-        .await?;
-    let parsed: serde_json::Value =
-        serde_json::from_str(&output.stdout).with_context(|| output.to_string())?;
-    let variables = parsed.get("variables").unwrap_or(&parsed);
-    serde_json::from_value(variables.clone()).with_context(|| output.to_string())
 }

@@ -5,13 +5,12 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 use fleet_cluster_tests::app::{self, Shop};
+use fleet_cluster_tests::cli::UNREACHABLE;
 use fleet_cluster_tests::cluster::Cluster;
 use fleet_cluster_tests::process::Role;
 use fleet_cluster_tests::workload::Load;
 use fleet_cluster_tests::{faults, wait};
 use fleet_proto::v1;
-
-const UNREACHABLE: i32 = 5;
 
 /// The time within which a command must be refused.
 const REFUSAL: Duration = Duration::from_secs(2);
@@ -19,15 +18,8 @@ const REFUSAL: Duration = Duration::from_secs(2);
 #[tokio::test(flavor = "multi_thread")]
 async fn the_data_plane_goes_on() -> Result<()> {
     let cluster = Cluster::start(3).await?;
-    let mut sources = Shop::create(cluster.path())?;
-    app::go_live(&cluster.cli, &mut sources, "one").await?;
-    let load = Load {
-        host: app::host("www"),
-        path: app::VERSION_PAGE.to_owned(),
-        ingresses: cluster.ingresses(),
-        rate: 100,
-    }
-    .start();
+    Shop::deploy(&cluster, "one").await?;
+    let load = app::traffic(cluster.ingresses(), 100).start();
     load.more(100).await?;
 
     // The leader and one follower are frozen. Commands go to the third node.
@@ -37,7 +29,7 @@ async fn the_data_plane_goes_on() -> Result<()> {
     let second_frozen = faults::freeze(&cluster.nodes[second], Role::Control)?;
 
     let api = cluster.api(alone)?;
-    wait::until("a refusal as unavailable", wait::GENEROUS, async || {
+    wait::until("a refusal as unavailable", async || {
         let asked = Instant::now();
         let mut environments = api.environments();
         let answer = environments.set_protected(protect("without-quorum")).await;
@@ -50,10 +42,7 @@ async fn the_data_plane_goes_on() -> Result<()> {
     .await?;
     let cli = cluster.cli_to(&[alone]);
     let protect = ["env", "prod", "protected", "ON", "-a", app::APP];
-    wait::until("a refusal", wait::GENEROUS, async || {
-        cli.refused(UNREACHABLE, &[], &protect).await
-    })
-    .await?;
+    cli.wait_until_unreachable(&protect).await?;
     load.more(500).await?;
 
     // A stale read still works.
@@ -61,17 +50,12 @@ async fn the_data_plane_goes_on() -> Result<()> {
         .await?;
 
     first_frozen.thaw();
-    wait::until("commands to be taken again", wait::GENEROUS, async || {
-        cli.ok(&["env", "prod", "protected", "ON", "-a", app::APP])
-            .await
-            .map(drop)
-    })
-    .await?;
+    cli.retry(&["env", "prod", "protected", "ON", "-a", app::APP])
+        .await?;
     second_frozen.thaw();
     cluster.ready().await?;
     cluster.agreed_state(3).await?;
-    let history = load.stop().await?;
-    ensure!(history.failed() == 0, "{history}");
+    load.stop_without_failures().await?;
     cluster.end()
 }
 

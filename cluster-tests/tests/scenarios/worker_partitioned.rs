@@ -9,6 +9,7 @@ use anyhow::{Context as _, Result, ensure};
 use fleet_cluster_tests::app::{self, Shop};
 use fleet_cluster_tests::cluster::Cluster;
 use fleet_cluster_tests::lives::{self, Lives};
+use fleet_cluster_tests::long_run;
 use fleet_cluster_tests::netns::{Fault, Lan};
 use fleet_cluster_tests::process::{self, Process};
 use fleet_cluster_tests::workload::Load;
@@ -39,9 +40,7 @@ async fn its_singleton_never_lives_twice() -> Result<()> {
         return Ok(());
     }
     let cluster = Cluster::start_apart(3).await?;
-    let mut sources = Shop::create(cluster.path())?;
-    sources.repository.write("fleet.yml", MANIFEST)?;
-    app::go_live(&cluster.cli, &mut sources, "one").await?;
+    Shop::deploy_with_manifest(&cluster, MANIFEST, "one").await?;
     app::limit(&cluster.cli, 3, 10).await?;
     count_of(&cluster, "www", 3, wait::GENEROUS).await?;
 
@@ -49,19 +48,15 @@ async fn its_singleton_never_lives_twice() -> Result<()> {
     let clock = count_of(&cluster, "clock", 1, wait::GENEROUS)
         .await?
         .remove(0);
-    let victim = cluster
-        .nodes
-        .iter()
-        .position(|node| node.name == clock.node);
-    let victim = victim.with_context(|| format!("{} is no node of ours", clock.node))?;
+    let victim = cluster.index_of(&clock.node)?;
     let others: Vec<usize> = (0..3).filter(|index| *index != victim).collect();
     let kept = service_on(&cluster, victim, "www");
     ensure!(!kept.is_empty(), "www does not run on node{}", victim + 1);
-    let load = |ingresses: &[usize]| Load {
-        host: app::host("www"),
-        path: app::VERSION_PAGE.to_owned(),
-        ingresses: ingresses.iter().map(|i| cluster.nodes[*i].http()).collect(),
-        rate: 50,
+    let load = |ingresses: &[usize]| {
+        app::traffic(
+            ingresses.iter().map(|i| cluster.nodes[*i].http()).collect(),
+            50,
+        )
     };
     let (outside, inside) = (load(&others).start(), load(&[victim]).start());
     outside.more(100).await?;
@@ -69,11 +64,7 @@ async fn its_singleton_never_lives_twice() -> Result<()> {
 
     let lan = cluster.lan()?;
     let fault = Fault::partition(lan, &cluster.nodes, [&[victim], &others])?;
-    let seconds = if std::env::var_os("FLEET_LONG").is_some() {
-        60
-    } else {
-        24
-    };
+    let seconds = if long_run() { 60 } else { 24 };
     let elsewhere = async {
         let clock = replaced(&cluster, &others, "clock", 1, &clock.node).await?;
         replaced(&cluster, &others, "www", 3, &clock).await
@@ -125,7 +116,7 @@ pub(crate) async fn replaced(
     not: &str,
 ) -> Result<String> {
     let what = format!("{service} away from {not}");
-    wait::until(&what, LOST + wait::GENEROUS, async || {
+    wait::until_within(&what, LOST + wait::GENEROUS, async || {
         for index in asked {
             let Ok(all) = cluster.api(*index)?.frontends(app::APP).await else {
                 continue;
@@ -145,7 +136,7 @@ pub(crate) async fn count_of(
     count: usize,
     within: Duration,
 ) -> Result<Vec<v1::Process>> {
-    wait::until(&format!("{count} of {service}"), within, async || {
+    wait::until_within(&format!("{count} of {service}"), within, async || {
         let leader = cluster.leader().await?;
         let all = cluster.api(leader)?.frontends(app::APP).await?;
         let mine: Vec<_> = all.iter().filter(|one| one.service == service).collect();

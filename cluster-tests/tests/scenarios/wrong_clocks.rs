@@ -9,6 +9,7 @@ use fleet_cluster_tests::cluster::Cluster;
 use fleet_cluster_tests::faults::print_recovery;
 use fleet_cluster_tests::process::Role;
 use fleet_cluster_tests::workload::Load;
+use fleet_cluster_tests::writes::Writes;
 use fleet_cluster_tests::{census, faults, wait};
 
 #[tokio::test(flavor = "multi_thread")]
@@ -17,15 +18,8 @@ async fn clock_steps_lose_no_write_and_no_request() -> Result<()> {
         return Ok(());
     }
     let cluster = Cluster::start_with_clocks(3).await?;
-    let mut shop = Shop::create(cluster.path())?;
-    app::go_live(&cluster.cli, &mut shop, "one").await?;
-    let load = Load {
-        host: app::host("www"),
-        path: app::VERSION_PAGE.to_owned(),
-        ingresses: cluster.ingresses(),
-        rate: 200,
-    }
-    .start();
+    let mut shop = Shop::deploy(&cluster, "one").await?;
+    let load = app::traffic(cluster.ingresses(), 200).start();
     let mut writes = Writes::default();
 
     for (fault, offsets) in [
@@ -33,10 +27,10 @@ async fn clock_steps_lose_no_write_and_no_request() -> Result<()> {
         ("clocks 50 minutes behind", [-50 * MINUTE; 3]),
         ("clocks differ by a day", [DAY, 50 * MINUTE, -20 * MINUTE]),
     ] {
-        writes.set_clocks(&cluster, &offsets).await?;
+        set_clocks(&cluster, &mut writes, &offsets).await?;
         load.more(100).await?;
         let corrected = Instant::now();
-        writes.set_clocks(&cluster, &[0; 3]).await?;
+        set_clocks(&cluster, &mut writes, &[0; 3]).await?;
         print_recovery(fault, corrected);
     }
 
@@ -47,25 +41,24 @@ async fn clock_steps_lose_no_write_and_no_request() -> Result<()> {
     load.more(400).await?;
     frozen.thaw();
     let resumed = Instant::now();
-    writes.set_clocks(&cluster, &[480 * MINUTE; 3]).await?;
+    set_clocks(&cluster, &mut writes, &[480 * MINUTE; 3]).await?;
     print_recovery("leader suspended", resumed);
 
     // The next leader finds a log that is ahead of its clock.
     let leader = cluster.leader().await?;
     let mut offsets = [0; 3];
     offsets[leader] = 50 * MINUTE;
-    writes.set_clocks(&cluster, &offsets).await?;
+    set_clocks(&cluster, &mut writes, &offsets).await?;
     faults::kill(&cluster.nodes[leader], Role::Control).await?;
     let killed = Instant::now();
-    writes.set_clocks(&cluster, &[0; 3]).await?;
+    set_clocks(&cluster, &mut writes, &[0; 3]).await?;
     print_recovery("leader with a clock ahead killed", killed);
 
     cluster.ready().await?;
     app::go_live(&cluster.cli, &mut shop, "two").await?;
     load.more(100).await?;
-    let history = load.stop().await?;
-    ensure!(history.failed() == 0, "{history}");
-    writes.check(&cluster).await?;
+    load.stop_without_failures().await?;
+    writes.check(&cluster.cli).await?;
     cluster.agreed_state(3).await?;
     cluster.end()
 }
@@ -77,9 +70,9 @@ async fn frontends_are_replaced_after_a_start_with_a_log_from_the_future() -> Re
     }
     let cluster = Cluster::start_with_clocks(1).await?;
     let mut writes = Writes::default();
-    writes.set_clocks(&cluster, &[30 * DAY]).await?;
-    app::go_live(&cluster.cli, &mut Shop::create(cluster.path())?, "one").await?;
-    let before = census::of(&cluster.dirs(), &[Role::Frontend]);
+    set_clocks(&cluster, &mut writes, &[30 * DAY]).await?;
+    Shop::deploy(&cluster, "one").await?;
+    let before = cluster.frontends();
 
     let frozen = faults::freeze(&cluster.nodes[0], Role::Control)?;
     clocks::set(&cluster.nodes[0], 0)?;
@@ -88,52 +81,33 @@ async fn frontends_are_replaced_after_a_start_with_a_log_from_the_future() -> Re
     let victim = before.first().context("no frontend runs")?;
     victim.kill()?;
     wait::until_true("a replacement for the frontend", async || {
-        let running = census::of(&cluster.dirs(), &[Role::Frontend]);
+        let running = cluster.frontends();
         running.len() == before.len() && !running.contains(victim)
     })
     .await?;
-    writes.set_clocks(&cluster, &[0]).await?;
+    set_clocks(&cluster, &mut writes, &[0]).await?;
     print_recovery("start with a log 30 days ahead", corrected);
-    writes.check(&cluster).await?;
+    writes.check(&cluster.cli).await?;
     cluster.end()
 }
 
-#[derive(Default)]
-struct Writes {
-    attempts: usize,
-    acknowledged: Vec<String>,
-}
-
-impl Writes {
-    /// Sets the clocks, and writes until a write is stamped with the time of the leader's clock.
-    async fn set_clocks(&mut self, cluster: &Cluster, offsets: &[i64]) -> Result<()> {
-        for (node, offset) in cluster.nodes.iter().zip(offsets) {
-            clocks::set(node, *offset)?;
-        }
-        wait::until("the leader's time in the log", wait::GENEROUS, async || {
-            self.attempts += 1;
-            let name = format!("write-{:04}", self.attempts);
-            cluster.cli.ok(&["apps", "create", &name]).await?;
-            self.acknowledged.push(name);
-            let leader = cluster.leader().await?;
-            let events = cluster.api(leader)?.events().await?;
-            let newest = events.iter().max_by_key(|event| event.log_index);
-            let at = newest.and_then(|event| event.at).context("no event")?;
-            let real = SystemTime::now().duration_since(UNIX_EPOCH)?.as_secs();
-            let expected = real.saturating_add_signed(offsets[leader]);
-            // Half the smallest difference between two offsets.
-            let error = expected.abs_diff(at.unix_ms / 1_000);
-            ensure!(error < 600, "the newest event is off by {error} s");
-            Ok(())
-        })
-        .await
+/// Sets the clocks, and writes until a write is stamped with the time of the leader's clock.
+async fn set_clocks(cluster: &Cluster, writes: &mut Writes, offsets: &[i64]) -> Result<()> {
+    for (node, offset) in cluster.nodes.iter().zip(offsets) {
+        clocks::set(node, *offset)?;
     }
-
-    async fn check(&self, cluster: &Cluster) -> Result<()> {
-        let apps = cluster.cli.ok(&["apps"]).await?.stdout;
-        for name in &self.acknowledged {
-            ensure!(apps.contains(name), "{name} is lost:\n{apps}");
-        }
+    wait::until("the leader's time in the log", async || {
+        writes.write(&cluster.cli).await?;
+        let leader = cluster.leader().await?;
+        let events = cluster.api(leader)?.events().await?;
+        let newest = events.iter().max_by_key(|event| event.log_index);
+        let at = newest.and_then(|event| event.at).context("no event")?;
+        let real = SystemTime::now().duration_since(UNIX_EPOCH)?.as_secs();
+        let expected = real.saturating_add_signed(offsets[leader]);
+        // Half the smallest difference between two offsets.
+        let error = expected.abs_diff(at.unix_ms / 1_000);
+        ensure!(error < 600, "the newest event is off by {error} s");
         Ok(())
-    }
+    })
+    .await
 }

@@ -37,16 +37,12 @@ async fn order_and_renew(cluster: &Cluster, pebble: &Pebble, directory: &str) ->
     ensure!(log.matches("proxy: finalized").count() == 1);
 
     // Only the second certificate has a window in the future.
-    wait::until(
-        "the window of the renewed certificate",
-        wait::GENEROUS,
-        async || {
-            let events = cluster.cli.ok(&["events"]).await?.stdout;
-            ensure!(events.contains("https://ca.test/regular"), "{events}");
-            ensure!(!events.contains("was not issued"), "{events}");
-            Ok(())
-        },
-    )
+    wait::until("the window of the renewed certificate", async || {
+        let events = cluster.cli.ok(&["events"]).await?.stdout;
+        ensure!(events.contains("https://ca.test/regular"), "{events}");
+        ensure!(!events.contains("was not issued"), "{events}");
+        Ok(())
+    })
     .await?;
     let seen = look(cluster, "shop").await?;
     ensure!(seen["acme"]["state"] == "due", "{seen}");

@@ -7,6 +7,7 @@ use std::process::{Child, Command, Stdio};
 
 use anyhow::{Context as _, Result, ensure};
 use fleet_cluster_tests::ports::Block;
+use fleet_cluster_tests::programs::KillOnDrop;
 use fleet_cluster_tests::wait;
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, IsCa, Issuer, KeyPair,
@@ -26,7 +27,7 @@ const PROGRAMS: [&str; 2] = ["pebble", "pebble-challtestsrv"];
 
 /// Runs until it is dropped.
 pub(super) struct Pebble {
-    children: Vec<Child>,
+    children: Vec<KillOnDrop>,
     client: Client,
     ports: Block,
     /// The file with the CA certificate of pebble's own HTTPS server.
@@ -107,11 +108,9 @@ impl Pebble {
                 .env("PEBBLE_WFE_NONCEREJECT", "15")
                 .env("PEBBLE_AUTHZREUSE", "0"),
         )?;
-        wait::until("pebble to answer", wait::GENEROUS, async || {
-            pebble.root().await.map(drop)
-        })
-        .await
-        .with_context(|| pebble.log())?;
+        wait::until("pebble to answer", async || pebble.root().await.map(drop))
+            .await
+            .with_context(|| pebble.log())?;
         Ok(pebble)
     }
 
@@ -126,7 +125,7 @@ impl Pebble {
             .stderr(log)
             .spawn()
             .with_context(|| format!("starting {}", command.get_program().display()))?;
-        self.children.push(child);
+        self.children.push(KillOnDrop(child));
         Ok(())
     }
 
@@ -162,16 +161,6 @@ impl Pebble {
     /// Returns pebble's log, as context for errors.
     pub(super) fn log(&self) -> String {
         std::fs::read_to_string(self.dir.join("log")).unwrap_or_default()
-    }
-}
-
-impl Drop for Pebble {
-    fn drop(&mut self) {
-        for child in &mut self.children {
-            // It may have exited already.
-            drop(child.kill());
-            drop(child.wait());
-        }
     }
 }
 

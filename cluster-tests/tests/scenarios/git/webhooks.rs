@@ -113,7 +113,7 @@ async fn field(cluster: &Cluster, command: &str, name: &str) -> Result<String> {
 }
 
 async fn recorded(cluster: &Cluster, text: &str, count: usize) -> Result<()> {
-    wait::until(text, wait::GENEROUS, async || {
+    wait::until(text, async || {
         let events = fleet(cluster, "events --limit 500").await?;
         ensure!(events.matches(text).count() >= count, "{events}");
         Ok(())

@@ -3,19 +3,18 @@
 use std::time::Instant;
 
 use anyhow::{Result, ensure};
+use fleet_cluster_tests::cli::UNREACHABLE;
 use fleet_cluster_tests::cluster::Cluster;
 use fleet_cluster_tests::process::Role;
+use fleet_cluster_tests::version_app::{self, APP};
 use fleet_cluster_tests::{faults, wait};
 
-use super::{Traffic, activate, addresses_recorded, check_writes, join, print_recovery, retry};
-use crate::activations::{APP, live};
-
-const UNREACHABLE: i32 = 5;
+use super::{Traffic, activate, addresses_recorded, check_writes, print_recovery};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn voters_move_under_load() -> Result<()> {
     let mut cluster = Cluster::start(3).await?;
-    let releases = live(&cluster, &["one", "two"]).await?;
+    let releases = version_app::deploy(&cluster, &["one", "two"]).await?;
     let leader = cluster.leader().await?;
     let stays = (leader + 1) % 3;
     let traffic = Traffic::start(&cluster, cluster.cli_to(&[stays])).await?;
@@ -39,15 +38,14 @@ async fn voters_move_under_load() -> Result<()> {
     cluster.point_cli();
     let began = Instant::now();
     let [second, third] = [1, 2].map(|index| cluster.nodes[index].api().to_string());
-    retry(
-        &cluster.local(&cluster.nodes[0]),
-        &["node", "reconnect", &second, &third],
-    )
-    .await?;
+    cluster
+        .local(&cluster.nodes[0])
+        .retry(&["node", "reconnect", &second, &third])
+        .await?;
     addresses_recorded(&cluster).await?;
     cluster.ready().await?;
     print_recovery("all addresses changed, node reconnect", began);
-    wait::until("frontends at the new address", wait::GENEROUS, async || {
+    wait::until("frontends at the new address", async || {
         let frontends = cluster.api(0)?.frontends(APP).await?;
         let moved = frontends
             .iter()
@@ -64,8 +62,9 @@ async fn voters_move_under_load() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_only_control_node_and_an_ingress_node_move() -> Result<()> {
     let mut cluster = Cluster::start(1).await?;
-    join(&mut cluster, "edge", "ingress").await?;
-    let releases = live(&cluster, &["one", "two"]).await?;
+    let node = cluster.machine("edge").await?;
+    cluster.join_with_role(node, "ingress", &[]).await?;
+    let releases = version_app::deploy(&cluster, &["one", "two"]).await?;
     let old = cluster.nodes[0].api().to_string();
     relocate(&mut cluster, &[0, 1], 2).await?;
     cluster.leader().await?;
@@ -77,11 +76,8 @@ async fn the_only_control_node_and_an_ingress_node_move() -> Result<()> {
         &["node", "reconnect", &old],
     )
     .await?;
-    retry(
-        &edge,
-        &["node", "reconnect", &cluster.nodes[0].api().to_string()],
-    )
-    .await?;
+    edge.retry(&["node", "reconnect", &cluster.nodes[0].api().to_string()])
+        .await?;
     addresses_recorded(&cluster).await?;
     activate(&cluster, &releases[1]).await?;
     cluster.end()

@@ -7,12 +7,10 @@ use anyhow::{Context as _, Result, ensure};
 use fleet_cluster_tests::cluster::Cluster;
 use fleet_cluster_tests::node::Node;
 use fleet_cluster_tests::process::Role;
+use fleet_cluster_tests::version_app;
 use fleet_cluster_tests::{clocks, faults, wait};
 
-use super::{
-    Traffic, activate, addresses_recorded, check_writes, join, print_recovery, retry, status,
-};
-use crate::activations::live;
+use super::{Traffic, activate, addresses_recorded, check_writes, print_recovery, status};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn certificates_expire_under_load_and_while_nodes_are_off() -> Result<()> {
@@ -20,7 +18,7 @@ async fn certificates_expire_under_load_and_while_nodes_are_off() -> Result<()> 
         return Ok(());
     }
     let mut cluster = Cluster::start_with_clocks(3).await?;
-    let releases = live(&cluster, &["one", "two"]).await?;
+    let releases = version_app::deploy(&cluster, &["one", "two"]).await?;
     let traffic = Traffic::start(&cluster, cluster.cli.clone()).await?;
 
     let before = expiry_dates(&cluster).await?;
@@ -68,7 +66,8 @@ async fn only_a_registered_node_with_its_committed_key_renews() -> Result<()> {
     }
     let mut cluster = Cluster::start_with_clocks(1).await?;
     for name in ["interrupted", "outdated", "removed"] {
-        join(&mut cluster, name, "worker").await?;
+        let node = cluster.machine(name).await?;
+        cluster.join_with_role(node, "worker", &[]).await?;
     }
     let file = |node: &Node| node.dir.join("trust/node.toml");
     let [interrupted, outdated] = [1, 2].map(|index| file(&cluster.nodes[index]));
@@ -82,11 +81,10 @@ async fn only_a_registered_node_with_its_committed_key_renews() -> Result<()> {
     renewed(&cluster, &before).await?;
     let before = expiry_dates(&cluster).await?;
     faults::power_off(&cluster.nodes[3]).await?;
-    retry(
-        &cluster.cli,
-        &["node", "remove", "removed", "--force", "--no-confirm"],
-    )
-    .await?;
+    cluster
+        .cli
+        .retry(&["node", "remove", "removed", "--force", "--no-confirm"])
+        .await?;
     power_off_until(&cluster, 200).await?;
 
     // One node lost power before it stored the response. Another has an old copy of its disk.
@@ -101,7 +99,7 @@ async fn only_a_registered_node_with_its_committed_key_renews() -> Result<()> {
     renewed(&cluster, &before[..2]).await?;
     for (index, reason) in [(2, "another key"), (3, "was removed")] {
         let node = &cluster.nodes[index];
-        wait::until(reason, wait::GENEROUS, async || {
+        wait::until(reason, async || {
             let refused = status(&cluster, node, "refused").await?;
             ensure!(refused.contains(reason), "{refused:?}");
             Ok(())
@@ -133,7 +131,7 @@ async fn expiry_dates(cluster: &Cluster) -> Result<Vec<String>> {
 /// Waits until each certificate expires later than `before`.
 async fn renewed(cluster: &Cluster, before: &[String]) -> Result<()> {
     for (node, before) in cluster.nodes.iter().zip(before) {
-        wait::until("a new certificate", wait::GENEROUS, async || {
+        wait::until("a new certificate", async || {
             let expires = status(cluster, node, "certificate_expires").await?;
             ensure!(expires > *before, "it expires at {expires}");
             Ok(())

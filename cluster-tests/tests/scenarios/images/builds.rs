@@ -9,7 +9,7 @@ use fleet_cluster_tests::images::{self, DEADLINE, Project, Registry};
 use fleet_cluster_tests::programs::{installed, run};
 use fleet_cluster_tests::wait;
 
-use super::{BUSYBOX, isolated};
+use super::{BUSYBOX, isolated, start_with_hello};
 
 const TWO_SERVICES: &str = "services:
   web: &service
@@ -29,9 +29,7 @@ const SECRET: &str = "a-build-secret";
 #[test]
 fn services_share_a_build_with_arguments_and_secrets() -> Result<()> {
     isolated(BUSYBOX, async {
-        let cluster = Cluster::start(1).await?;
-        let _registry = Registry::start_mirror(&cluster, BUSYBOX).await?;
-        let app = Project::example(&cluster, "hello").await?;
+        let (cluster, _registry, app) = start_with_hello(1).await?;
         app.write("fleet.yml", TWO_SERVICES)?;
         app.append("Dockerfile", USE_ARGUMENTS)?;
         app.cli
@@ -90,9 +88,7 @@ fn is_in_a_blob(cluster: &Cluster, text: &str) -> Result<bool> {
 #[test]
 fn a_change_reuses_the_cache_and_adds_one_layer() -> Result<()> {
     isolated(BUSYBOX, async {
-        let mut cluster = Cluster::start(1).await?;
-        let _registry = Registry::start_mirror(&cluster, BUSYBOX).await?;
-        let app = Project::example(&cluster, "hello").await?;
+        let (mut cluster, _registry, app) = start_with_hello(1).await?;
         let random = "RUN mkdir /www && cat /proc/sys/kernel/random/uuid >/www/stamp\nCOPY";
         app.replace("Dockerfile", "COPY", random)?;
         app.deploy().await?;
@@ -135,9 +131,7 @@ fn a_missing_builder_is_reported_before_the_upload() -> Result<()> {
                 .args(["--bind", "/dev/null"])
                 .arg(program))?;
         }
-        let cluster = Cluster::start(1).await?;
-        let _registry = Registry::start_mirror(&cluster, BUSYBOX).await?;
-        let app = Project::example(&cluster, "hello").await?;
+        let (cluster, _registry, app) = start_with_hello(1).await?;
         let refused = app.cli.run(&["deploy"]).await?;
         ensure!(
             refused.code != 0 && refused.stderr.contains("install buildah"),
@@ -147,7 +141,7 @@ fn a_missing_builder_is_reported_before_the_upload() -> Result<()> {
         ensure!(uploaded.is_empty(), "{uploaded:?}");
 
         run(Command::new("umount").arg("--lazy").arg(buildah))?;
-        wait::until("the node to detect buildah", DEADLINE, async || {
+        wait::until_within("the node to detect buildah", DEADLINE, async || {
             app.deploy().await
         })
         .await?;

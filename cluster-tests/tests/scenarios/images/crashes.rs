@@ -5,6 +5,7 @@ use anyhow::{Context as _, Result, bail, ensure};
 use fleet_cluster_tests::cluster::Cluster;
 use fleet_cluster_tests::faults::{self, Frozen};
 use fleet_cluster_tests::images::{Buildah, DEADLINE, Project, Registry};
+use fleet_cluster_tests::long_run;
 use fleet_cluster_tests::node::Node;
 use fleet_cluster_tests::process::{Process, Role};
 use fleet_cluster_tests::wait;
@@ -12,7 +13,7 @@ use tokio::process::Child;
 
 use super::gate::Gate;
 use super::resources::{Resources, partial_layers};
-use super::{BUSYBOX, expect_no_failures, isolated};
+use super::{BUSYBOX, expect_no_failures, isolated, start_with_hello};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
@@ -65,14 +66,12 @@ fn during_a_start() -> Result<()> {
 
 async fn campaign(phase: Phase, usual: &[Victim]) -> Result<()> {
     use Victim::{Agent, Builder, Control, Holder, Keeper};
-    let victims = match (std::env::var_os("FLEET_LONG"), phase) {
-        (None, _) => usual,
+    let victims = match (long_run(), phase) {
+        (false, _) => usual,
         (_, Phase::Build | Phase::Pull) => &[Agent, Holder, Control, Keeper, Builder],
         (_, Phase::Unpack | Phase::Start) => &[Agent, Holder, Control, Keeper],
     };
-    let mut cluster = Cluster::start(1).await?;
-    let registry = Registry::start_mirror(&cluster, BUSYBOX).await?;
-    let bystander = Project::example(&cluster, "hello").await?;
+    let (mut cluster, registry, bystander) = start_with_hello(1).await?;
     bystander.append("fleet.yml", "    scale: 1\n")?;
     bystander.deploy().await?;
     let running = bystander.running(1).await?;
@@ -193,7 +192,7 @@ async fn hold(
     keepers: &[Process],
     deploy: &mut Child,
 ) -> Result<Option<Vec<Frozen>>> {
-    wait::until(&format!("the phase {phase:?}"), DEADLINE, async || {
+    wait::until_within(&format!("the phase {phase:?}"), DEADLINE, async || {
         if deploy.try_wait()?.is_some() {
             return Ok(None);
         }

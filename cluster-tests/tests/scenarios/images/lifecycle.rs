@@ -6,7 +6,7 @@ use fleet_cluster_tests::images::{DEADLINE, Project, Registry};
 use fleet_cluster_tests::wait;
 use fleet_proto::v1::ProcessStatus;
 
-use super::{BUSYBOX, expect_no_failures, isolated};
+use super::{BUSYBOX, expect_no_failures, isolated, start_with_hello};
 
 /// The server listens even if the check fails, so a TCP check would pass.
 const HEALTHCHECK: &str = "HEALTHCHECK --interval=1s CMD test ! -e /sick\n";
@@ -21,9 +21,7 @@ const FAULTS: &str = r#"    command: [sh, -c, 'test "$FAIL" != start && exec htt
 #[test]
 fn broken_releases_are_rolled_back() -> Result<()> {
     isolated(BUSYBOX, async {
-        let cluster = Cluster::start(1).await?;
-        let _registry = Registry::start_mirror(&cluster, BUSYBOX).await?;
-        let app = Project::example(&cluster, "hello").await?;
+        let (cluster, _registry, app) = start_with_hello(1).await?;
         app.append("fleet.yml", FAULTS)?;
         app.deploy().await?;
         let good = app.scale(1).await?.remove(0).release_id;
@@ -48,9 +46,7 @@ fn broken_releases_are_rolled_back() -> Result<()> {
 #[test]
 fn the_healthcheck_of_the_image_decides_health() -> Result<()> {
     isolated(BUSYBOX, async {
-        let cluster = Cluster::start(1).await?;
-        let _registry = Registry::start_mirror(&cluster, BUSYBOX).await?;
-        let app = Project::example(&cluster, "hello").await?;
+        let (cluster, _registry, app) = start_with_hello(1).await?;
         app.write(
             "fail",
             "#!/bin/sh\ntouch /sick\nprintf 'Content-Type: text/plain\\n\\n'\n",
@@ -61,7 +57,7 @@ fn the_healthcheck_of_the_image_decides_health() -> Result<()> {
         app.deploy().await?;
         app.get("web", "/cgi-bin/fail").await?;
         let api = cluster.api(0)?;
-        wait::until("an unhealthy frontend", DEADLINE, async || {
+        wait::until_within("an unhealthy frontend", DEADLINE, async || {
             let frontends = api.frontends("hello").await?;
             let mut statuses = frontends.iter().map(|frontend| frontend.status());
             ensure!(
@@ -78,9 +74,7 @@ fn the_healthcheck_of_the_image_decides_health() -> Result<()> {
 #[test]
 fn a_drain_moves_containers() -> Result<()> {
     isolated(BUSYBOX, async {
-        let cluster = Cluster::start(2).await?;
-        let _registry = Registry::start_mirror(&cluster, BUSYBOX).await?;
-        let app = Project::example(&cluster, "hello").await?;
+        let (cluster, _registry, app) = start_with_hello(2).await?;
         app.append("fleet.yml", "    scale: 1\n")?;
         app.deploy().await?;
         let drained = app.running(1).await?.remove(0).node;

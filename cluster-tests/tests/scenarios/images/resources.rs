@@ -55,7 +55,7 @@ impl Resources {
 
     /// Waits until the node occupies no more than this.
     pub(super) async fn expect_no_leak(&self, node: &Node) -> Result<()> {
-        wait::until("resources to be released", DEADLINE, async || {
+        wait::until_within("resources to be released", DEADLINE, async || {
             let now = Resources::of(node)?;
             let leaked = now.grown_since(self);
             ensure!(

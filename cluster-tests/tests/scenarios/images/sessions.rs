@@ -10,14 +10,12 @@ use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, Buf
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use super::{BUSYBOX, isolated};
+use super::{BUSYBOX, isolated, start_with_hello};
 
 #[test]
 fn exec_and_cp_share_the_container_and_a_job_has_its_own() -> Result<()> {
     isolated(BUSYBOX, async {
-        let cluster = Cluster::start(1).await?;
-        let _registry = Registry::start_mirror(&cluster, BUSYBOX).await?;
-        let app = Project::example(&cluster, "hello").await?;
+        let (cluster, _registry, app) = start_with_hello(1).await?;
         app.append("fleet.yml", "    scale: 1\n")?;
         app.deploy().await?;
         let frontend = app.running(1).await?.remove(0).id;

@@ -5,7 +5,7 @@ use fleet_cluster_tests::cluster::Cluster;
 use fleet_cluster_tests::images::{Project, Registry};
 use fleet_cluster_tests::ssh::SshClient;
 
-use super::{BUSYBOX, isolated};
+use super::{BUSYBOX, isolated, start_with_hello};
 
 const SCRIPT: &str = r#"
 set -x
@@ -27,9 +27,7 @@ fn ssh_has_the_files_and_network_of_the_container() -> Result<()> {
         return Ok(());
     }
     isolated(BUSYBOX, async {
-        let cluster = Cluster::start(1).await?;
-        let _registry = Registry::start_mirror(&cluster, BUSYBOX).await?;
-        let app = Project::example(&cluster, "hello").await?;
+        let (cluster, _registry, app) = start_with_hello(1).await?;
         app.append("fleet.yml", "    scale: {count: 1}\n")?;
         app.deploy().await?;
         let alice = SshClient::add(&cluster, "alice", &[]).await?;

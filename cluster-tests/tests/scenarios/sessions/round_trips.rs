@@ -14,7 +14,7 @@ use super::events_with;
 pub(super) async fn exec_takes_three(cluster: &Cluster) -> Result<()> {
     // The relay also blocks keepalives, so an attempt can fail on a slow machine. A client that needs
     // another round trip fails in every attempt.
-    wait::until("exec in three round trips", wait::GENEROUS, async || {
+    wait::until("exec in three round trips", async || {
         timeout(Duration::from_secs(10), attempt(cluster)).await?
     })
     .await

@@ -5,6 +5,7 @@ use std::process::Stdio;
 
 use anyhow::{Context as _, Result, ensure};
 use fleet_cluster_tests::cli::Cli;
+use fleet_cluster_tests::long_run;
 use fleet_cluster_tests::process::Role;
 use fleet_cluster_tests::{faults, wait};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -16,11 +17,7 @@ use super::{events_with, exits_with, start};
 #[tokio::test(flavor = "multi_thread")]
 async fn exec_survives_the_death_of_control_agent_and_holder() -> Result<()> {
     let (mut cluster, admin) = start(3).await?;
-    let host = cluster
-        .nodes
-        .iter()
-        .position(|node| node.name == admin.node);
-    let host = host.context("no node of admin")?;
+    let host = cluster.index_of(&admin.node)?;
     let entry = (host + 1) % 3;
     let script = "echo started >> ~/runs; cat; exit 42";
     let (client, stdin, mut stdout) = spawn(&cluster.cli_to(&[entry, host]), script)?;
@@ -55,11 +52,7 @@ async fn exec_survives_the_death_of_control_agent_and_holder() -> Result<()> {
 }
 
 pub(super) async fn large_pipe(cli: &Cli) -> Result<()> {
-    let mebibytes = if std::env::var_os("FLEET_LONG").is_some() {
-        1024
-    } else {
-        64
-    };
+    let mebibytes = if long_run() { 1024 } else { 64 };
     let (client, stdin, mut stdout) = spawn(cli, "cat")?;
     tokio::try_join!(write(stdin, 0..mebibytes), read(&mut stdout, 0..mebibytes))?;
     exits_with(client, 0).await?;

@@ -161,7 +161,7 @@ pub(super) async fn a_removed_node_is_nobody(cluster: &Cluster, worker: usize) -
     let credentials = Shown::by(&cluster.nodes[worker])?.credentials()?;
     let caller = Caller::node(cluster.nodes[0].api(), credentials).await?;
     cluster.api(0)?.remove_node(caller.node).await?;
-    wait::until("the node to be nobody", wait::GENEROUS, async || {
+    wait::until("the node to be nobody", async || {
         for (what, refusal) in caller.everything().await {
             let expected = Some(Code::PermissionDenied);
             ensure!(refusal == expected, "{what} by a removed node: {refusal:?}");

@@ -1,0 +1,128 @@
+//! Waits for conditions of the whole cluster: readiness, a leader, equal states.
+
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, anyhow, ensure};
+use fleet_proto::v1;
+
+use super::Cluster;
+use crate::node::Node;
+use crate::wait;
+
+impl Cluster {
+    /// Waits until every node is ready and the expected number of nodes vote: one, three or five.
+    /// Returns the index of the leader.
+    pub async fn ready(&self) -> Result<usize> {
+        wait::until_within(
+            "every node to be ready, and enough of them to vote",
+            Duration::from_secs(90),
+            async || {
+                let leader = self.leader_now().await?;
+                let nodes = self.api(leader)?.nodes().await?;
+                ensure!(
+                    nodes.len() == self.nodes.len(),
+                    "{} nodes are registered",
+                    nodes.len()
+                );
+                let wanted = match nodes.len() {
+                    0..3 => 1,
+                    3..5 => 3,
+                    _ => 5,
+                };
+                let role = |node: &v1::Node| node.raft_role();
+                let votes = |role| matches!(role, v1::RaftRole::Voter | v1::RaftRole::Leader);
+                let voters = nodes.iter().map(role).filter(|role| votes(*role)).count();
+                ensure!(voters == wanted, "{voters} of {wanted} nodes vote");
+                for node in nodes {
+                    ensure!(
+                        node.state() == v1::NodeState::Ready,
+                        "{} is {:?}",
+                        node.name,
+                        node.state()
+                    );
+                    ensure!(
+                        votes(node.raft_role()) || node.raft_role() == v1::RaftRole::Learner,
+                        "{} is {:?}",
+                        node.name,
+                        node.raft_role()
+                    );
+                }
+                // The state of a node refers to its agent. Its control process may still be
+                // restarting.
+                for (index, node) in self.nodes.iter().enumerate() {
+                    let answer = self.api(index)?.status().await;
+                    answer.with_context(|| format!("asking {}", node.name))?;
+                }
+                Ok(leader)
+            },
+        )
+        .await
+        .with_context(|| self.logs())
+    }
+
+    /// Waits for a leader and returns its index.
+    pub async fn leader(&self) -> Result<usize> {
+        wait::until("a leader", async || self.leader_now().await).await
+    }
+
+    /// Returns the index of the leader of the newest term that any node reports.
+    async fn leader_now(&self) -> Result<usize> {
+        let mut newest: Option<(u64, String)> = None;
+        for index in 0..self.nodes.len() {
+            if let Ok(status) = self.api(index)?.status().await
+                && status.leader_id != 0
+                && newest.as_ref().is_none_or(|(term, _)| *term < status.term)
+            {
+                newest = Some((status.term, status.leader_address));
+            }
+        }
+        let (_, address) = newest.ok_or_else(|| anyhow!("no node knows a leader"))?;
+        let leads = |node: &Node| node.api().to_string() == address;
+        let index = self.nodes.iter().position(leads);
+        let index = index.with_context(|| format!("no node of ours listens on {address}"))?;
+        let status = self.api(index)?.status().await?;
+        ensure!(
+            status.leader_id == status.node_id,
+            "{address} does not think that it leads"
+        );
+        Ok(index)
+    }
+
+    /// Waits until all responding control processes have the same applied index and state hash, and
+    /// returns the hash. At least `least` of them must respond.
+    pub async fn agreed_state(&self, least: usize) -> Result<String> {
+        wait::until("equal states on all nodes", async || {
+            let mut seen = Vec::new();
+            for index in 0..self.nodes.len() {
+                if let Ok(status) = self.api(index)?.status().await {
+                    seen.push((status.applied_index, status.state_hash));
+                }
+            }
+            ensure!(seen.len() >= least, "only {} nodes answer", seen.len());
+            seen.dedup();
+            match seen.as_slice() {
+                [(_, hash)] if !hash.is_empty() => Ok(hash.clone()),
+                other => Err(anyhow!("applied index and hash differ: {other:?}")),
+            }
+        })
+        .await
+    }
+
+    /// Waits until a release is active and no rollout is in progress.
+    pub async fn activated(&self, app: &str, environment: &str, release: &str) -> Result<()> {
+        wait::until(&format!("{release} to be active"), async || {
+            let leader = self.leader_now().await?;
+            let now = self.api(leader)?.environment(app, environment).await?;
+            let active = now
+                .environment
+                .map(|e| e.active_release)
+                .unwrap_or_default();
+            ensure!(active == release, "{active:?} is active");
+            let phase = now.rollout.map(|rollout| rollout.phase());
+            ensure!(phase.is_none(), "the rollout is in {phase:?}");
+            Ok(())
+        })
+        .await
+        .with_context(|| self.logs())
+    }
+}

@@ -23,12 +23,12 @@ pub struct Api {
     pub address: SocketAddr,
     channel: InterceptedService<Channel, Bearer>,
     /// A channel without a timeout, for streams.
-    patient: InterceptedService<Channel, Bearer>,
+    stream_channel: InterceptedService<Channel, Bearer>,
 }
 
 impl Api {
     /// Connects on first use, so the node does not have to be running yet.
-    pub fn of(address: SocketAddr, keys: &Keys) -> Result<Api> {
+    pub fn of(address: SocketAddr, keys: &Credentials) -> Result<Api> {
         let bearer = Bearer(
             format!("Bearer {}", keys.operator_token)
                 .parse()
@@ -38,8 +38,8 @@ impl Api {
         let endpoint = Endpoint::from_shared(format!("https://{address}"))?
             .connect_timeout(Duration::from_secs(2));
         let connector = connector(ExpectedPeer::Control, move || tls.clone());
-        let patient = endpoint.connect_with_connector_lazy(connector.clone());
-        let patient = InterceptedService::new(patient, bearer.clone());
+        let stream_channel = endpoint.connect_with_connector_lazy(connector.clone());
+        let stream_channel = InterceptedService::new(stream_channel, bearer.clone());
         let channel = endpoint
             .timeout(CALL_TIMEOUT)
             .connect_with_connector_lazy(connector);
@@ -47,7 +47,7 @@ impl Api {
         Ok(Api {
             address,
             channel,
-            patient,
+            stream_channel,
         })
     }
 
@@ -59,16 +59,16 @@ impl Api {
     /// Returns the status as this node sees it. Works without a leader.
     pub async fn status(&self) -> Result<v1::ClusterStatusResponse> {
         let mut client = v1::cluster_client::ClusterClient::new(self.channel.clone());
-        let answer = client.status(v1::ClusterStatusRequest {}).await;
-        Ok(answer
+        let response = client.status(v1::ClusterStatusRequest {}).await;
+        Ok(response
             .with_context(|| format!("status of {}", self.address))?
             .into_inner())
     }
 
     pub async fn nodes(&self) -> Result<Vec<v1::Node>> {
         let mut client = v1::nodes_client::NodesClient::new(self.channel.clone());
-        let answer = client.list(v1::ListNodesRequest::default()).await?;
-        Ok(answer.into_inner().nodes)
+        let response = client.list(v1::ListNodesRequest::default()).await?;
+        Ok(response.into_inner().nodes)
     }
 
     pub async fn remove_node(&self, node: u64) -> Result<()> {
@@ -89,8 +89,10 @@ impl Api {
             environment: name.to_owned(),
             stale: false,
         };
-        let answer = client.describe(request).await?.into_inner();
-        answer.description.context("the answer describes nothing")
+        let response = client.describe(request).await?.into_inner();
+        response
+            .description
+            .context("the response has no description")
     }
 
     /// Returns the leader's autoscaling signals and decisions for every loaded release.
@@ -104,8 +106,8 @@ impl Api {
             environment: name.to_owned(),
             ..Default::default()
         };
-        let answer = self.environments().describe_autoscaling(request).await?;
-        Ok(answer.into_inner())
+        let response = self.environments().describe_autoscaling(request).await?;
+        Ok(response.into_inner())
     }
 
     /// Returns the first page of a log of the active release.
@@ -137,7 +139,7 @@ impl Api {
             app: app.to_owned(),
             ..Default::default()
         };
-        let builds = led(async || client.list(request.clone()).await).await?;
+        let builds = retry_until_leader(async || client.list(request.clone()).await).await?;
         builds
             .into_inner()
             .builds
@@ -171,8 +173,9 @@ impl Api {
     ) -> Result<()> {
         let mut last = v1::ProgressLine::default();
         loop {
-            let lines = led(async || {
-                let mut client = v1::progress_client::ProgressClient::new(self.patient.clone());
+            let lines = retry_until_leader(async || {
+                let mut client =
+                    v1::progress_client::ProgressClient::new(self.stream_channel.clone());
                 let target = target.clone();
                 client.wait(v1::WaitRequest { target }).await
             });
@@ -193,7 +196,12 @@ impl Api {
             }
         }
         let done = last.outcome() == v1::ProgressOutcome::Ok;
-        ensure!(done, "it ended with {:?}: {}", last.outcome(), last.text);
+        ensure!(
+            done,
+            "the operation ended with {:?}: {}",
+            last.outcome(),
+            last.text
+        );
         Ok(())
     }
 
@@ -213,8 +221,9 @@ impl Api {
             release: release.to_owned(),
             now: false,
         };
-        let answer = led(async || self.environments().activate(request.clone()).await);
-        let target = answer.await?.into_inner().receipt;
+        let response =
+            retry_until_leader(async || self.environments().activate(request.clone()).await);
+        let target = response.await?.into_inner().receipt;
         let target = target.and_then(|receipt| receipt.wait);
         let mut confirmed = None;
         let followed = self.follow(target, |line| {
@@ -262,7 +271,7 @@ impl Api {
 
 /// The credentials of an operator.
 #[derive(Debug, Clone, Default)]
-pub struct Keys {
+pub struct Credentials {
     pub ca_fingerprint: String,
     pub operator_token: String,
 }
@@ -281,10 +290,10 @@ impl Interceptor for Bearer {
 }
 
 /// Retries a call while there is no leader. The call must be idempotent.
-async fn led<T>(mut ask: impl AsyncFnMut() -> Result<T, Status>) -> Result<T> {
-    let answered = wait::until("a leader", async || match ask().await {
+async fn retry_until_leader<T>(mut call: impl AsyncFnMut() -> Result<T, Status>) -> Result<T> {
+    let result = wait::until("a leader", async || match call().await {
         Err(status) if status.code() == Code::Unavailable => Err(status.into()),
-        answered => Ok(answered),
+        result => Ok(result),
     });
-    Ok(answered.await??)
+    Ok(result.await??)
 }

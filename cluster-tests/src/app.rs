@@ -105,7 +105,7 @@ pub async fn activate(cli: &Cli, release: &str) -> Result<()> {
 }
 
 /// Sets the autoscaling limits of `prod`.
-pub async fn limit(cli: &Cli, min: u32, max: u32) -> Result<()> {
+pub async fn set_limits(cli: &Cli, min: u32, max: u32) -> Result<()> {
     let (min, max) = (min.to_string(), max.to_string());
     let command = [
         "env",
@@ -202,7 +202,7 @@ pub fn version_in(body: &str) -> String {
 }
 
 /// Returns how many responses in a history of [`VERSION_PAGE`] came from version `label`.
-pub fn answers_of(history: &History, label: &str) -> usize {
+pub fn responses_from(history: &History, label: &str) -> usize {
     let bodies = history
         .exchanges
         .iter()

@@ -42,7 +42,7 @@ fn find() -> Result<Binaries> {
         fleet: dir.join("fleet"),
     };
     for program in [&found.fleetd, &found.fleet] {
-        ensure!(program.is_file(), "{} is not there", program.display());
+        ensure!(program.is_file(), "{} does not exist", program.display());
     }
     Ok(found)
 }
@@ -70,7 +70,9 @@ fn build() -> Result<PathBuf> {
 /// The test runs from `<target>/debug/deps/<name>`, the demo from `<target>/debug/<name>`.
 fn profile_dir() -> Result<PathBuf> {
     let own = std::env::current_exe().context("finding the running program")?;
-    let dir = own.parent().context("the program lies in a directory")?;
+    let dir = own
+        .parent()
+        .context("the program has no parent directory")?;
     if dir.ends_with("deps") {
         Ok(dir.parent().unwrap_or(dir).to_path_buf())
     } else {

@@ -19,7 +19,7 @@ pub const UNREACHABLE: i32 = 5;
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(180);
 /// Added to commands that must succeed, so that they survive a short stall of the machine. By
 /// default, `fleet` reports the cluster as unreachable after two seconds.
-const PATIENCE: [&str; 2] = ["--timeout", "170s"];
+const LONG_TIMEOUT_FLAG: [&str; 2] = ["--timeout", "170s"];
 
 /// A user's shell: a home directory, a working directory and the variables that select a cluster.
 #[derive(Debug, Clone)]
@@ -106,9 +106,9 @@ impl Cli {
 
     /// Runs a command that must succeed.
     pub async fn ok(&self, arguments: &[&str]) -> Result<Output> {
-        let output = match arguments.contains(&PATIENCE[0]) {
+        let output = match arguments.contains(&LONG_TIMEOUT_FLAG[0]) {
             true => self.run(arguments).await?,
-            false => self.run(&[&PATIENCE, arguments].concat()).await?,
+            false => self.run(&[&LONG_TIMEOUT_FLAG, arguments].concat()).await?,
         };
         ensure!(output.code == 0, "{output}");
         Ok(output)

@@ -11,11 +11,11 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, Result, ensure};
 use tempfile::TempDir;
 
-use crate::api::{Api, Keys};
+use crate::api::{Api, Credentials};
 use crate::binaries::{Binaries, binaries};
 use crate::cli::{Cli, Output};
 use crate::clocks;
-use crate::netns::{Lan, Seat};
+use crate::netns::{Lan, LanHost};
 use crate::node::Node;
 use crate::process::{self, Process, Role};
 use crate::wait;
@@ -31,9 +31,9 @@ pub const DOMAIN: &str = "localhost";
 pub struct Cluster {
     pub nodes: Vec<Node>,
     pub cli: Cli,
-    pub keys: Keys,
+    pub keys: Credentials,
     /// The number of nodes that were ever started, so that names are not reused.
-    named: usize,
+    started_nodes: usize,
     binaries: Binaries,
     lan: Option<Lan>,
     /// The contents of every node's `fleetd.toml`.
@@ -47,39 +47,39 @@ impl Cluster {
     /// Starts `count` nodes, the first with `fleet node init` and the others with `fleet node
     /// join`, and waits until the cluster is [ready](Cluster::ready).
     pub async fn start(count: usize) -> Result<Cluster> {
-        Cluster::start_in(Self::unfounded(None)?, count).await
+        Cluster::start_nodes(Self::empty(None)?, count).await
     }
 
     /// Like [`Cluster::start`], with `settings` as the contents of `fleetd.toml`.
     pub async fn start_configured(count: usize, settings: &str) -> Result<Cluster> {
-        let mut cluster = Self::unfounded(None)?;
+        let mut cluster = Self::empty(None)?;
         cluster.settings = Some(settings.to_owned());
-        Cluster::start_in(cluster, count).await
+        Cluster::start_nodes(cluster, count).await
     }
 
     /// Like [`Cluster::start`], with a network namespace per node, so that links can be cut.
-    pub async fn start_apart(count: usize) -> Result<Cluster> {
+    pub async fn start_in_namespaces(count: usize) -> Result<Cluster> {
         let lan = Lan::create(count)?;
-        Cluster::start_in(Self::unfounded(Some(lan))?, count).await
+        Cluster::start_nodes(Self::empty(Some(lan))?, count).await
     }
 
     /// Like [`Cluster::start`], with wall clocks that [`clocks::set`] can step.
     pub async fn start_with_clocks(count: usize) -> Result<Cluster> {
-        let mut cluster = Self::unfounded(None)?;
+        let mut cluster = Self::empty(None)?;
         cluster.binaries.fleetd = clocks::patch(&cluster.binaries.fleetd, &cluster.path)?;
-        Cluster::start_in(cluster, count).await
+        Cluster::start_nodes(cluster, count).await
     }
 
     /// Like [`Cluster::start`], with another `fleetd` than the one under test.
     pub async fn start_with_daemon(count: usize, fleetd: &Path) -> Result<Cluster> {
-        let mut cluster = Self::unfounded(None)?;
+        let mut cluster = Self::empty(None)?;
         cluster.binaries.fleetd = fleetd.to_owned();
-        Cluster::start_in(cluster, count).await
+        Cluster::start_nodes(cluster, count).await
     }
 
     /// Starts one node whose data directory is below `parent`.
     pub async fn start_below(parent: &Path) -> Result<Cluster> {
-        Cluster::start_in(Self::unfounded_below(parent, None)?, 1).await
+        Cluster::start_nodes(Self::empty_below(parent, None)?, 1).await
     }
 
     /// Like [`Cluster::start`], but first calls `prepare` with the data directory of each node.
@@ -87,15 +87,17 @@ impl Cluster {
         count: usize,
         mut prepare: impl FnMut(&Path) -> Result<()>,
     ) -> Result<Cluster> {
-        let cluster = Self::unfounded(None)?;
+        let cluster = Self::empty(None)?;
         for number in 1..=count {
             prepare(&cluster.path.join(format!("node{number}")))?;
         }
-        Cluster::start_in(cluster, count).await
+        Cluster::start_nodes(cluster, count).await
     }
 
-    async fn start_in(mut cluster: Cluster, count: usize) -> Result<Cluster> {
-        cluster.found(&["node", "init", "--domain", DOMAIN]).await?;
+    async fn start_nodes(mut cluster: Cluster, count: usize) -> Result<Cluster> {
+        cluster
+            .create_first_node(&["node", "init", "--domain", DOMAIN])
+            .await?;
         for _ in 1..count {
             cluster.join_one().await?;
         }
@@ -105,19 +107,19 @@ impl Cluster {
 
     /// Restores a backup on one new node. Also returns the output of the command.
     pub async fn restore(backup: &Path) -> Result<(Cluster, Output)> {
-        let mut cluster = Self::unfounded(None)?;
+        let mut cluster = Self::empty(None)?;
         let file = backup.to_string_lossy();
-        let said = cluster
-            .found(&["cluster", "restore", &file, "-o", "json"])
+        let output = cluster
+            .create_first_node(&["cluster", "restore", &file, "-o", "json"])
             .await?;
-        Ok((cluster, said))
+        Ok((cluster, output))
     }
 
-    fn unfounded(lan: Option<Lan>) -> Result<Cluster> {
-        Self::unfounded_below(&std::env::temp_dir(), lan)
+    fn empty(lan: Option<Lan>) -> Result<Cluster> {
+        Self::empty_below(&std::env::temp_dir(), lan)
     }
 
-    fn unfounded_below(parent: &Path, lan: Option<Lan>) -> Result<Cluster> {
+    fn empty_below(parent: &Path, lan: Option<Lan>) -> Result<Cluster> {
         let binaries = binaries()?;
         // Frontends run as other users and must be able to read their code below this directory.
         let root = tempfile::Builder::new()
@@ -129,9 +131,9 @@ impl Cluster {
         std::fs::create_dir_all(&home)?;
         Ok(Cluster {
             nodes: Vec::new(),
-            named: 0,
+            started_nodes: 0,
             cli: Cli::new(&binaries.fleet, &home),
-            keys: Keys::default(),
+            keys: Credentials::default(),
             binaries,
             lan,
             settings: None,
@@ -141,33 +143,33 @@ impl Cluster {
     }
 
     /// Starts a node with an unused name. It belongs to no cluster yet.
-    async fn bare(&mut self) -> Result<Node> {
-        self.named += 1;
-        let name = format!("node{}", self.named);
+    async fn start_unjoined_node(&mut self) -> Result<Node> {
+        self.started_nodes += 1;
+        let name = format!("node{}", self.started_nodes);
         self.machine(&name).await
     }
 
-    async fn found(&mut self, command: &[&str]) -> Result<Output> {
-        let node = self.bare().await?;
+    async fn create_first_node(&mut self, command: &[&str]) -> Result<Output> {
+        let node = self.start_unjoined_node().await?;
         self.nodes.push(node);
         let node = &self.nodes[0];
-        let said = self
+        let output = self
             .local(node)
             .ok(&[command, &["-o", "json"]].concat())
             .await?;
-        let founded: serde_json::Value = serde_json::from_str(&said.stdout)?;
-        let told = |field: &str| founded[field].as_str().unwrap_or_default().to_owned();
-        self.keys = Keys {
-            ca_fingerprint: told("ca_fingerprint"),
-            operator_token: told("operator_token"),
+        let json: serde_json::Value = serde_json::from_str(&output.stdout)?;
+        let field_of = |field: &str| json[field].as_str().unwrap_or_default().to_owned();
+        self.keys = Credentials {
+            ca_fingerprint: field_of("ca_fingerprint"),
+            operator_token: field_of("operator_token"),
         };
-        self.point_cli();
-        Ok(said)
+        self.update_cli_addresses();
+        Ok(output)
     }
 
     /// Adds one more node.
     pub async fn join_one(&mut self) -> Result<()> {
-        let node = self.bare().await?;
+        let node = self.start_unjoined_node().await?;
         let address = self.nodes[0].api().to_string();
         let token = self.token(&[]).await?;
         // The agent tries only once, with a short timeout. Repeating the command resumes the same
@@ -175,7 +177,7 @@ impl Cluster {
         let join = ["node", "join", &address, "--token", &token];
         self.local(&node).retry(&join).await?;
         self.nodes.push(node);
-        self.point_cli();
+        self.update_cli_addresses();
         Ok(())
     }
 
@@ -199,7 +201,7 @@ impl Cluster {
         let mut node = Node::prepare(
             &self.path,
             name,
-            self.seat(self.nodes.len())?,
+            self.lan_host(self.nodes.len())?,
             &self.binaries,
         )?;
         if let Some(settings) = &self.settings {
@@ -217,11 +219,11 @@ impl Cluster {
         let copy = Node::prepare(
             &self.path,
             &name,
-            self.seat(self.nodes.len())?,
+            self.lan_host(self.nodes.len())?,
             &self.binaries,
         )?;
         // `cp` fails if the running node replaces a file meanwhile.
-        let copied = wait::blocking(wait::GENEROUS, || {
+        let copied = wait::blocking(wait::DEFAULT_DEADLINE, || {
             drop(std::fs::remove_dir_all(&copy.dir));
             let mut copying = std::process::Command::new("cp");
             copying.args(["--archive", "--no-target-directory"]);
@@ -248,7 +250,7 @@ impl Cluster {
         node.stop().await?;
         let left = node.processes();
         ensure!(left.is_empty(), "left behind by {}: {left:?}", node.name);
-        self.point_cli();
+        self.update_cli_addresses();
         node.end()
     }
 
@@ -257,16 +259,16 @@ impl Cluster {
     pub fn lose(&mut self, index: usize) -> Result<()> {
         self.nodes[index].end()?;
         self.nodes.remove(index);
-        self.point_cli();
+        self.update_cli_addresses();
         Ok(())
     }
 
-    fn seat(&self, index: usize) -> Result<Option<Seat>> {
+    fn lan_host(&self, index: usize) -> Result<Option<LanHost>> {
         let lan = self.lan.as_ref();
-        lan.map(|lan| lan.seat(index).cloned()).transpose()
+        lan.map(|lan| lan.lan_host(index).cloned()).transpose()
     }
 
-    /// Returns the network of a cluster from [`Cluster::start_apart`].
+    /// Returns the network of a cluster from [`Cluster::start_in_namespaces`].
     pub fn lan(&self) -> Result<&Lan> {
         self.lan.as_ref().context("this cluster is on loopback")
     }
@@ -278,7 +280,7 @@ impl Cluster {
     }
 
     /// Gives the command line the current addresses of the nodes.
-    pub fn point_cli(&mut self) {
+    pub fn update_cli_addresses(&mut self) {
         let addresses: Vec<String> = self.nodes.iter().map(|n| n.api().to_string()).collect();
         self.cli = self
             .cli

@@ -192,7 +192,7 @@ pub async fn put_grpc(channel: Channel, key: Vec<u8>, value: Vec<u8>) -> Result<
 
 /// Sends one request to etcd's JSON gateway on a new connection.
 async fn post(address: SocketAddr, path: &str, body: &str) -> Result<serde_json::Value> {
-    let asked = async {
+    let exchange = async {
         let mut stream = TcpStream::connect(address).await?;
         let request = format!(
             "POST {path} HTTP/1.1\r\nHost: {address}\r\nContent-Type: application/json\r\n\
@@ -200,13 +200,13 @@ async fn post(address: SocketAddr, path: &str, body: &str) -> Result<serde_json:
             body.len()
         );
         stream.write_all(request.as_bytes()).await?;
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer).await?;
-        let (head, body) = answer.split_once("\r\n\r\n").context("no answer")?;
-        ensure!(head.starts_with("HTTP/1.1 200"), "{answer}");
-        serde_json::from_str(body).with_context(|| answer.clone())
+        let mut response = String::new();
+        stream.read_to_string(&mut response).await?;
+        let (head, body) = response.split_once("\r\n\r\n").context("no response")?;
+        ensure!(head.starts_with("HTTP/1.1 200"), "{response}");
+        serde_json::from_str(body).with_context(|| response.clone())
     };
-    tokio::time::timeout(CALL_TIMEOUT, asked)
+    tokio::time::timeout(CALL_TIMEOUT, exchange)
         .await
-        .map_err(|_| anyhow!("{address} does not answer"))?
+        .map_err(|_| anyhow!("{address} does not respond"))?
 }

@@ -23,16 +23,16 @@ const PACE: Duration = Duration::from_millis(20);
 
 /// The failover times of one system.
 #[derive(Debug)]
-pub struct Spread {
+pub struct FailoverTimes {
     pub name: &'static str,
     /// A description of its Raft timers.
     pub timers: &'static str,
     pub times: Vec<Duration>,
 }
 
-impl Spread {
-    pub fn new(name: &'static str, timers: &'static str) -> Spread {
-        Spread {
+impl FailoverTimes {
+    pub fn new(name: &'static str, timers: &'static str) -> FailoverTimes {
+        FailoverTimes {
             name,
             timers,
             times: Vec::new(),
@@ -40,7 +40,7 @@ impl Spread {
     }
 
     /// Returns the time that `percent` of the trials did not exceed.
-    pub fn at(&self, percent: usize) -> Duration {
+    pub fn percentile(&self, percent: usize) -> Duration {
         let mut sorted = self.times.clone();
         sorted.sort_unstable();
         let rank = (sorted.len() * percent).div_ceil(100).max(1);
@@ -48,11 +48,11 @@ impl Spread {
     }
 }
 
-impl std::fmt::Display for Spread {
+impl std::fmt::Display for FailoverTimes {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "  {:<6} {:<42}", self.name, self.timers)?;
         for percent in [0, 50, 90, 100] {
-            write!(f, " {:>6} ms", self.at(percent).as_millis())?;
+            write!(f, " {:>6} ms", self.percentile(percent).as_millis())?;
         }
         Ok(())
     }
@@ -117,9 +117,9 @@ async fn first_acknowledged<F: Future<Output = Result<()>>>(
             }
         }
     };
-    tokio::time::timeout(wait::GENEROUS, acknowledged)
+    tokio::time::timeout(wait::DEFAULT_DEADLINE, acknowledged)
         .await
-        .context("nothing is acknowledged any more")
+        .context("no write was acknowledged")
 }
 
 /// Alternates between the systems, so that other load on the machine affects all of them equally.
@@ -127,39 +127,39 @@ async fn first_acknowledged<F: Future<Output = Result<()>>>(
 pub async fn trials(
     trials: usize,
     etcd_program: Option<&Path>,
-    told: impl Fn(usize),
-) -> Result<Vec<Spread>> {
-    ensure!(trials > 0, "no trials asked for");
+    progress: impl Fn(usize),
+) -> Result<Vec<FailoverTimes>> {
+    ensure!(trials > 0, "the number of trials must be positive");
     let cluster = Cluster::start(3).await?;
     cluster.cli.ok(&["apps", "create", app::APP]).await?;
     let root = cluster.path().join("etcd");
     let mut peers = Vec::new();
     if let Some(program) = etcd_program {
         for (name, timers, heartbeat_ms, election_ms) in [
-            ("etcd", "its defaults: 100, 1000-2000 ms", 100, 1_000),
-            ("etcd", "as fleet's: 100, 500-1000 ms", 100, 500),
+            ("etcd", "defaults: 100, 1000-2000 ms", 100, 1_000),
+            ("etcd", "fleet's timers: 100, 500-1000 ms", 100, 500),
         ] {
-            let timers_of = etcd::Timers {
+            let etcd_timers = etcd::Timers {
                 heartbeat_ms,
                 election_ms,
             };
             let root = root.join(election_ms.to_string());
-            let peer = Etcd::start(program, &root, timers_of).await?;
-            peers.push((peer, Spread::new(name, timers)));
+            let peer = Etcd::start(program, &root, etcd_timers).await?;
+            peers.push((peer, FailoverTimes::new(name, timers)));
         }
     }
-    let mut ours = Spread::new("fleet", "its defaults: 100, 500-1000 ms");
+    let mut own = FailoverTimes::new("fleet", "defaults: 100, 500-1000 ms");
     for trial in 0..trials {
-        ours.times.push(fleet(&cluster, trial).await?);
-        for (peer, spread) in &mut peers {
-            spread.times.push(etcd(peer).await?);
+        own.times.push(fleet(&cluster, trial).await?);
+        for (peer, result) in &mut peers {
+            result.times.push(etcd(peer).await?);
         }
-        told(trial + 1);
+        progress(trial + 1);
     }
-    let mut spreads = vec![ours];
-    spreads.extend(peers.into_iter().map(|(_, spread)| spread));
+    let mut results = vec![own];
+    results.extend(peers.into_iter().map(|(_, result)| result));
     cluster.end()?;
-    Ok(spreads)
+    Ok(results)
 }
 
 #[cfg(test)]
@@ -167,11 +167,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_spread_is_read_at_its_ranks() {
-        let mut spread = Spread::new("x", "none");
-        spread.times = (1..=30).rev().map(Duration::from_millis).collect();
-        let at = |percent| spread.at(percent).as_millis();
+    fn percentiles_use_the_nearest_rank() {
+        let mut result = FailoverTimes::new("x", "none");
+        result.times = (1..=30).rev().map(Duration::from_millis).collect();
+        let at = |percent| result.percentile(percent).as_millis();
         assert_eq!([at(0), at(50), at(90), at(100)], [1, 15, 27, 30]);
-        assert_eq!(Spread::new("x", "none").at(50), Duration::ZERO);
+        assert_eq!(
+            FailoverTimes::new("x", "none").percentile(50),
+            Duration::ZERO
+        );
     }
 }

@@ -19,24 +19,27 @@ pub fn print_recovery(fault: &str, since: Instant) {
 pub async fn kill(node: &Node, role: Role) -> Result<Process> {
     let victim = node.process(role)?;
     victim.kill()?;
-    gone(&victim).await?;
+    wait_for_exit(&victim).await?;
     Ok(victim)
 }
 
 /// Simulates a power loss: kills every process of the node, including the frontends.
 pub async fn power_off(node: &Node) -> Result<()> {
-    wait::until(&format!("the end of {}", node.name), async || {
-        let running = node.processes();
-        for process in &running {
-            // The process may have exited since it was listed.
-            drop(process.kill());
-        }
-        if running.is_empty() {
-            Ok(())
-        } else {
-            Err(anyhow!("still alive: {running:?}"))
-        }
-    })
+    wait::until(
+        &format!("all processes of {} to exit", node.name),
+        async || {
+            let running = node.processes();
+            for process in &running {
+                // The process may have exited since it was listed.
+                drop(process.kill());
+            }
+            if running.is_empty() {
+                Ok(())
+            } else {
+                Err(anyhow!("still alive: {running:?}"))
+            }
+        },
+    )
     .await
 }
 
@@ -68,15 +71,15 @@ impl Drop for Frozen {
 }
 
 /// Waits until the process has exited.
-pub async fn gone(process: &Process) -> Result<()> {
-    wait::until_true(&format!("the end of process {}", process.pid), async || {
+pub async fn wait_for_exit(process: &Process) -> Result<()> {
+    wait::until_true(&format!("process {} to exit", process.pid), async || {
         !process.is_alive()
     })
     .await
 }
 
 /// Waits until another process has the role of `before`.
-pub async fn replaced(node: &Node, before: &Process) -> Result<Process> {
+pub async fn wait_for_replacement(node: &Node, before: &Process) -> Result<Process> {
     let what = format!("a new {:?} process on {}", before.role, node.name);
     wait::until(&what, async || {
         let now = node.process(before.role)?;

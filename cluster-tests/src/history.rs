@@ -8,10 +8,10 @@ use std::time::{Duration, Instant};
 #[derive(Debug, Clone)]
 pub struct Exchange {
     /// When the request was scheduled. An open-loop generator does not wait for responses.
-    pub due: Instant,
-    /// When the client began to send or to connect. Never before `due`.
+    pub scheduled: Instant,
+    /// When the client began to send or to connect. Never before `scheduled`.
     pub sent: Instant,
-    /// The time from `due` to the last byte of the response, or to the failure.
+    /// The time from `scheduled` to the last byte of the response, or to the failure.
     pub took: Duration,
     pub ingress: SocketAddr,
     pub outcome: Outcome,
@@ -22,12 +22,12 @@ pub struct Exchange {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Outcome {
-    Answered {
+    Response {
         status: u16,
         body: String,
     },
     /// The reason why there was no complete response.
-    Broken(String),
+    Error(String),
 }
 
 impl Exchange {
@@ -35,7 +35,7 @@ impl Exchange {
     pub fn succeeded(&self) -> bool {
         matches!(
             &self.outcome,
-            Outcome::Answered {
+            Outcome::Response {
                 status: 200..=399,
                 ..
             }
@@ -45,25 +45,25 @@ impl Exchange {
     /// Returns the reason for a failure, short enough to group failures by.
     pub fn failure(&self) -> Option<String> {
         match &self.outcome {
-            Outcome::Answered {
+            Outcome::Response {
                 status: 200..=399, ..
             } => None,
-            Outcome::Answered { status, body } => {
+            Outcome::Response { status, body } => {
                 let first = body.lines().next().unwrap_or_default();
                 Some(format!("status {status}: {first}"))
             }
-            Outcome::Broken(cause) => Some(cause.clone()),
+            Outcome::Error(cause) => Some(cause.clone()),
         }
     }
 
     pub fn ended(&self) -> Instant {
-        self.due + self.took
+        self.scheduled + self.took
     }
 
     /// Returns the body of a successful response.
     pub fn body(&self) -> Option<&str> {
         match &self.outcome {
-            Outcome::Answered {
+            Outcome::Response {
                 status: 200..=399,
                 body,
             } => Some(body),
@@ -143,8 +143,8 @@ impl History {
 
     /// Returns the exchanges that were scheduled in `from..to`.
     pub fn between(&self, from: Instant, to: Instant) -> History {
-        let due = |exchange: &&Exchange| (from..to).contains(&exchange.due);
-        let exchanges = self.exchanges.iter().filter(due);
+        let in_range = |exchange: &&Exchange| (from..to).contains(&exchange.scheduled);
+        let exchanges = self.exchanges.iter().filter(in_range);
         History {
             exchanges: exchanges.cloned().collect(),
         }
@@ -155,7 +155,7 @@ impl History {
         let exchanges = self
             .exchanges
             .iter()
-            .filter(|exchange| exchange.due >= moment);
+            .filter(|exchange| exchange.scheduled >= moment);
         History {
             exchanges: exchanges.cloned().collect(),
         }
@@ -188,7 +188,7 @@ mod tests {
 
     fn exchange(outcome: Outcome, millis: u64) -> Exchange {
         Exchange {
-            due: Instant::now(),
+            scheduled: Instant::now(),
             sent: Instant::now(),
             took: Duration::from_millis(millis),
             ingress: "127.0.0.1:1".parse().unwrap(),
@@ -198,15 +198,15 @@ mod tests {
     }
 
     #[test]
-    fn figures_are_what_the_list_says() {
-        let answered = |status| Outcome::Answered {
+    fn statistics_match_the_exchanges() {
+        let response = |status| Outcome::Response {
             status,
             body: "v1".to_owned(),
         };
         let mut exchanges: Vec<Exchange> =
-            (1..=100).map(|ms| exchange(answered(200), ms)).collect();
-        exchanges.push(exchange(answered(503), 5));
-        exchanges.push(exchange(Outcome::Broken("reset".to_owned()), 5));
+            (1..=100).map(|ms| exchange(response(200), ms)).collect();
+        exchanges.push(exchange(response(503), 5));
+        exchanges.push(exchange(Outcome::Error("reset".to_owned()), 5));
         let history = History { exchanges };
         assert_eq!((history.sent(), history.failed()), (102, 2));
         assert_eq!(history.percentile(0.5), Duration::from_millis(51));

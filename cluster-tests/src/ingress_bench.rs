@@ -5,10 +5,10 @@
 //! compared. The ingress is the one that `./dev build` produces.
 
 mod backend;
+mod connector;
 mod contenders;
-mod entry;
 mod load;
-mod lone;
+mod standalone;
 pub mod switching;
 
 use std::time::Duration;
@@ -16,14 +16,14 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 
 use self::backend::Backend;
+use self::connector::{Certificate, Connector};
 pub use self::contenders::Contender;
-use self::entry::{Certificate, Entry};
 use self::load::Request;
 use crate::cluster::Cluster;
 use crate::workload::Load;
 
 /// The number of runs of each proxy per row.
-const LEGS: usize = 5;
+const RUNS: usize = 5;
 /// Requests per run. A run takes a few tenths of a second.
 const REQUESTS: usize = 10_000;
 /// Requests per run if each needs a TLS handshake, which costs ten times as much.
@@ -31,10 +31,10 @@ const HANDSHAKES: usize = 2_000;
 const CONNECTIONS: usize = 64;
 const STREAMS: usize = 100;
 /// Concurrent connections if each request has its own.
-const AT_ONCE: usize = 16;
+const CONCURRENT_CONNECTS: usize = 16;
 /// The request rate and the duration of a latency run.
 const RATE: u32 = 300;
-const LATENCY_LEG: Duration = Duration::from_secs(4);
+const LATENCY_RUN: Duration = Duration::from_secs(4);
 /// The number of idle connections. It fits the common limit of 20,000 file descriptors, even if a
 /// proxy reserves two per connection.
 const IDLE: usize = 9_000;
@@ -50,7 +50,7 @@ pub struct Row {
 }
 
 /// Measures the rows whose name contains `only`.
-pub async fn measure(only: &str, mut tell: impl FnMut(&Row, &[&'static str])) -> Result<()> {
+pub async fn measure(only: &str, mut print: impl FnMut(&Row, &[&'static str])) -> Result<()> {
     let backend = Backend::start().await?;
     let certificate = Certificate::new()?;
     let mut cluster = Cluster::start(1).await?;
@@ -64,10 +64,10 @@ pub async fn measure(only: &str, mut tell: impl FnMut(&Row, &[&'static str])) ->
             }
             let row = Row {
                 unit: kind.unit(),
-                medians: legs(kind, &contenders, &certificate, routes).await?,
+                medians: measure_row(kind, &contenders, &certificate, routes).await?,
                 what,
             };
-            tell(&row, &names);
+            print(&row, &names);
         }
     }
     cluster.end()
@@ -92,11 +92,11 @@ impl Kind {
     fn name(self) -> String {
         match self {
             Self::Fresh => "resident before any load".to_owned(),
-            Self::Get => format!("GET 1 KiB, {CONNECTIONS} kept connections"),
-            Self::Post => format!("POST 16 KiB, {CONNECTIONS} kept connections"),
+            Self::Get => format!("GET 1 KiB, {CONNECTIONS} keep-alive connections"),
+            Self::Post => format!("POST 16 KiB, {CONNECTIONS} keep-alive connections"),
             Self::Connect => "a connection for each GET".to_owned(),
-            Self::Tls => format!("TLS 1.3 GET 1 KiB, {CONNECTIONS} kept connections"),
-            Self::Handshake => "a whole TLS 1.3 handshake for each GET".to_owned(),
+            Self::Tls => format!("TLS 1.3 GET 1 KiB, {CONNECTIONS} keep-alive connections"),
+            Self::Handshake => "a full TLS 1.3 handshake for each GET".to_owned(),
             Self::Resume => "a resumed TLS 1.3 handshake for each GET".to_owned(),
             Self::Http2 => format!("h2, {STREAMS} streams on one connection"),
             Self::Latency => format!("p99 at {RATE} requests/s"),
@@ -133,15 +133,15 @@ fn kinds(routes: usize) -> Vec<Kind> {
     }
 }
 
-async fn legs(
+async fn measure_row(
     kind: Kind,
     contenders: &[Contender],
-    shown: &Certificate,
+    certificate: &Certificate,
     routes: usize,
 ) -> Result<Vec<Option<f64>>> {
     let mut samples: Vec<Vec<f64>> = vec![Vec::new(); contenders.len()];
     let once = [Kind::Fresh, Kind::Idle].contains(&kind);
-    let rounds = if once { 1 } else { LEGS };
+    let rounds = if once { 1 } else { RUNS };
     for round in 0..rounds {
         // The order alternates, so that a slowdown of the machine affects all proxies equally.
         let order: Vec<usize> = match round % 2 {
@@ -149,21 +149,22 @@ async fn legs(
             _ => (0..contenders.len()).rev().collect(),
         };
         for index in order {
-            samples[index].extend(leg(kind, &contenders[index], shown, routes).await?);
+            samples[index]
+                .extend(measure_run(kind, &contenders[index], certificate, routes).await?);
         }
     }
     Ok(samples.into_iter().map(median).collect())
 }
 
-async fn leg(
+async fn measure_run(
     kind: Kind,
     contender: &Contender,
-    shown: &Certificate,
+    certificate: &Certificate,
     routes: usize,
 ) -> Result<Option<f64>> {
     let request = |body: usize| Request { routes, body };
-    let plain = Entry::Plain(contender.http1);
-    let whole = Entry::whole(contender.https, shown)?;
+    let plain = Connector::Plain(contender.http1);
+    let full = Connector::full(contender.https, certificate)?;
     let requests = match kind {
         Kind::Handshake | Kind::Resume => HANDSHAKES,
         _ => REQUESTS,
@@ -171,19 +172,23 @@ async fn leg(
     let before = contender.cpu_time()?;
     match kind {
         Kind::Fresh => return contender.resident_mib().map(Some),
-        Kind::Get => load::kept(plain, request(0), CONNECTIONS, REQUESTS).await?,
-        Kind::Post => load::kept(plain, request(16 << 10), CONNECTIONS, REQUESTS).await?,
-        Kind::Connect => load::connecting(plain, request(0), AT_ONCE, REQUESTS).await?,
-        Kind::Tls => load::kept(whole, request(0), CONNECTIONS, REQUESTS).await?,
-        Kind::Handshake => load::connecting(whole, request(0), AT_ONCE, requests).await?,
+        Kind::Get => load::keep_alive(plain, request(0), CONNECTIONS, REQUESTS).await?,
+        Kind::Post => load::keep_alive(plain, request(16 << 10), CONNECTIONS, REQUESTS).await?,
+        Kind::Connect => {
+            load::connection_per_request(plain, request(0), CONCURRENT_CONNECTS, REQUESTS).await?
+        }
+        Kind::Tls => load::keep_alive(full, request(0), CONNECTIONS, REQUESTS).await?,
+        Kind::Handshake => {
+            load::connection_per_request(full, request(0), CONCURRENT_CONNECTS, requests).await?
+        }
         Kind::Resume => {
-            let resumed = Entry::resumed(contender.https, shown)?;
+            let resumed = Connector::resumed(contender.https, certificate)?;
             // The client stores few tickets, which limits the number of concurrent handshakes.
-            load::connecting(resumed.clone(), request(0), 4, requests).await?;
-            let whole = resumed.whole_handshakes();
+            load::connection_per_request(resumed.clone(), request(0), 4, requests).await?;
+            let full = resumed.full_handshakes();
             ensure!(
-                whole <= requests / 100,
-                "{}: {whole} sessions were not resumed",
+                full <= requests / 100,
+                "{}: {full} sessions were not resumed",
                 contender.name
             );
         }
@@ -207,7 +212,7 @@ async fn latency(contender: &Contender) -> Result<f64> {
     };
     let running = load.start();
     running
-        .more((RATE * LATENCY_LEG.as_secs() as u32) as usize)
+        .wait_for_requests((RATE * LATENCY_RUN.as_secs() as u32) as usize)
         .await?;
     let history = running.stop().await?;
     ensure!(history.failed() == 0, "{}: {history}", contender.name);

@@ -60,7 +60,7 @@ async fn fleet(lines: u32) -> Result<Cost> {
     let dir = node.dir.join("logs/apps");
     all_stored(lines, "zstd -dcf */*", &dir).await?;
     let cost = Cost {
-        collector: node.process(Role::Holder)?.cpu_time()?
+        collector: node.process(Role::Supervisor)?.cpu_time()?
             + node.process(Role::LogWriter)?.cpu_time()?,
         app,
         disk_bytes: disk_bytes(&dir)?,

@@ -8,11 +8,11 @@
 //! Every fault proves that it had an effect: a cut counts the dropped packets, a test connection
 //! must fail while the cut exists, and it must succeed afterwards.
 
-mod alone;
 mod cut;
+mod isolation;
 mod lan;
 mod thread;
 
-pub use self::alone::{alone, rerun_alone};
 pub use self::cut::{Cut, Fault};
-pub use self::lan::{Lan, Seat};
+pub use self::isolation::{rerun_isolated, run_test_isolated};
+pub use self::lan::{Lan, LanHost};

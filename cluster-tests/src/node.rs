@@ -13,7 +13,7 @@ use anyhow::{Context as _, Result, ensure};
 use sha2::{Digest as _, Sha256};
 
 use crate::binaries::Binaries;
-use crate::netns::Seat;
+use crate::netns::LanHost;
 use crate::ports::Block;
 use crate::process::{self, Process, Role};
 use crate::wait;
@@ -32,11 +32,11 @@ pub struct Node {
     /// processes.
     cgroup_names: BTreeSet<String>,
     /// The node's network namespace, or `None` if it runs on loopback.
-    seat: Option<Seat>,
+    lan_host: Option<LanHost>,
     /// A configuration file, in addition to the flags that the harness sets.
     config: Option<PathBuf>,
     /// If set, the ingress serves HTTP on the spare port and no HTTPS.
-    moved: bool,
+    ports_moved: bool,
     api_ip: Option<IpAddr>,
     binaries: Binaries,
     log: PathBuf,
@@ -48,7 +48,7 @@ impl Node {
     pub fn prepare(
         root: &Path,
         name: &str,
-        seat: Option<Seat>,
+        lan_host: Option<LanHost>,
         binaries: &Binaries,
     ) -> Result<Node> {
         let dir = root.join(name);
@@ -62,9 +62,9 @@ impl Node {
             frontend_uids: ports.uids(),
             ports,
             cgroup_names: BTreeSet::new(),
-            seat,
+            lan_host,
             config: None,
-            moved: false,
+            ports_moved: false,
             api_ip: None,
             binaries: binaries.clone(),
             agent: None,
@@ -81,7 +81,7 @@ impl Node {
 
     /// From its next start on, the node serves HTTP on another port and no HTTPS.
     pub fn move_ports(&mut self) {
-        self.moved = true;
+        self.ports_moved = true;
     }
 
     /// From its next start on, the node advertises the loopback address `127.0.0.<host>`.
@@ -97,7 +97,7 @@ impl Node {
 
     /// Returns the HTTP address of the ingress.
     pub fn http(&self) -> SocketAddr {
-        self.at(match self.moved {
+        self.at(match self.ports_moved {
             true => self.ports.spare(),
             false => self.ports.http(),
         })
@@ -118,8 +118,8 @@ impl Node {
     }
 
     fn at(&self, local: SocketAddr) -> SocketAddr {
-        match &self.seat {
-            Some(seat) => SocketAddr::from((seat.address, local.port())),
+        match &self.lan_host {
+            Some(lan_host) => SocketAddr::from((lan_host.address, local.port())),
             None => local,
         }
     }
@@ -135,7 +135,7 @@ impl Node {
         self.spawn()?;
         let socket = self.socket();
         wait::until(&format!("the agent of {}", self.name), async || {
-            self.agent_must_live()?;
+            self.ensure_agent_runs()?;
             tokio::net::UnixStream::connect(&socket).await?;
             Ok(())
         })
@@ -144,11 +144,11 @@ impl Node {
     }
 
     /// Starts an agent that is expected to exit by itself, and returns its last log lines.
-    pub async fn refuses(&mut self) -> Result<String> {
+    pub async fn start_expecting_exit(&mut self) -> Result<String> {
         self.spawn()?;
-        wait::until(&format!("the agent of {} to end", self.name), async || {
-            let running = self.agent_must_live();
-            ensure!(running.is_err(), "it lives");
+        wait::until(&format!("the agent of {} to exit", self.name), async || {
+            let running = self.ensure_agent_runs();
+            ensure!(running.is_err(), "the agent is still running");
             Ok(())
         })
         .await?;
@@ -162,14 +162,14 @@ impl Node {
         std::fs::create_dir_all(&self.dir)?;
         self.cgroup_names.insert(cgroup_name(&self.dir)?);
         let log = File::options().create(true).append(true).open(&self.log)?;
-        let mut fleetd = match &self.seat {
-            Some(seat) => seat.command(&self.binaries.fleetd),
+        let mut fleetd = match &self.lan_host {
+            Some(lan_host) => lan_host.command(&self.binaries.fleetd),
             None => Command::new(&self.binaries.fleetd),
         };
         if let Some(config) = &self.config {
             fleetd.arg("--config").arg(config);
         }
-        let https = match self.moved {
+        let https = match self.ports_moved {
             true => "off".to_owned(),
             false => self.https().to_string(),
         };
@@ -194,7 +194,7 @@ impl Node {
         Ok(())
     }
 
-    fn agent_must_live(&mut self) -> Result<()> {
+    fn ensure_agent_runs(&mut self) -> Result<()> {
         let ended = self
             .agent
             .as_mut()
@@ -203,7 +203,7 @@ impl Node {
             .flatten();
         ensure!(
             ended.is_none(),
-            "the agent of {} ended: {ended:?}",
+            "the agent of {} exited: {ended:?}",
             self.name
         );
         Ok(())
@@ -251,7 +251,7 @@ impl Node {
     }
 
     /// Runs `fleetd moved`, which confirms that the data directory was moved.
-    pub async fn moved(&self) -> Result<()> {
+    pub async fn confirm_move(&self) -> Result<()> {
         self.fleetd("moved").await
     }
 
@@ -270,7 +270,7 @@ impl Node {
     pub fn end(&mut self) -> Result<()> {
         let mut groups = BTreeSet::new();
         // The supervisor and the agent start other processes. The next iteration finds those.
-        let ended = wait::blocking(wait::GENEROUS, || {
+        let ended = wait::blocking(wait::DEFAULT_DEADLINE, || {
             let running = self.processes();
             for process in &running {
                 groups.extend(process.cgroups().iter().filter_map(|dir| own_group(dir)));
@@ -282,14 +282,14 @@ impl Node {
         self.reap()?;
         ensure!(
             ended,
-            "processes of {} cannot be ended: {:?}",
+            "processes of {} cannot be killed: {:?}",
             self.name,
             self.processes()
         );
         groups.extend(self.cgroup_names.iter().flat_map(|name| top_groups(name)));
         for group in &groups {
             // A cgroup cannot be removed until its last process is reaped.
-            let removed = wait::blocking(wait::GENEROUS, || {
+            let removed = wait::blocking(wait::DEFAULT_DEADLINE, || {
                 // Processes in containers do not name the data directory.
                 for process in process::in_cgroup(group) {
                     drop(process.kill());
@@ -332,12 +332,12 @@ fn top_groups(name: &str) -> Vec<PathBuf> {
 
 /// Returns the node's top cgroup above `dir`. Its name is `fleet-` and a hash.
 fn own_group(dir: &Path) -> Option<PathBuf> {
-    let is_ours = |dir: &&Path| {
+    let is_fleet_group = |dir: &&Path| {
         let name = dir.file_name().and_then(OsStr::to_str);
         name.is_some_and(|name| name.starts_with("fleet-"))
     };
     dir.ancestors()
-        .filter(is_ours)
+        .filter(is_fleet_group)
         .last()
         .map(Path::to_path_buf)
 }

@@ -25,9 +25,9 @@ pub fn instructions(program: &Path, sizes: &[u32]) -> Result<Option<u64>> {
         return Ok(None);
     }
     // A run without rounds measures the setup, which is subtracted.
-    let there = count(program, sizes, 0)?;
+    let setup = count(program, sizes, 0)?;
     let all = count(program, sizes, ROUNDS)?;
-    Ok(Some(all.saturating_sub(there) / u64::from(ROUNDS)))
+    Ok(Some(all.saturating_sub(setup) / u64::from(ROUNDS)))
 }
 
 fn count(program: &Path, sizes: &[u32], rounds: u32) -> Result<u64> {
@@ -37,35 +37,35 @@ fn count(program: &Path, sizes: &[u32], rounds: u32) -> Result<u64> {
         .args(arguments(sizes, rounds))
         .output()
         .context("running valgrind")?;
-    let told = String::from_utf8_lossy(&output.stderr);
-    let counted = told.lines().find_map(|line| {
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    let counted = stderr.lines().find_map(|line| {
         let (_, number) = line.split_once("Collected :")?;
         number.trim().parse().ok()
     });
-    counted.with_context(|| format!("no count in what valgrind said:\n{told}"))
+    counted.with_context(|| format!("no count in the output of valgrind:\n{stderr}"))
 }
 
 /// Returns the CPU time of one plan.
 pub fn cpu(program: &Path, sizes: &[u32]) -> Result<Duration> {
-    let there = spent(program, sizes, 0)?;
-    let all = spent(program, sizes, ROUNDS)?;
-    Ok(all.saturating_sub(there) / ROUNDS)
+    let setup = run_cpu_time(program, sizes, 0)?;
+    let all = run_cpu_time(program, sizes, ROUNDS)?;
+    Ok(all.saturating_sub(setup) / ROUNDS)
 }
 
 /// Returns the CPU time of one run, as the increase in the CPU time of this process's exited
 /// children.
-fn spent(program: &Path, sizes: &[u32], rounds: u32) -> Result<Duration> {
-    let before = of_children()?;
+fn run_cpu_time(program: &Path, sizes: &[u32], rounds: u32) -> Result<Duration> {
+    let before = children_cpu_time()?;
     let mut run = Command::new(program);
     let status = run.args(arguments(sizes, rounds)).status();
     ensure!(
-        status.context("running the program that plans")?.success(),
-        "it failed"
+        status.context("running the planning benchmark")?.success(),
+        "the planning benchmark failed"
     );
-    Ok(of_children()?.saturating_sub(before))
+    Ok(children_cpu_time()?.saturating_sub(before))
 }
 
-fn of_children() -> Result<Duration> {
+fn children_cpu_time() -> Result<Duration> {
     let stat = std::fs::read_to_string("/proc/self/stat").context("reading /proc/self/stat")?;
     // The name in parentheses may contain spaces. cutime and cstime are the 14th and 15th field
     // after it, in ticks of 10 ms (proc(5)).

@@ -115,7 +115,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn two_blocks_never_meet() {
+    fn two_blocks_do_not_overlap() {
         let one = Block::reserve().unwrap();
         let two = Block::reserve().unwrap();
         assert_ne!(one.api(), two.api());

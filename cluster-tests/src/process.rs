@@ -14,13 +14,13 @@ use rustix::process::{
 };
 
 /// A nice value that gives about ten times the normal share of CPU time.
-const FAVOURED: i32 = -11;
+const HIGH_PRIORITY: i32 = -11;
 
 /// The role of a process on a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Role {
     Agent,
-    Holder,
+    Supervisor,
     Control,
     Ingress,
     LogWriter,
@@ -41,9 +41,9 @@ pub struct Process {
 
 /// Restores the normal priority of a process when dropped.
 #[derive(Debug)]
-pub struct Favoured(Process);
+pub struct PriorityGuard(Process);
 
-impl Drop for Favoured {
+impl Drop for PriorityGuard {
     fn drop(&mut self) {
         self.0.set_nice(0);
     }
@@ -101,7 +101,7 @@ impl Process {
     pub fn cpu_time(&self) -> Result<Duration> {
         let text = fs::read_to_string(format!("/proc/{}/stat", self.pid))
             .with_context(|| format!("reading the times of process {}", self.pid))?;
-        let (_, rest) = text.rsplit_once(')').context("a stat line has a name")?;
+        let (_, rest) = text.rsplit_once(')').context("invalid stat line")?;
         let fields = rest.split_whitespace().skip(11).take(2);
         let ticks: Vec<u64> = fields.map(str::parse).collect::<Result<_, _>>()?;
         Ok(Duration::from_millis(10 * ticks.iter().sum::<u64>()))
@@ -109,9 +109,9 @@ impl Process {
 
     /// Raises the priority of the process, if this user is permitted to, until the value is
     /// dropped.
-    pub fn favour(&self) -> Favoured {
-        self.set_nice(FAVOURED);
-        Favoured(self.clone())
+    pub fn prioritise(&self) -> PriorityGuard {
+        self.set_nice(HIGH_PRIORITY);
+        PriorityGuard(self.clone())
     }
 
     /// The nice value is per thread, so this sets it for all current threads; new threads inherit
@@ -157,31 +157,31 @@ impl Process {
 
 /// Sets the nice value of this process. It first starts a new session, so that the value does not
 /// affect the autogroup of its parent.
-pub fn give_way(nice: i32) -> Result<()> {
-    setsid().context("beginning a session")?;
+pub fn set_own_nice(nice: i32) -> Result<()> {
+    setsid().context("creating a session")?;
     own()?.set_nice(nice);
     Ok(())
 }
 
 /// Raises this process's limit of open files to the maximum.
-pub fn take_descriptors() -> Result<()> {
+pub fn raise_file_limit() -> Result<()> {
     let Rlimit { maximum, .. } = getrlimit(Resource::Nofile);
     let all = Rlimit {
         current: maximum,
         maximum,
     };
-    setrlimit(Resource::Nofile, all).context("taking descriptors")
+    setrlimit(Resource::Nofile, all).context("raising the limit of open files")
 }
 
 /// Returns the snapshot of a child process.
 pub fn of_child(child: &std::process::Child) -> Result<Process> {
-    look(i32::try_from(child.id())?).context("the child has ended")
+    read_process(i32::try_from(child.id())?).context("the child has exited")
 }
 
 /// Returns the snapshot of this process.
 pub fn own() -> Result<Process> {
     let pid = i32::try_from(std::process::id())?;
-    look(pid).context("this process runs")
+    read_process(pid).context("reading this process from /proc")
 }
 
 /// Returns every process whose command line, working directory, program or environment refers to
@@ -195,7 +195,7 @@ pub fn of_node(dir: &Path) -> Vec<Process> {
         .flatten()
         .filter_map(|entry| entry.file_name().to_str()?.parse::<i32>().ok())
         .filter(|pid| *pid != own && belongs(*pid, dir))
-        .filter_map(look)
+        .filter_map(read_process)
         .collect();
     found.sort();
     found
@@ -204,7 +204,9 @@ pub fn of_node(dir: &Path) -> Vec<Process> {
 /// Returns the processes in a cgroup and its descendants.
 pub fn in_cgroup(cgroup: &Path) -> Vec<Process> {
     let pids = fs::read_to_string(cgroup.join("cgroup.procs")).unwrap_or_default();
-    let own = pids.lines().filter_map(|pid| look(pid.parse().ok()?));
+    let own = pids
+        .lines()
+        .filter_map(|pid| read_process(pid.parse().ok()?));
     let entries = fs::read_dir(cgroup).into_iter().flatten().flatten();
     let below = entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()));
     own.chain(below.flat_map(|entry| in_cgroup(&entry.path())))
@@ -237,7 +239,7 @@ pub fn only(all: &[Process], role: Role) -> Result<Process> {
     }
 }
 
-fn look(pid: i32) -> Option<Process> {
+fn read_process(pid: i32) -> Option<Process> {
     let stat = read_stat(pid)?;
     if stat.state == 'Z' {
         return None;
@@ -266,7 +268,7 @@ fn role_of(argv: &[String]) -> Role {
         return Role::Frontend;
     }
     let subcommand = argv.iter().skip(1).find_map(|word| match word.as_str() {
-        "hold" => Some(Role::Holder),
+        "hold" => Some(Role::Supervisor),
         "log-writer" => Some(Role::LogWriter),
         "control" => Some(Role::Control),
         "ingress" => Some(Role::Ingress),
@@ -280,14 +282,17 @@ fn role_of(argv: &[String]) -> Role {
 
 fn belongs(pid: i32, dir: &Path) -> bool {
     let needle = dir.as_os_str().as_bytes();
-    let names_it = |file: &str| {
+    let contains_dir = |file: &str| {
         fs::read(format!("/proc/{pid}/{file}"))
             .is_ok_and(|text| text.windows(needle.len()).any(|window| window == needle))
     };
-    let lies_in = |link: &str| {
+    let points_into_dir = |link: &str| {
         fs::read_link(format!("/proc/{pid}/{link}")).is_ok_and(|target| target.starts_with(dir))
     };
-    names_it("cmdline") || lies_in("cwd") || lies_in("exe") || names_it("environ")
+    contains_dir("cmdline")
+        || points_into_dir("cwd")
+        || points_into_dir("exe")
+        || contains_dir("environ")
 }
 
 struct Stat {
@@ -340,7 +345,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_process_is_found_by_its_working_directory_and_ends_only_once() {
+    fn a_process_is_found_by_its_working_directory_and_killed_only_once() {
         let dir = tempfile::tempdir().unwrap();
         let mut child = std::process::Command::new("sleep")
             .arg("600")
@@ -368,7 +373,10 @@ mod tests {
             role_of(&argv(&["/x/fleetd", "--data-dir", "d"])),
             Role::Agent
         );
-        assert_eq!(role_of(&argv(&["/x/fleetd", "hold", "d"])), Role::Holder);
+        assert_eq!(
+            role_of(&argv(&["/x/fleetd", "hold", "d"])),
+            Role::Supervisor
+        );
         assert_eq!(role_of(&argv(&["python3", "fleetd"])), Role::Frontend);
     }
 }

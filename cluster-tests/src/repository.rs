@@ -97,7 +97,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn equal_contents_have_equal_names() {
+    fn equal_contents_have_equal_hashes() {
         let name = || {
             let dir = tempfile::tempdir().unwrap();
             let mut repository = Repository::create(dir.path()).unwrap();

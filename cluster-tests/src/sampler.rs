@@ -25,7 +25,7 @@ pub struct Sample {
 #[derive(Debug)]
 pub struct Sampler {
     stop: watch::Sender<bool>,
-    looking: JoinHandle<Vec<Sample>>,
+    task: JoinHandle<Vec<Sample>>,
 }
 
 impl Sampler {
@@ -33,29 +33,29 @@ impl Sampler {
     pub fn start(apis: Vec<Api>, app: &str, service: &str) -> Sampler {
         let (stop, mut stopped) = watch::channel(false);
         let (app, service) = (app.to_owned(), service.to_owned());
-        let looking = tokio::spawn(async move {
+        let task = tokio::spawn(async move {
             let mut samples = Vec::new();
             let mut ticks = tokio::time::interval(INTERVAL);
             ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
             loop {
                 tokio::select! {
-                    _ = ticks.tick() => samples.extend(look(&apis, &app, &service).await),
+                    _ = ticks.tick() => samples.extend(sample(&apis, &app, &service).await),
                     _ = stopped.changed() => return samples,
                 }
             }
         });
-        Sampler { stop, looking }
+        Sampler { stop, task }
     }
 
     /// Returns all samples.
     pub async fn stop(self) -> Result<Vec<Sample>> {
         // Sending fails only if the task has panicked, which the join reports.
         let _ = self.stop.send(true);
-        Ok(self.looking.await?)
+        Ok(self.task.await?)
     }
 }
 
-async fn look(apis: &[Api], app: &str, service: &str) -> Option<Sample> {
+async fn sample(apis: &[Api], app: &str, service: &str) -> Option<Sample> {
     for api in apis {
         let Ok(frontends) = api.frontends(app).await else {
             continue;
@@ -65,8 +65,11 @@ async fn look(apis: &[Api], app: &str, service: &str) -> Option<Sample> {
             .filter(|frontend| frontend.service == service && frontend.environment == "prod")
             .map(|frontend| frontend.status())
             .collect();
-        let count = |there: fn(ProcessStatus) -> bool| {
-            statuses.iter().filter(|status| there(**status)).count()
+        let count = |matches_status: fn(ProcessStatus) -> bool| {
+            statuses
+                .iter()
+                .filter(|status| matches_status(**status))
+                .count()
         };
         return Some(Sample {
             healthy: count(|status| status == ProcessStatus::Running),

@@ -13,7 +13,7 @@ use crate::api::Api;
 use crate::app;
 use crate::cluster::Cluster;
 use crate::wait;
-use crate::workload::{Load, Running};
+use crate::workload::{Load, RunningLoad};
 
 /// The service that is scaled.
 pub const SERVICE: &str = "www";
@@ -44,7 +44,7 @@ services:
 ";
 
 /// Starts requests for [`PAGE`] through the ingresses of `nodes`.
-pub fn load(cluster: &Cluster, nodes: &[usize], rate: u32) -> Running {
+pub fn load(cluster: &Cluster, nodes: &[usize], rate: u32) -> RunningLoad {
     let ingresses = nodes.iter().map(|node| cluster.nodes[*node].http());
     let load = Load {
         host: app::host(SERVICE),
@@ -56,26 +56,26 @@ pub fn load(cluster: &Cluster, nodes: &[usize], rate: u32) -> Running {
 }
 
 /// Returns the autoscaling state of the service in the active release.
-pub async fn described(api: &Api) -> Result<v1::ScaledService> {
-    let said = api.autoscaling(app::APP, "prod").await?;
-    let active = said.releases.into_iter().find(|release| release.active);
+pub async fn autoscaling_state(api: &Api) -> Result<v1::ScaledService> {
+    let response = api.autoscaling(app::APP, "prod").await?;
+    let active = response.releases.into_iter().find(|release| release.active);
     let mut services = active.context("no release is active")?.services.into_iter();
     let service = services.find(|service| service.name == SERVICE);
     service.with_context(|| format!("{SERVICE} is not scaled"))
 }
 
 /// Waits until the desired count satisfies `passes`.
-pub async fn wanted(
+pub async fn wait_for_desired(
     api: &Api,
     what: &str,
     within: Duration,
     passes: impl Fn(u32) -> bool,
 ) -> Result<()> {
     wait::until_within(what, within, async || {
-        let now = described(api).await?;
+        let now = autoscaling_state(api).await?;
         ensure!(
             passes(now.desired),
-            "{} are wanted: {}",
+            "the desired count is {}: {}",
             now.desired,
             now.next
         );
@@ -106,40 +106,36 @@ impl Count {
     }
 }
 
-/// Takes samples until [`Counts::stop`] is called.
+/// Takes samples until [`CountSampler::stop`] is called.
 #[derive(Debug)]
-pub struct Counts {
+pub struct CountSampler {
     seen: Arc<Mutex<Vec<Count>>>,
     stop: watch::Sender<bool>,
-    looking: JoinHandle<()>,
+    task: JoinHandle<()>,
 }
 
 /// The sampling interval.
 const INTERVAL: Duration = Duration::from_millis(100);
 
-impl Counts {
+impl CountSampler {
     /// Takes each sample from the first node in `apis` that responds, and skips it if none does.
-    pub fn watch(apis: Vec<Api>) -> Counts {
+    pub fn watch(apis: Vec<Api>) -> CountSampler {
         let seen = Arc::<Mutex<Vec<Count>>>::default();
         let (stop, mut stopped) = watch::channel(false);
         let found = Arc::clone(&seen);
-        let looking = tokio::spawn(async move {
+        let task = tokio::spawn(async move {
             let mut ticks = tokio::time::interval(INTERVAL);
             ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
             loop {
-                let look = tokio::select! {
-                    _ = ticks.tick() => look(&apis).await,
+                let sample = tokio::select! {
+                    _ = ticks.tick() => sample(&apis).await,
                     _ = stopped.changed() => return,
                 };
                 let mut found = found.lock().unwrap_or_else(PoisonError::into_inner);
-                found.extend(look);
+                found.extend(sample);
             }
         });
-        Counts {
-            seen,
-            stop,
-            looking,
-        }
+        CountSampler { seen, stop, task }
     }
 
     /// Returns the samples so far.
@@ -151,9 +147,9 @@ impl Counts {
     /// Returns all samples. Fails if there are none, or if a count was out of bounds.
     pub async fn stop(self) -> Result<Vec<Count>> {
         self.stop.send_replace(true);
-        self.looking.await?;
+        self.task.await?;
         let seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
-        ensure!(!seen.is_empty(), "nobody answered a look");
+        ensure!(!seen.is_empty(), "no node responded to the sampler");
         for count in seen.iter() {
             ensure!(count.within_bounds(), "out of bounds: {count:?}");
         }
@@ -168,7 +164,7 @@ pub fn steps(seen: &[Count]) -> Vec<u32> {
     steps
 }
 
-async fn look(apis: &[Api]) -> Option<Count> {
+async fn sample(apis: &[Api]) -> Option<Count> {
     for api in apis {
         let Ok(found) = api.environment(app::APP, "prod").await else {
             continue;

@@ -107,7 +107,8 @@ impl SshClient {
     }
 
     async fn run(&self, script: &str) -> Result<Output> {
-        let output = tokio::time::timeout(3 * wait::GENEROUS, self.script(script).output()).await;
+        let output =
+            tokio::time::timeout(3 * wait::DEFAULT_DEADLINE, self.script(script).output()).await;
         Ok(output.with_context(|| format!("{script}: did not end"))??)
     }
 }

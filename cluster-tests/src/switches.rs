@@ -12,7 +12,7 @@ use std::time::Instant;
 pub struct Switch {
     pub release: String,
     /// The time just before the command was sent.
-    pub asked: Instant,
+    pub requested: Instant,
     /// When the cluster reported that the last ingress had confirmed.
     pub acknowledged: Instant,
 }
@@ -21,55 +21,58 @@ pub struct Switch {
 #[derive(Clone, Debug, Default)]
 pub struct Switches(pub Vec<Switch>);
 
-/// The result of [`Switches::judge`].
+/// The result of [`Switches::check`].
 #[derive(Clone, Debug, Default)]
-pub struct Verdict {
-    pub answers: usize,
+pub struct CheckResult {
+    pub responses: usize,
     /// The number of responses for which only one release was valid.
-    pub certain: usize,
+    pub unambiguous: usize,
     /// A description of each invalid response.
     pub wrong: Vec<String>,
 }
 
 impl Switches {
     /// Returns the switches whose release may serve a request with these start and end times.
-    pub fn allowed(&self, sent: Instant, answered: Instant) -> &[Switch] {
+    pub fn allowed(&self, sent: Instant, received: Instant) -> &[Switch] {
         let acknowledged = |switch: &Switch| switch.acknowledged <= sent;
         let first = self.0.iter().rposition(acknowledged).unwrap_or(0);
-        let asked = self.0.iter().filter(|switch| switch.asked <= answered);
-        self.0.get(first..asked.count()).unwrap_or_default()
+        let requested = self.0.iter().filter(|switch| switch.requested <= received);
+        self.0.get(first..requested.count()).unwrap_or_default()
     }
 
     /// Returns the switch that activated `release` for such a request, and the next switch.
-    pub fn reign(
+    pub fn active_period(
         &self,
         release: &str,
         sent: Instant,
-        answered: Instant,
+        received: Instant,
     ) -> Option<(&Switch, Option<&Switch>)> {
-        let allowed = self.allowed(sent, answered);
+        let allowed = self.allowed(sent, received);
         let by = allowed.iter().rfind(|switch| switch.release == release)?;
-        let end = self.0.iter().find(|switch| switch.asked > by.asked);
+        let end = self.0.iter().find(|switch| switch.requested > by.requested);
         Some((by, end))
     }
 
     /// Checks responses, each given as the time of the request, the time of the response and the
     /// release.
-    pub fn judge<'a>(&self, answers: impl Iterator<Item = (Instant, Instant, &'a str)>) -> Verdict {
-        let mut verdict = Verdict::default();
-        for (sent, answered, release) in answers {
-            let allowed = self.allowed(sent, answered);
-            verdict.answers += 1;
-            verdict.certain += usize::from(allowed.len() == 1);
+    pub fn check<'a>(
+        &self,
+        responses: impl Iterator<Item = (Instant, Instant, &'a str)>,
+    ) -> CheckResult {
+        let mut result = CheckResult::default();
+        for (sent, received, release) in responses {
+            let allowed = self.allowed(sent, received);
+            result.responses += 1;
+            result.unambiguous += usize::from(allowed.len() == 1);
             if !allowed.iter().any(|switch| switch.release == release) {
                 let names: Vec<&str> = allowed.iter().map(|s| s.release.as_str()).collect();
-                verdict.wrong.push(format!(
-                    "{release:?} answered in {:?} where only {names:?} could",
-                    answered.duration_since(sent)
+                result.wrong.push(format!(
+                    "{release:?} responded after {:?}, but only {names:?} were valid",
+                    received.duration_since(sent)
                 ));
             }
         }
-        verdict
+        result
     }
 }
 
@@ -82,7 +85,7 @@ mod tests {
     fn history(began: Instant) -> Switches {
         let switch = |(turn, release): (u64, &str)| Switch {
             release: release.to_owned(),
-            asked: began + Duration::from_millis(100 * turn),
+            requested: began + Duration::from_millis(100 * turn),
             acknowledged: began + Duration::from_millis(100 * turn + 10),
         };
         let releases = ["one", "two", "three", "one"];
@@ -90,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_is_judged_by_when_it_was_asked_for_and_given() {
+    fn a_response_is_checked_against_the_switches_during_its_request() {
         let began = Instant::now();
         let switches = history(began);
         let cases = [
@@ -113,25 +116,25 @@ mod tests {
             (320, 330, "one", true),
             (220, 250, "one", false),
         ];
-        for (sent, answered, release, right) in cases {
+        for (sent, received, release, valid) in cases {
             let at = |ms: u64| began + Duration::from_millis(ms);
-            let answer = (at(sent), at(answered), release);
-            let verdict = switches.judge(std::iter::once(answer));
+            let response = (at(sent), at(received), release);
+            let result = switches.check(std::iter::once(response));
             assert_eq!(
-                verdict.wrong.is_empty(),
-                right,
-                "{sent} {answered} {release}"
+                result.wrong.is_empty(),
+                valid,
+                "{sent} {received} {release}"
             );
         }
     }
 
     #[test]
-    fn a_reign_ends_with_the_next_switch() {
+    fn an_active_period_ends_with_the_next_switch() {
         let began = Instant::now();
         let switches = history(began);
         let at = |ms: u64| began + Duration::from_millis(ms);
-        let end = |release, sent, answered| {
-            let (_, end) = switches.reign(release, at(sent), at(answered))?;
+        let end = |release, sent, received| {
+            let (_, end) = switches.active_period(release, at(sent), at(received))?;
             Some(end.map(|end| end.release.clone()))
         };
         assert_eq!(end("two", 150, 160), Some(Some("three".to_owned())));

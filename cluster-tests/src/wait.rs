@@ -10,10 +10,10 @@ const POLL: Duration = Duration::from_millis(40);
 
 /// The default deadline. It allows an operation of a few seconds to finish on a machine that also
 /// runs a compiler.
-pub const GENEROUS: Duration = Duration::from_secs(60);
+pub const DEFAULT_DEADLINE: Duration = Duration::from_secs(60);
 
 /// A longer delay than a scheduler causes. It indicates that the whole machine was paused.
-const STILL: Duration = Duration::from_secs(1);
+const PAUSE_THRESHOLD: Duration = Duration::from_secs(1);
 
 /// Repeats `check` until it returns `Ok`, for at most `within`.
 ///
@@ -38,7 +38,7 @@ pub async fn until_within<T>(
 
 /// Like [`until_within`], with the default deadline.
 pub async fn until<T>(what: &str, check: impl AsyncFnMut() -> Result<T>) -> Result<T> {
-    until_within(what, GENEROUS, check).await
+    until_within(what, DEFAULT_DEADLINE, check).await
 }
 
 /// Like [`until`], for a boolean condition.
@@ -47,7 +47,7 @@ pub async fn until_true(what: &str, mut check: impl AsyncFnMut() -> bool) -> Res
         if check().await {
             Ok(())
         } else {
-            Err(anyhow!("it is not so yet"))
+            Err(anyhow!("the condition is false"))
         }
     })
     .await
@@ -85,24 +85,26 @@ pub async fn holds_for(
 /// Repeats a failed attempt at most twice if the machine was paused during it. Timing guarantees
 /// apply to a busy machine, but not to a paused one.
 #[allow(clippy::print_stderr)] // the retry is part of the test's output
-pub async fn undisturbed(mut attempt: impl AsyncFnMut() -> Result<()>) -> Result<()> {
+pub async fn retry_if_paused(mut attempt: impl AsyncFnMut() -> Result<()>) -> Result<()> {
     for _ in 0..2 {
-        let mut stood_still = Duration::ZERO;
-        let witness = async {
+        let mut longest_pause = Duration::ZERO;
+        let measure_pauses = async {
             let mut before = Instant::now();
             loop {
                 tokio::time::sleep(POLL).await;
-                stood_still = stood_still.max(before.elapsed());
+                longest_pause = longest_pause.max(before.elapsed());
                 before = Instant::now();
             }
         };
         let ended = tokio::select! {
             ended = attempt() => ended,
-            () = witness => Ok(()),
+            () = measure_pauses => Ok(()),
         };
         match ended {
-            Err(error) if stood_still > STILL => {
-                eprintln!("again, for the machine stood still for {stood_still:?}: {error:#}");
+            Err(error) if longest_pause > PAUSE_THRESHOLD => {
+                eprintln!(
+                    "retrying, because the machine was paused for {longest_pause:?}: {error:#}"
+                );
             }
             ended => return ended,
         }
@@ -115,17 +117,17 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn the_last_reason_is_told() {
-        let mut looked = 0;
+    async fn a_timeout_includes_the_last_error() {
+        let mut attempts = 0;
         let outcome: Result<()> =
             until_within("the impossible", Duration::from_millis(1), async || {
-                looked += 1;
-                Err(anyhow!("look {looked} found nothing"))
+                attempts += 1;
+                Err(anyhow!("attempt {attempts} failed"))
             })
             .await;
-        let text = format!("{:#}", outcome.expect_err("it never comes"));
+        let text = format!("{:#}", outcome.expect_err("the condition is never true"));
         assert!(
-            text.starts_with("waited 1ms for the impossible: look "),
+            text.starts_with("waited 1ms for the impossible: attempt "),
             "{text}"
         );
     }

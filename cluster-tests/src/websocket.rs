@@ -16,12 +16,12 @@ pub struct WebSocket {
 
 /// A message from the server, or the end of the connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Heard {
+pub enum Message {
     Text(String),
     /// A close frame, with its status code if it has one.
     Closed(Option<u16>),
     /// The connection ended without a close frame.
-    Ended,
+    Eof,
 }
 
 const TEXT: u8 = 0x81;
@@ -39,49 +39,52 @@ impl WebSocket {
         stream
             .write_all(request.as_bytes())
             .await
-            .context("asking")?;
+            .context("sending the request")?;
         let mut head = Vec::new();
         while !head.ends_with(b"\r\n\r\n") {
-            let byte = tokio::time::timeout(wait::GENEROUS, stream.read_u8()).await;
-            head.push(byte.context("no answer")?.context("reading the answer")?);
+            let byte = tokio::time::timeout(wait::DEFAULT_DEADLINE, stream.read_u8()).await;
+            head.push(
+                byte.context("no response")?
+                    .context("reading the response")?,
+            );
         }
         let head = String::from_utf8_lossy(&head).to_lowercase();
         ensure!(head.starts_with("http/1.1 101"), "no upgrade: {head}");
         // The accept value for the key above, from the example in the RFC.
         ensure!(
             head.contains("sec-websocket-accept: s3pplmbitxaq9kygzzhzrbk+xoo="),
-            "not this upgrade: {head}"
+            "wrong Sec-WebSocket-Accept: {head}"
         );
         Ok(Self { stream })
     }
 
     /// Sends a text of at most 125 bytes.
-    pub async fn say(&mut self, text: &str) -> Result<()> {
+    pub async fn send_text(&mut self, text: &str) -> Result<()> {
         self.send(TEXT, text.as_bytes()).await
     }
 
     /// Receives the next message. Replies to a close frame with a close frame.
-    pub async fn hear(&mut self) -> Result<Heard> {
+    pub async fn receive(&mut self) -> Result<Message> {
         let mut head = [0; 2];
         match self.stream.read_exact(&mut head).await {
             Ok(_) => {}
             Err(error) if error.kind() == std::io::ErrorKind::UnexpectedEof => {
-                return Ok(Heard::Ended);
+                return Ok(Message::Eof);
             }
             Err(error) => return Err(error).context("reading a frame"),
         }
-        ensure!(head[1] < 126, "a frame as none was asked for: {head:?}");
+        ensure!(head[1] < 126, "unexpected masked or long frame: {head:?}");
         let mut payload = vec![0; usize::from(head[1])];
         self.stream.read_exact(&mut payload).await?;
         match head[0] {
-            TEXT => Ok(Heard::Text(String::from_utf8(payload)?)),
+            TEXT => Ok(Message::Text(String::from_utf8(payload)?)),
             CLOSE => {
                 // The server may have closed the connection already.
                 drop(self.send(CLOSE, &payload).await);
                 let code = payload.first_chunk().copied().map(u16::from_be_bytes);
-                Ok(Heard::Closed(code))
+                Ok(Message::Closed(code))
             }
-            other => bail!("a frame that begins with {other:#x}"),
+            other => bail!("unexpected frame type {other:#x}"),
         }
     }
 
@@ -89,7 +92,7 @@ impl WebSocket {
         let length = u8::try_from(payload.len())
             .ok()
             .filter(|length| *length < 126);
-        let length = length.context("too long a frame")?;
+        let length = length.context("the frame is too long")?;
         // A mask of zeros leaves the payload unchanged. Masks protect caching proxies, and there
         // are none here.
         let mut frame = vec![kind, 0x80 | length, 0, 0, 0, 0];

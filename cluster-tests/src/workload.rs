@@ -2,7 +2,7 @@
 //!
 //! The generator is open-loop: it schedules requests at a fixed rate without waiting for responses,
 //! and measures latency from the scheduled time. A stall therefore affects every request that a
-//! real user would have sent during it. [`Manner`] selects how clients connect.
+//! real user would have sent during it. [`ConnectionMode`] selects how clients connect.
 
 mod multiplexed;
 
@@ -30,7 +30,7 @@ use crate::{process, wait};
 
 /// The timeout of one request. It matches that of browsers and proxies, so a short pause of the
 /// machine does not count as a failure of the ingress.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The maximum size of a response body. The sample apps send less.
 const BODY_LIMIT: usize = 64 * 1024;
@@ -48,9 +48,9 @@ pub struct Load {
 
 /// How clients connect.
 #[derive(Debug, Clone)]
-pub enum Manner {
+pub enum ConnectionMode {
     /// HTTP/1.1 with keep-alive connections, as browsers and proxies use.
-    Kept,
+    KeepAlive,
     /// A new connection for each request.
     New,
     /// HTTP/2 with prior knowledge, on one connection per ingress.
@@ -59,9 +59,9 @@ pub enum Manner {
     Http2OverTls(Arc<ClientConfig>),
 }
 
-/// Sends requests until [`Running::stop`] is called.
+/// Sends requests until [`RunningLoad::stop`] is called.
 #[derive(Debug)]
-pub struct Running {
+pub struct RunningLoad {
     history: Arc<Mutex<History>>,
     stop: watch::Sender<bool>,
     rate: watch::Sender<u32>,
@@ -69,24 +69,24 @@ pub struct Running {
 }
 
 impl Load {
-    pub fn start(self) -> Running {
-        self.start_in(Manner::Kept)
+    pub fn start(self) -> RunningLoad {
+        self.start_with(ConnectionMode::KeepAlive)
     }
 
     /// Starts the load with the given kind of connections.
-    pub fn start_in(self, manner: Manner) -> Running {
+    pub fn start_with(self, mode: ConnectionMode) -> RunningLoad {
         let history = Arc::new(Mutex::new(History::default()));
         let (stop, stopped) = watch::channel(false);
         let (rate, rates) = watch::channel(self.rate);
-        let doors = self.ingresses.iter();
-        let doors = doors.map(|address| Arc::new(Door::to(*address, manner.clone())));
-        let doors = doors.collect();
-        let generator = generate(self, doors, Arc::clone(&history), rates, stopped);
+        let clients = self.ingresses.iter();
+        let clients = clients.map(|address| Arc::new(IngressClient::to(*address, mode.clone())));
+        let clients = clients.collect();
+        let generator = generate(self, clients, Arc::clone(&history), rates, stopped);
         // Each pending request needs a connection. If the limit cannot be raised, requests fail
         // with that reason.
-        drop(process::take_descriptors());
+        drop(process::raise_file_limit());
         let generator = tokio::spawn(generator);
-        Running {
+        RunningLoad {
             history,
             stop,
             rate,
@@ -95,7 +95,7 @@ impl Load {
     }
 }
 
-impl Running {
+impl RunningLoad {
     /// Returns the requests that have finished so far.
     pub fn so_far(&self) -> History {
         self.history
@@ -116,19 +116,20 @@ impl Running {
     }
 
     /// Waits until `count` more requests have finished.
-    pub async fn more(&self, count: usize) -> Result<()> {
-        self.more_within(count, wait::GENEROUS).await
+    pub async fn wait_for_requests(&self, count: usize) -> Result<()> {
+        self.wait_for_requests_within(count, wait::DEFAULT_DEADLINE)
+            .await
     }
 
-    /// Like [`Running::more`], with another deadline.
-    pub async fn more_within(&self, count: usize, within: Duration) -> Result<()> {
+    /// Like [`RunningLoad::wait_for_requests`], with another deadline.
+    pub async fn wait_for_requests_within(&self, count: usize, within: Duration) -> Result<()> {
         let goal = self.count() + count;
         wait::until_within(&format!("{count} more requests"), within, async || {
             let now = self.count();
             if now >= goal {
                 Ok(())
             } else {
-                Err(anyhow!("{now} of {goal} have ended"))
+                Err(anyhow!("{now} of {goal} have finished"))
             }
         })
         .await
@@ -142,7 +143,7 @@ impl Running {
             .len()
     }
 
-    /// Like [`Running::stop`], but fails if any request has failed.
+    /// Like [`RunningLoad::stop`], but fails if any request has failed.
     pub async fn stop_without_failures(self) -> Result<History> {
         let history = self.stop().await?;
         ensure!(history.failed() == 0, "{history}");
@@ -165,36 +166,36 @@ impl Running {
 
 async fn generate(
     load: Load,
-    doors: Vec<Arc<Door>>,
+    clients: Vec<Arc<IngressClient>>,
     history: Arc<Mutex<History>>,
     mut rates: watch::Receiver<u32>,
     mut stopped: watch::Receiver<bool>,
 ) {
     let mut clock = ticks(load.rate);
-    let mut under_way = tokio::task::JoinSet::new();
+    let mut in_flight = tokio::task::JoinSet::new();
     for turn in 0_usize.. {
-        let due = tokio::select! {
-            due = clock.tick() => due.into_std(),
+        let scheduled = tokio::select! {
+            scheduled = clock.tick() => scheduled.into_std(),
             Ok(()) = rates.changed() => {
                 clock = ticks(*rates.borrow_and_update());
                 continue;
             }
             _ = stopped.changed() => break,
         };
-        let door = Arc::clone(&doors[turn % doors.len()]);
+        let client = Arc::clone(&clients[turn % clients.len()]);
         let (host, path) = (load.host.clone(), load.path.clone());
         let history = Arc::clone(&history);
-        under_way.spawn(async move {
-            let exchange = door.exchange(due, &host, &path).await;
+        in_flight.spawn(async move {
+            let exchange = client.exchange(scheduled, &host, &path).await;
             history
                 .lock()
                 .unwrap_or_else(PoisonError::into_inner)
                 .exchanges
                 .push(exchange);
         });
-        while under_way.try_join_next().is_some() {}
+        while in_flight.try_join_next().is_some() {}
     }
-    while under_way.join_next().await.is_some() {}
+    while in_flight.join_next().await.is_some() {}
 }
 
 fn ticks(rate: u32) -> Interval {
@@ -213,31 +214,31 @@ pub async fn burst(
     connections: usize,
     requests: usize,
 ) -> History {
-    let door = Arc::new(Door::to(ingress, Manner::Kept));
+    let client = Arc::new(IngressClient::to(ingress, ConnectionMode::KeepAlive));
     let left = Arc::new(AtomicUsize::new(requests));
-    let mut lanes = tokio::task::JoinSet::new();
+    let mut tasks = tokio::task::JoinSet::new();
     for _ in 0..connections {
-        let (door, left) = (Arc::clone(&door), Arc::clone(&left));
+        let (client, left) = (Arc::clone(&client), Arc::clone(&left));
         let (host, path) = (host.to_owned(), path.to_owned());
-        lanes.spawn(async move {
+        tasks.spawn(async move {
             let mut exchanges = Vec::new();
             let take = |n: usize| n.checked_sub(1);
             while left
                 .fetch_update(Ordering::Relaxed, Ordering::Relaxed, take)
                 .is_ok()
             {
-                exchanges.push(door.exchange(Instant::now(), &host, &path).await);
+                exchanges.push(client.exchange(Instant::now(), &host, &path).await);
             }
             exchanges
         });
     }
-    let exchanges = lanes.join_all().await.into_iter().flatten().collect();
+    let exchanges = tasks.join_all().await.into_iter().flatten().collect();
     History { exchanges }
 }
 
 /// Sends one request on a new connection.
 pub async fn get(ingress: SocketAddr, host: &str, path: &str) -> Exchange {
-    Door::to(ingress, Manner::New)
+    IngressClient::to(ingress, ConnectionMode::New)
         .exchange(Instant::now(), host, path)
         .await
 }
@@ -254,37 +255,38 @@ pub async fn wait_until_served(ingress: SocketAddr, host: &str, path: &str) -> R
 
 /// A client of one ingress, with a pool of idle connections.
 #[derive(Debug)]
-struct Door {
+struct IngressClient {
     address: SocketAddr,
-    manner: Manner,
+    mode: ConnectionMode,
     idle: Mutex<Vec<Connection>>,
     multiplexed: Multiplexed,
 }
 
 type Connection = SendRequest<Empty<Bytes>>;
 
-impl Door {
-    fn to(address: SocketAddr, manner: Manner) -> Door {
-        Door {
+impl IngressClient {
+    fn to(address: SocketAddr, mode: ConnectionMode) -> IngressClient {
+        IngressClient {
             address,
-            manner,
+            mode,
             idle: Mutex::new(Vec::new()),
             multiplexed: Multiplexed::default(),
         }
     }
 
-    async fn exchange(&self, due: Instant, host: &str, path: &str) -> Exchange {
+    async fn exchange(&self, scheduled: Instant, host: &str, path: &str) -> Exchange {
         let (sent, mut resent) = (Instant::now(), false);
-        let answer = tokio::time::timeout(ANSWER_TIMEOUT, self.send(host, path, &mut resent)).await;
-        let outcome = match answer {
-            Ok(Ok((status, body))) => Outcome::Answered { status, body },
-            Ok(Err(cause)) => Outcome::Broken(format!("{cause:#}")),
-            Err(_) => Outcome::Broken(format!("no answer within {ANSWER_TIMEOUT:?}")),
+        let response =
+            tokio::time::timeout(RESPONSE_TIMEOUT, self.send(host, path, &mut resent)).await;
+        let outcome = match response {
+            Ok(Ok((status, body))) => Outcome::Response { status, body },
+            Ok(Err(cause)) => Outcome::Error(format!("{cause:#}")),
+            Err(_) => Outcome::Error(format!("no response within {RESPONSE_TIMEOUT:?}")),
         };
         Exchange {
-            due,
+            scheduled,
             sent,
-            took: due.elapsed(),
+            took: scheduled.elapsed(),
             ingress: self.address,
             outcome,
             resent,
@@ -292,10 +294,10 @@ impl Door {
     }
 
     async fn send(&self, host: &str, path: &str, resent: &mut bool) -> Result<(u16, String)> {
-        let tls = match &self.manner {
-            Manner::Kept | Manner::New => None,
-            Manner::Http2 => Some(None),
-            Manner::Http2OverTls(config) => Some(Some(config)),
+        let tls = match &self.mode {
+            ConnectionMode::KeepAlive | ConnectionMode::New => None,
+            ConnectionMode::Http2 => Some(None),
+            ConnectionMode::Http2OverTls(config) => Some(Some(config)),
         };
         if let Some(tls) = tls {
             let http2 = &self.multiplexed;
@@ -321,15 +323,15 @@ impl Door {
         let request = Request::get(path)
             .header(header::HOST, host)
             .body(Empty::new())?;
-        let answer = connection.send_request(request).await.context("sending")?;
-        let answer = read(answer).await?;
-        if matches!(self.manner, Manner::Kept) && connection.ready().await.is_ok() {
+        let response = connection.send_request(request).await.context("sending")?;
+        let response = read(response).await?;
+        if matches!(self.mode, ConnectionMode::KeepAlive) && connection.ready().await.is_ok() {
             self.idle
                 .lock()
                 .unwrap_or_else(PoisonError::into_inner)
                 .push(connection);
         }
-        Ok(answer)
+        Ok(response)
     }
 
     fn take_idle(&self) -> Option<Connection> {
@@ -348,12 +350,12 @@ impl Door {
     }
 }
 
-async fn read(answer: Response<Incoming>) -> Result<(u16, String)> {
-    let status = answer.status().as_u16();
-    let body = http_body_util::Limited::new(answer.into_body(), BODY_LIMIT)
+async fn read(response: Response<Incoming>) -> Result<(u16, String)> {
+    let status = response.status().as_u16();
+    let body = http_body_util::Limited::new(response.into_body(), BODY_LIMIT)
         .collect()
         .await
-        .map_err(|e| anyhow!("reading the answer: {e}"))?
+        .map_err(|e| anyhow!("reading the response: {e}"))?
         .to_bytes();
     Ok((status, String::from_utf8_lossy(&body).trim().to_owned()))
 }

@@ -3,7 +3,7 @@
 use anyhow::{Result, ensure};
 
 use crate::cli::Cli;
-use crate::workload::Running;
+use crate::workload::RunningLoad;
 
 /// A sequence of writes with unique names. By default, each write creates an app.
 #[derive(Debug, Default)]
@@ -40,11 +40,11 @@ impl Writes {
     }
 
     /// Attempts one write per 50 requests of `load`, until the future is dropped.
-    pub async fn write_during(&mut self, cli: &Cli, load: &Running) -> Result<()> {
+    pub async fn write_during(&mut self, cli: &Cli, load: &RunningLoad) -> Result<()> {
         loop {
             // Writes may fail during the fault.
             drop(self.write(cli).await);
-            load.more(50).await?;
+            load.wait_for_requests(50).await?;
         }
     }
 

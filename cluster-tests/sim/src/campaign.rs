@@ -14,7 +14,7 @@ use crate::world;
 pub const SEED: u64 = 101;
 
 /// Ten times as many other seeds, to show how much the results vary.
-pub const MANY: std::ops::RangeInclusive<u64> = 401..=430;
+pub const VARIANCE_SEEDS: std::ops::RangeInclusive<u64> = 401..=430;
 
 /// Returns the three seeds of a campaign. The result of a single run varies by one or two minutes.
 pub fn seeds(seed: u64) -> [u64; 3] {
@@ -23,7 +23,7 @@ pub fn seeds(seed: u64) -> [u64; 3] {
 
 /// The result of one autoscaler on one trace with one seed.
 #[derive(Clone, Debug)]
-pub struct Result {
+pub struct RunResult {
     pub seed: u64,
     pub trace: &'static str,
     pub contender: Contender,
@@ -37,7 +37,7 @@ pub struct Result {
 pub struct Campaign {
     pub seeds: Vec<u64>,
     pub contenders: Vec<Contender>,
-    pub results: Vec<Result>,
+    pub results: Vec<RunResult>,
 }
 
 impl Campaign {
@@ -107,8 +107,8 @@ impl Campaign {
     /// scaled up.
     pub fn reaction(&self, contender: Contender) -> Option<u32> {
         let results = self.results.iter();
-        let of_leaps = results.filter(|r| r.contender == contender && r.trace == "step");
-        of_leaps
+        let of_steps = results.filter(|r| r.contender == contender && r.trace == "step");
+        of_steps
             .map(|result| result.reaction)
             .max_by_key(|r| r.unwrap_or(u32::MAX))?
     }
@@ -119,14 +119,14 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-fn run_one(trace: &Trace, contender: Contender) -> Result {
+fn run_one(trace: &Trace, contender: Contender) -> RunResult {
     let mut scaler = contender.scaler(trace);
     let run = world::run(trace, &mut *scaler);
-    Result {
+    RunResult {
         seed: trace.seed,
         trace: trace.name,
         contender,
-        reaction: trace.leaps.and_then(|moment| run.reaction(moment)),
+        reaction: trace.step_at.and_then(|moment| run.reaction(moment)),
         run,
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! All of them target the same CPU utilisation, [`SAFE_PERCENT`], so that none wins because of its
 //! set point. The KPA counts requests in flight, so it targets the concurrency at that utilisation.
-//! [`Contender::ladder`] lists other set points.
+//! [`Contender::set_points`] lists other set points.
 
 use fleet_model::scaling::{Policy, Step, Target};
 
@@ -41,7 +41,7 @@ impl Contender {
     pub const TARGET: Contender = Contender::Target(SAFE_PERCENT);
 
     /// Every autoscaler, at the common set point.
-    pub const FIELD: [Contender; 6] = [
+    pub const ALL: [Contender; 6] = [
         Contender::Peak,
         Contender::Oracle,
         Contender::HPA,
@@ -51,7 +51,7 @@ impl Contender {
     ];
 
     /// Returns the autoscalers that have a set point, each with set points around the common one.
-    pub fn ladder() -> Vec<Contender> {
+    pub fn set_points() -> Vec<Contender> {
         let percents = [40, 50, 60, 70, 80];
         let of = |make: fn(u32) -> Contender| percents.into_iter().map(make);
         of(Contender::Hpa)
@@ -96,7 +96,7 @@ impl Contender {
 }
 
 fn fleet(policy: Policy) -> Box<dyn Autoscaler> {
-    Box::new(Fleet::new(policy).expect("shop, prod and www are names"))
+    Box::new(Fleet::new(policy).expect("shop, prod and www are valid names"))
 }
 
 /// For each CPU utilisation in percent, the hundredths of a request in flight in each of four
@@ -112,7 +112,7 @@ const fn in_flight_at(percent: u32) -> u32 {
         }
         index += 1;
     }
-    panic!("no figure for this share");
+    panic!("no value for this utilisation");
 }
 
 #[cfg(test)]
@@ -124,12 +124,12 @@ mod tests {
 
     /// Keeps four frontends, and records the mean number of requests in flight in each.
     #[derive(Default)]
-    struct Watched(f64);
+    struct Recorder(f64);
 
-    impl Autoscaler for Watched {
+    impl Autoscaler for Recorder {
         fn wanted(&mut self, view: &View<'_>) -> u32 {
-            let occupied = view.samples.iter().map(|sample| sample.occupied);
-            self.0 = occupied.sum::<f64>() / 4.0 / f64::from(view.now);
+            let request_seconds = view.samples.iter().map(|sample| sample.request_seconds);
+            self.0 = request_seconds.sum::<f64>() / 4.0 / f64::from(view.now);
             4
         }
     }
@@ -138,31 +138,32 @@ mod tests {
         let rate = f64::from(percent) / 100.0 * CORES / WORK * 4.0;
         Trace {
             name: "steady",
-            title: "the same all the time",
+            title: "a constant load",
+            id: 3_402_586_130,
             seed: 1,
             rate: vec![rate; 3600],
             start: QUICK,
-            lies: Vec::new(),
-            leaps: None,
+            faults: Vec::new(),
+            step_at: None,
         }
     }
 
     #[test]
-    fn requests_in_flight_at_a_share() {
+    fn requests_in_flight_match_the_table() {
         for (percent, hundredths) in IN_FLIGHT {
-            let mut watched = Watched::default();
-            world::run(&steady(percent), &mut watched);
-            let found = watched.0 * 100.0 / f64::from(hundredths);
-            assert!((0.95..1.05).contains(&found), "{percent} %: {}", watched.0);
+            let mut recorder = Recorder::default();
+            world::run(&steady(percent), &mut recorder);
+            let found = recorder.0 * 100.0 / f64::from(hundredths);
+            assert!((0.95..1.05).contains(&found), "{percent} %: {}", recorder.0);
         }
     }
 
     /// The common set point meets the latency goal with a margin. Halfway from there to saturation,
     /// the goal is missed.
     #[test]
-    fn a_service_at_its_safe_share_is_just_fast_enough() {
+    fn the_safe_utilisation_meets_the_latency_goal() {
         let missed = |percent| {
-            let run = world::run(&steady(percent), &mut Watched::default());
+            let run = world::run(&steady(percent), &mut Recorder::default());
             run.score().violated_minutes
         };
         assert!(missed(SAFE_PERCENT) <= 1, "{}", missed(SAFE_PERCENT));

@@ -15,7 +15,7 @@ use std::collections::BinaryHeap;
 
 /// A completed request. Every accepted request completes.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub struct Ended {
+pub struct Completion {
     /// Seconds from the start of the trace.
     pub arrived: f64,
     pub ended: f64,
@@ -34,11 +34,11 @@ pub struct Queue {
     now: f64,
     /// The virtual clock: the work done per request, in core-seconds.
     done: f64,
-    inside: BinaryHeap<Inside>,
+    requests: BinaryHeap<Request>,
     /// The core-seconds used so far.
     used: f64,
     /// The integral of the requests in flight over time.
-    occupied: f64,
+    request_seconds: f64,
 }
 
 impl Queue {
@@ -49,15 +49,15 @@ impl Queue {
             speed: 1.0,
             now,
             done: 0.0,
-            inside: BinaryHeap::new(),
+            requests: BinaryHeap::new(),
             used: 0.0,
-            occupied: 0.0,
+            request_seconds: 0.0,
         }
     }
 
     /// Returns the number of requests in flight at the current time of the queue.
     pub fn in_flight(&self) -> usize {
-        self.inside.len()
+        self.requests.len()
     }
 
     /// Returns the core-seconds used so far.
@@ -66,28 +66,28 @@ impl Queue {
     }
 
     /// Returns the integral of the requests in flight over time, in request-seconds.
-    pub fn occupied(&self) -> f64 {
-        self.occupied
+    pub fn request_seconds(&self) -> f64 {
+        self.request_seconds
     }
 
     /// Advances the time to `until`, and calls `ended` for every request that completes meanwhile.
-    pub fn advance(&mut self, until: f64, mut ended: impl FnMut(Ended)) {
-        while let Some(next) = self.inside.peek() {
-            let count = self.inside.len() as f64;
+    pub fn advance(&mut self, until: f64, mut ended: impl FnMut(Completion)) {
+        while let Some(next) = self.requests.peek() {
+            let count = self.requests.len() as f64;
             let rate = self.speed * (self.cores / count).min(1.0);
             let end = self.now + (next.ends - self.done) / rate;
             let stop = end.min(until);
             let passed = stop - self.now;
             self.used += passed * count.min(self.cores);
-            self.occupied += passed * count;
+            self.request_seconds += passed * count;
             if end > until {
                 self.done += passed * rate;
                 break;
             }
             self.now = end;
             self.done = next.ends;
-            if let Some(request) = self.inside.pop() {
-                ended(Ended {
+            if let Some(request) = self.requests.pop() {
+                ended(Completion {
                     arrived: request.arrived,
                     ended: end,
                     ingress: request.ingress,
@@ -95,7 +95,7 @@ impl Queue {
             }
         }
         self.now = until;
-        if self.inside.is_empty() {
+        if self.requests.is_empty() {
             // Resetting the virtual clock preserves floating-point precision.
             self.done = 0.0;
         }
@@ -105,10 +105,10 @@ impl Queue {
     /// full.
     #[must_use]
     pub fn accept(&mut self, work: f64, ingress: u8) -> bool {
-        if self.inside.len() >= self.backlog {
+        if self.requests.len() >= self.backlog {
             return false;
         }
-        self.inside.push(Inside {
+        self.requests.push(Request {
             ends: self.done + work,
             arrived: self.now,
             ingress,
@@ -117,13 +117,13 @@ impl Queue {
     }
 
     /// Uses CPU time without serving a request, as a starting frontend does.
-    pub fn burn(&mut self, seconds: f64) {
+    pub fn use_cpu(&mut self, seconds: f64) {
         self.used += seconds;
     }
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Inside {
+struct Request {
     /// The virtual time at which it completes.
     ends: f64,
     arrived: f64,
@@ -131,26 +131,26 @@ struct Inside {
 }
 
 /// The request that completes next is the greatest, because `BinaryHeap` is a max-heap.
-impl Ord for Inside {
-    fn cmp(&self, other: &Inside) -> Ordering {
+impl Ord for Request {
+    fn cmp(&self, other: &Request) -> Ordering {
         let by_end = other.ends.total_cmp(&self.ends);
         by_end.then(other.arrived.total_cmp(&self.arrived))
     }
 }
 
-impl PartialOrd for Inside {
-    fn partial_cmp(&self, other: &Inside) -> Option<Ordering> {
+impl PartialOrd for Request {
+    fn partial_cmp(&self, other: &Request) -> Option<Ordering> {
         Some(self.cmp(other))
     }
 }
 
-impl PartialEq for Inside {
-    fn eq(&self, other: &Inside) -> bool {
+impl PartialEq for Request {
+    fn eq(&self, other: &Request) -> bool {
         self.cmp(other) == Ordering::Equal
     }
 }
 
-impl Eq for Inside {}
+impl Eq for Request {}
 
 #[cfg(test)]
 mod tests {
@@ -177,7 +177,7 @@ mod tests {
     /// M/G/1 with processor sharing: the mean time is E[S] / (1 - rho), whatever the distribution of
     /// the work (insensitivity; Kleinrock 1976, chapter 4).
     #[test]
-    fn one_core_shared_has_the_mean_time_of_the_formula_whatever_the_work() {
+    fn one_core_matches_the_formula_for_any_distribution_of_work() {
         let expected = 0.04 / (1.0 - 0.7);
         let exponential = mean_time(1.0, 17.5, |random| 0.04 * random.exponential());
         let constant = mean_time(1.0, 17.5, |_| 0.04);
@@ -189,14 +189,14 @@ mod tests {
     /// M/M/k with processor sharing has the queue length of M/M/k, so by Little's law the mean time
     /// of M/M/2: E[S] / (1 - rho^2) (Kleinrock, "Queueing Systems" I, 1975, chapter 3).
     #[test]
-    fn two_cores_shared_have_the_mean_time_of_the_formula() {
+    fn two_cores_match_the_formula() {
         let expected = 0.04 / (1.0 - 0.7 * 0.7);
         let found = mean_time(2.0, 35.0, |random| 0.04 * random.exponential());
         assert!((found / expected - 1.0).abs() < 0.05, "{found} {expected}");
     }
 
     #[test]
-    fn work_and_occupation_add_up() {
+    fn cpu_time_and_request_seconds_add_up() {
         let mut queue = Queue::new(2.0, 10, 0.0);
         for _ in 0..4 {
             assert!(queue.accept(1.0, 0));
@@ -205,7 +205,7 @@ mod tests {
         queue.advance(10.0, |end| ends.push(end.ended));
         // Four requests of one core-second share two cores, so each gets half a core.
         assert_eq!(ends, [2.0; 4]);
-        assert_eq!((queue.used(), queue.occupied()), (4.0, 8.0));
+        assert_eq!((queue.used(), queue.request_seconds()), (4.0, 8.0));
     }
 
     #[test]
@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cold_frontend_is_slower_and_uses_as_much_of_its_cores() {
+    fn a_cold_frontend_is_slower_at_the_same_utilisation() {
         let mut queue = Queue::new(1.0, 2, 0.0);
         queue.speed = 0.5;
         assert!(queue.accept(1.0, 0));

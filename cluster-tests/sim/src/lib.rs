@@ -12,6 +12,7 @@ pub mod campaign;
 pub mod contender;
 pub mod frontend;
 pub mod load;
+pub mod metrics;
 pub mod random;
 pub mod report;
 pub mod scaler;

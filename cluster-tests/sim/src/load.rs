@@ -16,14 +16,16 @@ pub struct Trace {
     pub name: &'static str,
     /// A description in one line.
     pub title: &'static str,
+    /// An arbitrary number that gives each trace of a seed its own random requests.
+    pub id: u64,
     pub seed: u64,
     /// Requests per second, for each second.
     pub rate: Vec<f64>,
     pub start: Start,
     /// The periods in which samples are faulty.
-    pub lies: Vec<LyingTime>,
+    pub faults: Vec<FaultPeriod>,
     /// The second of the step in the load, if the trace has a single step.
-    pub leaps: Option<u32>,
+    pub step_at: Option<u32>,
 }
 
 /// The start-up behaviour of frontends.
@@ -56,22 +58,22 @@ pub const SLOW: Start = Start {
 
 /// A fault in a sample.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Lie {
+pub enum Fault {
     /// The sample is lost.
     Missing,
     /// The previous sample is repeated, with its old timestamp.
     Stale,
     /// The value is NaN or, for integer counters, decreases.
-    Nonsense,
+    Invalid,
 }
 
 /// From second `from` to `until`, the samples of `percent` of the frontends are faulty.
 #[derive(Clone, Copy, Debug)]
-pub struct LyingTime {
+pub struct FaultPeriod {
     pub from: u32,
     pub until: u32,
     pub percent: u32,
-    pub lie: Lie,
+    pub fault: Fault,
 }
 
 impl Trace {
@@ -85,20 +87,20 @@ impl Trace {
 
     /// Returns whether all reports are lost in this second, including those of the ingresses.
     pub fn is_silent(&self, second: u32) -> bool {
-        let mut lies = self.lies.iter();
-        lies.any(|time| time.percent == 100 && (time.from..time.until).contains(&second))
+        let mut faults = self.faults.iter();
+        faults.any(|time| time.percent == 100 && (time.from..time.until).contains(&second))
     }
 
     /// Returns the fault in a frontend's sample for this second, if there is one. A fault lasts ten
     /// seconds, because an outage of an agent lasts longer than one sample.
-    pub fn lie(&self, second: u32, frontend: u32) -> Option<Lie> {
+    pub fn fault(&self, second: u32, frontend: u32) -> Option<Fault> {
         let time = self
-            .lies
+            .faults
             .iter()
             .find(|time| (time.from..time.until).contains(&second))?;
         let part = u64::from(second / 10) << 32 | u64::from(frontend);
-        let drawn = Random::new(self.seed, Stream::Lies, part).below(100);
-        (drawn < time.percent as usize).then_some(time.lie)
+        let drawn = Random::new(self.seed, Stream::Faults, part).below(100);
+        (drawn < time.percent as usize).then_some(time.fault)
     }
 }
 
@@ -111,7 +113,7 @@ pub fn traces(seed: u64) -> Vec<Trace> {
         shapes::ramp(seed),
         shapes::on_off(seed),
         shapes::slow_starters(seed),
-        shapes::lying(seed),
+        shapes::faulty_samples(seed),
     ]
 }
 
@@ -120,7 +122,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_seed_makes_the_same_traces_and_another_makes_others() {
+    fn traces_depend_only_on_the_seed() {
         for ((one, again), other) in traces(1).iter().zip(&traces(1)).zip(&traces(2)) {
             assert_eq!(one.rate, again.rate, "{}", one.name);
             assert_ne!(one.rate, other.rate, "{}", one.name);
@@ -128,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn rates_are_numbers_and_never_negative() {
+    fn rates_are_finite_and_not_negative() {
         for trace in traces(3) {
             assert!(
                 trace
@@ -155,13 +157,13 @@ mod tests {
     }
 
     #[test]
-    fn lies_happen_in_their_time_and_share() {
-        let lying = traces(5).pop().expect("the lying trace is the last");
-        let time = lying.lies.iter().find(|time| time.percent < 100);
-        let time = time.expect("a time in which some lie");
-        let lies = (0..1_000).filter(|f| lying.lie(time.from, *f) == Some(time.lie));
-        let share = lies.count() as u32 / 10;
+    fn faults_affect_their_period_and_share() {
+        let faulty_samples = traces(5).pop().expect("the last trace has faults");
+        let time = faulty_samples.faults.iter().find(|time| time.percent < 100);
+        let time = time.expect("a period with partial faults");
+        let faults = (0..1_000).filter(|f| faulty_samples.fault(time.from, *f) == Some(time.fault));
+        let share = faults.count() as u32 / 10;
         assert!(share.abs_diff(time.percent) < 6, "{share} {}", time.percent);
-        assert_eq!(lying.lie(0, 1), None);
+        assert_eq!(faulty_samples.fault(0, 1), None);
     }
 }

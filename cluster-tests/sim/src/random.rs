@@ -20,7 +20,7 @@ pub enum Stream {
     /// The two frontends that an ingress compares.
     Balancing = 4,
     /// Which samples are faulty.
-    Lies = 5,
+    Faults = 5,
 }
 
 /// A stream of random numbers.
@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn the_exponential_has_mean_and_variance_one_and_its_tail() {
+    fn the_exponential_has_the_expected_mean_variance_and_tail() {
         let mut random = Random::new(1, Stream::Requests, 0);
         let (mean, variance) = moments(|| random.exponential());
         assert!((mean - 1.0).abs() < 0.02, "{mean}");
@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn streams_of_one_seed_and_seeds_of_one_stream_differ() {
+    fn every_seed_stream_and_part_has_its_own_sequence() {
         let mut first = Vec::new();
         for seed in 0..20 {
             for stream in [Stream::Shape, Stream::Requests, Stream::Starts] {

@@ -1,8 +1,8 @@
 //! Formats the results of a campaign as Markdown.
 
 pub mod goals;
-pub mod luck;
 pub mod plot;
+pub mod variance;
 
 use std::fmt::Write as _;
 
@@ -13,7 +13,7 @@ use crate::score::Score;
 use goals::{Ratio, geometric_mean};
 
 /// Returns a table for each trace, their sum, and the status of the goals.
-pub fn measured(campaign: &Campaign) -> String {
+pub fn full(campaign: &Campaign) -> String {
     let mut text = String::new();
     let minutes: usize = load::traces(0).iter().map(|t| t.rate.len() / 60).sum();
     let seeds = list(&campaign.seeds);
@@ -26,20 +26,27 @@ pub fn measured(campaign: &Campaign) -> String {
     );
     for trace in load::traces(campaign.seeds.first().copied().unwrap_or(0)) {
         let _ = writeln!(text, "### {}: {}\n", trace.name, trace.title);
-        let _ = writeln!(text, "![{0}](autoscaling/{0}.svg)\n", trace.name);
+
         table(&mut text, campaign, |contender| {
             campaign.score(trace.name, contender)
         });
     }
-    let _ = writeln!(text, "### Together\n");
-    table(&mut text, campaign, |contender| campaign.total(contender));
+    let _ = writeln!(text, "### Total\n");
+    text.push_str(&totals(campaign));
     text.push_str(&goals::text(campaign));
+    text
+}
+
+/// Returns the table of sums over all traces, which docs/autoscaling.md shows.
+pub fn totals(campaign: &Campaign) -> String {
+    let mut text = String::new();
+    table(&mut text, campaign, |contender| campaign.total(contender));
     text
 }
 
 /// Returns the cost and the missed minutes of each autoscaler at other set points, and marks the
 /// Pareto front.
-pub fn ladder(campaign: &Campaign) -> String {
+pub fn set_points(campaign: &Campaign) -> String {
     let mut text = String::new();
     let scores: Vec<Score> = campaign
         .contenders

@@ -7,7 +7,7 @@ pub mod hpa;
 pub mod kpa;
 pub mod oracle;
 
-use crate::world::{Report, Sample};
+use crate::metrics::{Report, Sample};
 
 /// Decides the number of frontends.
 pub trait Autoscaler {
@@ -23,7 +23,7 @@ pub struct View<'a> {
     /// The current desired count.
     pub desired: u32,
     /// The starting and ready frontends, without those that are stopping.
-    pub frontends: &'a [Seen],
+    pub frontends: &'a [FrontendState],
     /// The samples that arrived in this second.
     pub samples: &'a [Sample],
     /// The reports of ingresses that arrived in this second.
@@ -32,16 +32,18 @@ pub struct View<'a> {
 
 /// The state of a frontend.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Seen {
+pub struct FrontendState {
     pub id: u32,
     /// The second in which it was created.
-    pub ordered: u32,
+    pub created: u32,
     /// The second in which it became ready.
     pub ready: Option<u32>,
 }
 
 impl View<'_> {
-    pub fn ready(&self) -> impl Iterator<Item = &Seen> {
-        self.frontends.iter().filter(|seen| seen.ready.is_some())
+    pub fn ready(&self) -> impl Iterator<Item = &FrontendState> {
+        self.frontends
+            .iter()
+            .filter(|frontend| frontend.ready.is_some())
     }
 }

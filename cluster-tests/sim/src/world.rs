@@ -13,14 +13,14 @@
 mod member;
 mod sampling;
 
-use crate::frontend::Ended;
+use crate::frontend::Completion;
 use crate::load::Trace;
+use crate::metrics::{Report, Sample};
 use crate::random::{Random, Stream};
 use crate::scaler::{Autoscaler, View};
 use crate::score::{Minute, Run};
 use member::{Member, Phase};
 use sampling::Sampler;
-pub use sampling::{Report, Sample, Traffic};
 
 /// The number of ingresses.
 pub const INGRESSES: usize = 3;
@@ -69,7 +69,7 @@ struct World<'a> {
     ready: Vec<usize>,
     sampler: Sampler,
     /// The samples and reports of the previous second, which the autoscaler receives next.
-    on_the_way: (Vec<Sample>, Vec<Report>),
+    in_transit: (Vec<Sample>, Vec<Report>),
     desired: u32,
     next_id: u32,
     run: Run,
@@ -79,12 +79,12 @@ impl<'a> World<'a> {
     fn new(trace: &'a Trace) -> World<'a> {
         let mut world = World {
             trace,
-            requests: Random::new(trace.seed, Stream::Requests, name_part(trace)),
-            balancing: Random::new(trace.seed, Stream::Balancing, name_part(trace)),
+            requests: Random::new(trace.seed, Stream::Requests, trace.id),
+            balancing: Random::new(trace.seed, Stream::Balancing, trace.id),
             members: Vec::new(),
             ready: Vec::new(),
             sampler: Sampler::default(),
-            on_the_way: (Vec::new(), Vec::new()),
+            in_transit: (Vec::new(), Vec::new()),
             desired: 0,
             next_id: 0,
             run: Run::new(trace.rate.len() / 60),
@@ -103,7 +103,7 @@ impl<'a> World<'a> {
         for member in &mut self.members {
             member.begin_second(second, self.trace.start);
         }
-        self.members.retain(|member| !member.is_gone());
+        self.members.retain(|member| !member.has_stopped());
         self.ready.clear();
         let indices = self.members.iter().enumerate();
         self.ready.extend(
@@ -181,8 +181,8 @@ impl<'a> World<'a> {
         }
         let samples = self.sampler.take(self.trace, now, &self.members);
         let reports = sampling::reports(self.trace, now, &mut self.members);
-        let (samples, reports) = std::mem::replace(&mut self.on_the_way, (samples, reports));
-        let frontends: Vec<_> = self.members.iter().filter_map(Member::seen).collect();
+        let (samples, reports) = std::mem::replace(&mut self.in_transit, (samples, reports));
+        let frontends: Vec<_> = self.members.iter().filter_map(Member::state).collect();
         let view = View {
             now,
             desired: self.desired,
@@ -201,7 +201,7 @@ impl<'a> World<'a> {
     /// Starts or stops frontends to reach `wanted`. Starting frontends are stopped first, then the
     /// newest.
     fn resize(&mut self, wanted: u32, now: u32) {
-        let staying = |m: &&mut Member| !m.is_leaving();
+        let staying = |m: &&mut Member| !m.is_stopping();
         let present = self.members.iter_mut().filter(staying).count();
         for _ in present..wanted as usize {
             let part = u64::from(self.next_id);
@@ -212,12 +212,12 @@ impl<'a> World<'a> {
             self.next_id += 1;
         }
         for starting in [true, false] {
-            let present = self.members.iter().filter(|m| !m.is_leaving()).count();
+            let present = self.members.iter().filter(|m| !m.is_stopping()).count();
             let newest_first = self.members.iter_mut().rev();
             newest_first
-                .filter(|m| !m.is_leaving() && m.is_ready() != starting)
+                .filter(|m| !m.is_stopping() && m.is_ready() != starting)
                 .take(present.saturating_sub(wanted as usize))
-                .for_each(Member::leave);
+                .for_each(Member::stop);
         }
     }
 
@@ -231,16 +231,8 @@ impl<'a> World<'a> {
     }
 }
 
-/// Gives each trace of a seed its own streams of requests.
-fn name_part(trace: &Trace) -> u64 {
-    trace
-        .name
-        .bytes()
-        .fold(0, |sum, byte| sum * 31 + u64::from(byte))
-}
-
 /// Records a completed request in the minute of its arrival.
-fn book(run: &mut Run, end: Ended) {
+fn record_completion(run: &mut Run, end: Completion) {
     if end.ended - end.arrived > SLOW {
         let minute: &mut Minute = run.minute(end.arrived);
         minute.slow += 1;

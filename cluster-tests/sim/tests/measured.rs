@@ -3,7 +3,6 @@
 //! The parameters of `target` were tuned on the seeds 1, 2 and 3; these tests use other seeds.
 //! `UPDATE_DOCS=1` rewrites the table in the document.
 
-use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
 use fleet_sim::campaign::{self, Campaign};
@@ -13,71 +12,34 @@ use fleet_sim::report::{self, plot};
 use fleet_sim::{load, world};
 
 static CAMPAIGN: LazyLock<Campaign> =
-    LazyLock::new(|| Campaign::run(&campaign::seeds(campaign::SEED), &Contender::FIELD));
+    LazyLock::new(|| Campaign::run(&campaign::seeds(campaign::SEED), &Contender::ALL));
 
-fn docs() -> PathBuf {
-    Path::new("../../docs").to_path_buf()
-}
-
-/// The text between a pair of marks equals what was made, or becomes it.
-fn expect_section(mark: &str, made: &str) {
-    let path = docs().join("autoscaling.md");
-    let text = std::fs::read_to_string(&path).expect("docs/autoscaling.md");
-    let (begin, end) = (
-        format!("<!-- {mark} -->\n"),
-        format!("<!-- end of {mark} -->"),
-    );
-    let from = text.find(&begin).expect("the mark of the section") + begin.len();
-    let to = text.find(&end).expect("the mark of the section's end");
+#[test]
+fn the_table_in_the_manual_is_current() {
+    const PATH: &str = "../../docs/autoscaling.md";
+    const START: &str = "<!-- measured -->";
+    const END: &str = "<!-- /measured -->";
+    let text = std::fs::read_to_string(PATH).expect(PATH);
+    let (before, rest) = text.split_once(START).expect(START);
+    let (current, after) = rest.split_once(END).expect(END);
+    let table = report::totals(&CAMPAIGN);
+    let table = table.trim();
     if std::env::var_os("UPDATE_DOCS").is_some() {
-        let text = format!("{}\n{made}\n{}", &text[..from], &text[to..]);
-        std::fs::write(&path, text).expect("docs/autoscaling.md");
-        return;
-    }
-    assert!(
-        text[from..to].trim() == made.trim(),
-        "docs/autoscaling.md, {mark}: not what is measured; UPDATE_DOCS=1 rewrites it. Measured:\n{made}"
-    );
-}
-
-#[test]
-fn the_document_says_what_is_measured() {
-    expect_section("measured", &report::measured(&CAMPAIGN));
-}
-
-#[test]
-fn the_document_says_what_other_set_points_give() {
-    if std::env::var_os("FLEET_LONG").is_none() {
-        return;
-    }
-    let seeds = campaign::seeds(campaign::SEED);
-    let campaign = Campaign::run(&seeds, &Contender::ladder());
-    expect_section("set points", &report::ladder(&campaign));
-}
-
-#[test]
-fn the_document_says_how_much_of_it_is_luck() {
-    if std::env::var_os("FLEET_LONG").is_none() {
-        return;
-    }
-    let seeds: Vec<u64> = campaign::MANY.collect();
-    let campaign = Campaign::run(&seeds, &report::luck::FIELD);
-    expect_section("luck", &report::luck::luck(&campaign));
-}
-
-#[test]
-fn the_pictures_are_those_of_the_campaign() {
-    for (name, picture) in plot::plots(&CAMPAIGN) {
-        let path = docs().join("autoscaling").join(&name);
-        if std::env::var_os("UPDATE_DOCS").is_some() {
-            std::fs::create_dir_all(docs().join("autoscaling")).expect("docs/autoscaling");
-            std::fs::write(&path, &picture).expect("a picture");
-        }
-        let drawn = std::fs::read_to_string(&path).unwrap_or_default();
+        std::fs::write(PATH, format!("{before}{START}\n\n{table}\n\n{END}{after}")).expect(PATH);
+    } else {
         assert!(
-            drawn == picture,
-            "docs/autoscaling/{name}: UPDATE_DOCS=1 draws it anew"
+            current.trim() == table,
+            "the table in {PATH} is outdated; UPDATE_DOCS=1 replaces it with:\n{table}"
         );
+    }
+}
+
+#[test]
+fn every_trace_has_a_plot_with_four_autoscalers() {
+    let plots = plot::plots(&CAMPAIGN);
+    assert_eq!(plots.len(), load::traces(0).len());
+    for (name, svg) in plots {
+        assert_eq!(svg.matches(" missed</text>").count(), 4, "{name}");
     }
 }
 
@@ -94,14 +56,14 @@ fn target_is_not_worse_than_the_kpa_in_both_on_any_trace() {
 }
 
 #[test]
-fn target_misses_far_less_than_the_hpa_for_about_as_much() {
+fn target_misses_far_less_than_the_hpa_at_similar_cost() {
     let ratio = report::ratio(&CAMPAIGN, Contender::TARGET, Contender::HPA);
     assert!(ratio.missed <= MISSED, "{ratio:?}");
     assert!(ratio.hours <= HOURS, "{ratio:?}");
 }
 
 #[test]
-fn target_reacts_to_a_leap_within_three_seconds() {
+fn target_reacts_to_a_step_within_three_seconds() {
     let reaction = CAMPAIGN.reaction(Contender::TARGET);
     assert!(
         reaction.is_some_and(|seconds| seconds <= REACTION),
@@ -122,7 +84,7 @@ fn target_does_not_flap() {
 
 /// If the oracle missed many minutes, the simulation itself would be at fault.
 #[test]
-fn the_oracle_hardly_misses_and_the_peak_never_does() {
+fn the_oracle_rarely_misses_and_the_peak_never_does() {
     let minutes: u64 = load::traces(0)
         .iter()
         .map(|t| t.rate.len() as u64 / 60)
@@ -138,7 +100,7 @@ fn the_oracle_hardly_misses_and_the_peak_never_does() {
 }
 
 #[test]
-fn a_run_is_the_same_again() {
+fn a_run_is_deterministic() {
     let trace = &load::traces(7)[2];
     let run = || world::run(trace, &mut *Contender::TARGET.scaler(trace));
     assert_eq!(run(), run());

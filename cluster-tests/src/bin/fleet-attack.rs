@@ -17,34 +17,34 @@ fn main() -> Result<()> {
     let [attack, address, host] = arguments.as_slice() else {
         anyhow::bail!("fleet-attack ATTACK ADDRESS HOST");
     };
-    let (attack, address) = (Attack::named(attack)?, address.parse()?);
-    process::give_way(attack.nice())?;
-    process::take_descriptors()?;
+    let (attack, address) = (Attack::from_name(attack)?, address.parse()?);
+    process::set_own_nice(attack.nice())?;
+    process::raise_file_limit()?;
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()?;
-    let ended = runtime.block_on(until_told(attack, address, host));
+    let ended = runtime.block_on(run_until_eof(attack, address, host));
     // A normal shutdown would wait for the read of standard input, which may never end.
     runtime.shutdown_background();
     ended
 }
 
-async fn until_told(attack: Attack, address: SocketAddr, host: &str) -> Result<()> {
-    let standing = Arc::new(AtomicUsize::new(0));
-    let seen = Arc::clone(&standing);
-    let said = async {
-        let mut look = tokio::time::interval(Duration::from_millis(10));
-        while seen.load(Ordering::Relaxed) < attack.connections() {
-            look.tick().await;
+async fn run_until_eof(attack: Attack, address: SocketAddr, host: &str) -> Result<()> {
+    let established = Arc::new(AtomicUsize::new(0));
+    let counter = Arc::clone(&established);
+    let report = async {
+        let mut ticks = tokio::time::interval(Duration::from_millis(10));
+        while counter.load(Ordering::Relaxed) < attack.connections() {
+            ticks.tick().await;
         }
         let mut out = std::io::stdout();
-        writeln!(out, "standing")?;
+        writeln!(out, "established")?;
         out.flush()?;
         std::future::pending::<Result<()>>().await
     };
     tokio::select! {
-        () = attack.go_on(address, host, standing) => Ok(()),
-        said = said => said,
+        () = attack.run(address, host, established) => Ok(()),
+        report = report => report,
         _ = async { tokio::io::stdin().read_to_end(&mut Vec::new()).await } => Ok(()),
     }
 }

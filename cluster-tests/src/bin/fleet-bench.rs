@@ -3,7 +3,7 @@
 //!
 //! - `planning`: only the cost of planning.
 //! - `failover [TRIALS]`: the time to recover from the loss of the leader, compared with etcd.
-//! - `autoscale [--seed N]`: autoscalers under simulated load. The output is deterministic.
+//! - `autoscale [--seed N] [--plots DIR] [--variance]`: autoscalers under simulated load.
 //! - `ingress [WORD]`: all kinds of requests, compared with haproxy and nginx. `WORD` selects rows.
 //! - `images [WORD]`: container images.
 //! - `commits [ROW]`: the cost of a commit, compared with etcd.
@@ -15,27 +15,28 @@
 #![allow(
     clippy::print_stdout,
     clippy::print_stderr,
-    reason = "the table is what this program is for"
+    reason = "the output is the result"
 )]
 
 use std::net::SocketAddr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Context as _, Result, ensure};
+use clap::Parser;
 use fleet_cluster_tests::app::{self, Shop};
 use fleet_cluster_tests::cluster::Cluster;
 use fleet_cluster_tests::process::{self, Process, Role};
 use fleet_cluster_tests::programs::installed;
 use fleet_cluster_tests::{
     binaries, commits_bench, failover, images, images_bench, ingress_bench, logs_bench, netns,
-    planning, wait, workload,
+    planning, workload,
 };
 use fleet_proto::v1;
 use fleet_sim::campaign::{self, Campaign};
 use fleet_sim::contender::Contender;
-use fleet_sim::report;
+use fleet_sim::report::{self, plot, variance};
 
 /// Requests per run. At about 30 us each, a run spans dozens of the kernel's 10 ms accounting
 /// ticks.
@@ -45,14 +46,14 @@ const CONNECTIONS: usize = 32;
 const ROUNDS: usize = 2;
 const COMMANDS: u32 = 200;
 /// The last row of `ingress`.
-const SWITCHING: &str = "1,000 route switches a minute";
+const SWITCHING: &str = "1,000 route switches per minute";
 /// The default number of trials of `failover`.
 const TRIALS: usize = 30;
 
 #[tokio::main]
 async fn main() -> Result<()> {
     match std::env::args().nth(1).as_deref() {
-        Some("planning") => return plans(),
+        Some("planning") => return planning_cost(),
         Some("failover") => return failovers().await,
         Some("commits") => return commits().await,
         Some("autoscale") => return autoscale(),
@@ -66,7 +67,7 @@ async fn main() -> Result<()> {
     proxies(&cluster).await?;
     commands(&cluster).await?;
     cluster.end()?;
-    plans()
+    planning_cost()
 }
 
 async fn logs() -> Result<()> {
@@ -93,14 +94,14 @@ async fn logs() -> Result<()> {
 }
 
 /// Prints how the instruction count of a plan grows with the number of frontends.
-fn plans() -> Result<()> {
+fn planning_cost() -> Result<()> {
     let found = binaries::binaries()?;
     let program = found.fleetd.with_file_name("examples").join("plan_cost");
     println!("planning: instructions of one plan in the middle of a rolling update");
     let mut before = None;
     for frontends in planning::SIZES {
         let Some(count) = planning::instructions(&program, &[frontends])? else {
-            println!("  (valgrind, which counts them, is not installed)");
+            println!("  (counting instructions needs valgrind, which is not installed)");
             return Ok(());
         };
         let growth = before.map(|before| format!("{:>6.2} x", count as f64 / before as f64));
@@ -110,23 +111,21 @@ fn plans() -> Result<()> {
         );
         before = Some(count);
     }
-    counts(&program.with_file_name("scaling_cost"))
+    autoscaling_cost(&program.with_file_name("scaling_cost"))
 }
 
 /// Prints how the cost of autoscaling grows with the number of services whose signals changed.
-fn counts(program: &Path) -> Result<()> {
+fn autoscaling_cost(program: &Path) -> Result<()> {
     let services = planning::SERVICES;
-    println!(
-        "planning: instructions and processor time of one plan of {services} services with ten"
-    );
-    println!("frontends each, by how many of them there is news of and the load asks for more");
+    println!("planning: instructions and CPU time of one plan for {services} services with ten");
+    println!("frontends each, by the number of services that need to scale up");
     let mut idle = None;
     for changed in planning::CHANGED {
         let sizes = [services, changed];
         let cpu = planning::cpu(program, &sizes)?;
         let count = planning::instructions(program, &sizes)?;
-        let of_each = |count: u64| count.saturating_sub(*idle.get_or_insert(count));
-        let each = count.map(of_each).filter(|_| changed > 0);
+        let above_idle = |count: u64| count.saturating_sub(*idle.get_or_insert(count));
+        let each = count.map(above_idle).filter(|_| changed > 0);
         let each = each.map(|more| format!("{:>9} each", more / u64::from(changed)));
         println!(
             "  {changed:>6} changed {:>13} {:>7.1} ms {}",
@@ -138,19 +137,39 @@ fn counts(program: &Path) -> Result<()> {
     Ok(())
 }
 
+/// Compares autoscalers under simulated load.
+#[derive(Parser)]
+struct AutoscaleOptions {
+    /// The first of three seeds
+    #[arg(long, default_value_t = campaign::SEED)]
+    seed: u64,
+    /// Write an SVG plot of each load to this directory
+    #[arg(long, value_name = "DIR")]
+    plots: Option<PathBuf>,
+    /// Also run 30 other seeds, to show how much the results vary
+    #[arg(long)]
+    variance: bool,
+}
+
 /// Prints the full report of the simulator.
 fn autoscale() -> Result<()> {
-    let mut arguments = std::env::args().skip(2);
-    let seed = match (arguments.next().as_deref(), arguments.next()) {
-        (None, _) => campaign::SEED,
-        (Some("--seed"), Some(seed)) => seed.parse().context("the seed")?,
-        _ => bail!("bench autoscale takes --seed N and nothing else"),
-    };
-    let seeds = campaign::seeds(seed);
-    let field = Campaign::run(&seeds, &Contender::FIELD);
-    println!("{}", report::measured(&field));
-    let ladder = Campaign::run(&seeds, &Contender::ladder());
-    print!("{}", report::ladder(&ladder));
+    let options = AutoscaleOptions::parse_from(std::env::args().skip(1));
+    let seeds = campaign::seeds(options.seed);
+    let results = Campaign::run(&seeds, &Contender::ALL);
+    println!("{}", report::full(&results));
+    let set_points = Campaign::run(&seeds, &Contender::set_points());
+    print!("{}", report::set_points(&set_points));
+    if let Some(dir) = options.plots {
+        std::fs::create_dir_all(&dir)?;
+        for (name, svg) in plot::plots(&results) {
+            std::fs::write(dir.join(name), svg)?;
+        }
+    }
+    if options.variance {
+        let seeds: Vec<u64> = campaign::VARIANCE_SEEDS.collect();
+        let results = Campaign::run(&seeds, &variance::ALL);
+        print!("\n{}", variance::variance(&results));
+    }
     Ok(())
 }
 
@@ -163,7 +182,9 @@ async fn failovers() -> Result<()> {
     };
     let etcd = installed("etcd");
     println!("failover: kill -9 of the leader until the next acknowledged write, {trials} trials");
-    println!("  three nodes on one disk; heartbeat, election timeout from-to beside the name");
+    println!(
+        "  three nodes on one disk; each row shows the heartbeat and the range of the election timeout"
+    );
     let spreads = failover::trials(trials, etcd.as_deref(), |trial| {
         eprint!("\r  trial {trial} of {trials}");
     });
@@ -187,10 +208,10 @@ async fn failovers() -> Result<()> {
 async fn ingress() -> Result<()> {
     let only = std::env::args().nth(2).unwrap_or_default();
     println!("ingress: ./dev bench ingress {only}");
-    println!("  one worker thread each; fleet as ./dev build makes it (docs/adr/0003)");
-    let mut headed = false;
+    println!("  one worker thread each; fleet as built by ./dev build");
+    let mut has_header = false;
     ingress_bench::measure(&only, |row, names| {
-        if !std::mem::replace(&mut headed, true) {
+        if !std::mem::replace(&mut has_header, true) {
             let names: String = names.iter().map(|name| format!("{name:>10}")).collect();
             println!("  {:<52} {:<18}{names}", "", "");
         }
@@ -212,14 +233,14 @@ async fn ingress() -> Result<()> {
     })
     .await?;
     if SWITCHING.contains(&*only) {
-        let seen = ingress_bench::switching::measure().await?;
+        let result = ingress_bench::switching::measure().await?;
         println!(
-            "  {SWITCHING:<52} {:<18}{:>10.2}  ({} at {:.0} a minute, 0 of {} requests failed)",
-            "% of a processor",
-            100.0 * seen.share,
-            seen.switches,
-            seen.per_minute,
-            seen.requests
+            "  {SWITCHING:<52} {:<18}{:>10.2}  ({} at {:.0} per minute, 0 of {} requests failed)",
+            "% of a core",
+            100.0 * result.share,
+            result.switches,
+            result.per_minute,
+            result.requests
         );
     }
     print_load();
@@ -229,7 +250,7 @@ async fn ingress() -> Result<()> {
 async fn commits() -> Result<()> {
     let only = std::env::args().nth(2).unwrap_or_default();
     let etcd = installed("etcd").context("etcd is not installed; run ./dev bench commits")?;
-    println!("commits: processor time of three servers per commit; fleet with TLS, etcd without");
+    println!("commits: CPU time of three servers per commit; fleet with TLS, etcd without");
     commits_bench::measure(&etcd, &only, |line| println!("  {line}")).await?;
     print_load();
     Ok(())
@@ -237,14 +258,14 @@ async fn commits() -> Result<()> {
 
 fn print_load() {
     let load = std::fs::read_to_string("/proc/loadavg").unwrap_or_default();
-    println!("  load of the machine at the end: {}", load.trim());
+    println!("  load average at the end: {}", load.trim());
 }
 
 async fn container_images() -> Result<()> {
     let only = std::env::args().nth(2).unwrap_or_default();
     images::check_machine()?;
     images::base_image(images_bench::BASE)?;
-    if netns::rerun_alone(&["images", &only])? {
+    if netns::rerun_isolated(&["images", &only])? {
         return Ok(());
     }
     images_bench::measure(&only, |line| println!("{line}")).await?;
@@ -254,7 +275,7 @@ async fn container_images() -> Result<()> {
 
 async fn proxies(cluster: &Cluster) -> Result<()> {
     let addresses = frontends(cluster).await?;
-    let ours = Proxy {
+    let fleet = Proxy {
         name: "fleet",
         address: cluster.nodes[0].http(),
         processes: vec![cluster.nodes[0].process(Role::Ingress)?],
@@ -265,9 +286,9 @@ async fn proxies(cluster: &Cluster) -> Result<()> {
         let listen = cluster.nodes[index + 1].ports.spare();
         peers.extend(start(cluster.path(), listen, &addresses).await?);
     }
-    println!("ingress: processor time per request, {CONNECTIONS} kept connections, one service");
+    println!("ingress: CPU time per request, {CONNECTIONS} keep-alive connections, one service");
     if peers.is_empty() {
-        let cost = leg(&ours).await?;
+        let cost = measure_run(&fleet).await?;
         println!(
             "  fleet    {:>6.1} us   (neither nginx nor haproxy is installed)",
             micros(cost)
@@ -276,10 +297,10 @@ async fn proxies(cluster: &Cluster) -> Result<()> {
     for peer in &peers {
         let (mut own, mut other) = (Vec::new(), Vec::new());
         for _ in 0..ROUNDS {
-            own.push(leg(&ours).await?);
-            other.push(leg(peer).await?);
-            other.push(leg(peer).await?);
-            own.push(leg(&ours).await?);
+            own.push(measure_run(&fleet).await?);
+            other.push(measure_run(peer).await?);
+            other.push(measure_run(peer).await?);
+            own.push(measure_run(&fleet).await?);
         }
         let (own, other) = (micros(median(own)), micros(median(other)));
         let ratio = own / other;
@@ -307,7 +328,7 @@ async fn commands(cluster: &Cluster) -> Result<()> {
         api.environments().set_autoscaling_limits(request).await?;
         times.push(began.elapsed());
     }
-    println!("commands, one client, three nodes on one disk (no peer is measured beside):");
+    println!("commands, one client, three nodes on one disk:");
     println!(
         "  acknowledged after {:.1?} (median of {COMMANDS})",
         median(times)
@@ -413,9 +434,9 @@ async fn frontends(cluster: &Cluster) -> Result<Vec<SocketAddr>> {
 }
 
 /// Returns the CPU time per request in one run.
-async fn leg(proxy: &Proxy) -> Result<Duration> {
-    let spent = || -> Result<Duration> { proxy.processes.iter().map(Process::cpu_time).sum() };
-    let before = spent()?;
+async fn measure_run(proxy: &Proxy) -> Result<Duration> {
+    let cpu_time = || -> Result<Duration> { proxy.processes.iter().map(Process::cpu_time).sum() };
+    let before = cpu_time()?;
     let history = workload::burst(
         proxy.address,
         &app::host("www"),
@@ -424,8 +445,8 @@ async fn leg(proxy: &Proxy) -> Result<Duration> {
         REQUESTS,
     )
     .await;
-    ensure!(history.failed() == 0, "{} in front: {history}", proxy.name);
-    let used = spent()?.saturating_sub(before);
+    ensure!(history.failed() == 0, "through {}: {history}", proxy.name);
+    let used = cpu_time()?.saturating_sub(before);
     Ok(used / u32::try_from(REQUESTS)?)
 }
 

@@ -2,7 +2,7 @@
 //! load. Meanwhile it kills processes and doubles the load to show autoscaling. Then it deploys an
 //! app with a Dockerfile. It prints the result of each step, and fails if any request failed.
 
-#![allow(clippy::print_stdout, reason = "the table is what this program is for")]
+#![allow(clippy::print_stdout, reason = "the output is the result")]
 
 #[path = "fleet-demo/table.rs"]
 mod table;
@@ -16,12 +16,12 @@ use fleet_cluster_tests::app::{self, Shop};
 use fleet_cluster_tests::cluster::Cluster;
 use fleet_cluster_tests::history::History;
 use fleet_cluster_tests::images::{self, Project, Registry};
+use fleet_cluster_tests::load_chart::LoadChart;
 use fleet_cluster_tests::process::Role;
 use fleet_cluster_tests::sampler::Sampler;
-use fleet_cluster_tests::scaling::{self, Counts};
-use fleet_cluster_tests::surge::Surge;
-use fleet_cluster_tests::workload::{Load, Running};
-use fleet_cluster_tests::{binaries, census, faults, wait};
+use fleet_cluster_tests::scaling::{self, CountSampler};
+use fleet_cluster_tests::workload::RunningLoad;
+use fleet_cluster_tests::{binaries, faults, process_tracker, wait};
 
 use self::table::Table;
 
@@ -31,7 +31,12 @@ const RATE: u32 = 200;
 /// The minimum number of requests that the demo sends.
 const REQUESTS: usize = 10_000;
 
-const SURVIVORS: [Role; 4] = [Role::Holder, Role::Control, Role::Ingress, Role::Frontend];
+const SURVIVORS: [Role; 4] = [
+    Role::Supervisor,
+    Role::Control,
+    Role::Ingress,
+    Role::Frontend,
+];
 
 /// Releases an app three times on three nodes, under load and while processes are killed.
 #[derive(Parser)]
@@ -61,7 +66,7 @@ async fn main() -> ExitCode {
 async fn demo(arguments: &Arguments) -> Result<()> {
     let mut table = Table::start();
     let mut cluster = Cluster::start(3).await?;
-    table.row("start three nodes", "all vote, all are ready");
+    table.row("start three nodes", "all nodes vote and are ready");
     let mut shop = Shop::create(cluster.path())?;
     let (first, second) = publish(&cluster, &mut shop, &mut table).await?;
 
@@ -73,21 +78,21 @@ async fn demo(arguments: &Arguments) -> Result<()> {
         RATE,
     )
     .start();
-    load.more(RATE as usize).await?;
+    load.wait_for_requests(RATE as usize).await?;
     table.row(
         "start the load",
         &format!("{RATE} requests per second through two ingresses"),
     );
 
-    load_beside(&cluster, &shop, &second, &mut table).await?;
-    let there = switch(&cluster, &second).await?;
-    table.row("activate the second release", &there.told());
-    let back = switch(&cluster, &first).await?;
-    table.row("roll back to the first", &back.told());
+    load_second(&cluster, &shop, &second, &mut table).await?;
+    let forward = switch(&cluster, &second).await?;
+    table.row("activate the second release", &forward.summary_line());
+    let rollback = switch(&cluster, &first).await?;
+    table.row("roll back to the first", &rollback.summary_line());
     ensure!(
-        back.started == 0,
+        rollback.started == 0,
         "the rollback started {} processes",
-        back.started
+        rollback.started
     );
 
     kill_agent(&mut cluster, other, &load, &mut table).await?;
@@ -96,9 +101,10 @@ async fn demo(arguments: &Arguments) -> Result<()> {
     promote(&cluster, &mut shop, &first, &mut table).await?;
     surge(&cluster, &load, &mut table).await?;
 
-    let missing = REQUESTS.saturating_sub(load.so_far().sent());
-    if missing > 0 {
-        load.more_within(missing, Duration::from_secs(120)).await?;
+    let remaining = REQUESTS.saturating_sub(load.so_far().sent());
+    if remaining > 0 {
+        load.wait_for_requests_within(remaining, Duration::from_secs(120))
+            .await?;
     }
     let history = load.stop().await?;
     table.row(
@@ -107,10 +113,10 @@ async fn demo(arguments: &Arguments) -> Result<()> {
     );
     container(&cluster, &mut table).await?;
     table.end();
-    summary(&history, &back);
-    let verdict = verdict(&history);
-    if arguments.keep && verdict.is_ok() {
-        explain(&cluster, &shop)?;
+    summary(&history, &rollback);
+    let result = check_history(&history);
+    if arguments.keep && result.is_ok() {
+        print_usage(&cluster, &shop)?;
         cluster.keep();
     } else {
         // Unlike a kill, this removes the firewall rules for containers.
@@ -118,9 +124,9 @@ async fn demo(arguments: &Arguments) -> Result<()> {
             node.stop().await?;
         }
         cluster.end()?;
-        println!("nothing was left behind: no process, no directory");
+        println!("all processes and directories were removed");
     }
-    verdict
+    result
 }
 
 async fn publish(
@@ -137,20 +143,20 @@ async fn publish(
         names.push(name);
     }
     let [first, second] = names.as_slice() else {
-        anyhow::bail!("two releases were to be made")
+        anyhow::bail!("expected two releases")
     };
     table.row(
-        "make two releases",
+        "create two releases",
         &format!("{first} and {second}, from two commits"),
     );
     app::load(&cli, first).await?;
     table.row("load the first", "its frontends are healthy");
     app::activate(&cli, first).await?;
-    table.row("activate the first", "it answers through every ingress");
+    table.row("activate the first", "every ingress serves it");
     Ok((first.clone(), second.clone()))
 }
 
-async fn load_beside(cluster: &Cluster, shop: &Shop, name: &str, table: &mut Table) -> Result<()> {
+async fn load_second(cluster: &Cluster, shop: &Shop, name: &str, table: &mut Table) -> Result<()> {
     app::load(&cluster.cli.in_dir(&shop.repository.dir), name).await?;
     table.row("load the second beside it", "healthy, without traffic");
     Ok(())
@@ -164,7 +170,7 @@ struct Switch {
 }
 
 impl Switch {
-    fn told(&self) -> String {
+    fn summary_line(&self) -> String {
         format!(
             "last ingress confirmed after {:.0?}; {} log entries, {} processes started",
             self.confirmed, self.entries, self.started
@@ -174,39 +180,39 @@ impl Switch {
 
 async fn switch(cluster: &Cluster, release: &str) -> Result<Switch> {
     let api = cluster.api(cluster.leader().await?)?;
-    let mut census = census::Census::default();
-    census.take(&cluster.frontends());
+    let mut tracker = process_tracker::ProcessTracker::default();
+    tracker.record(&cluster.frontends());
     let before = api.status().await?.committed_index;
     let confirmed = api
         .activate_until_confirmed(app::APP, "prod", release)
         .await?;
     let entries = api.status().await?.committed_index - before;
-    census.take(&cluster.frontends());
+    tracker.record(&cluster.frontends());
     Ok(Switch {
         confirmed,
         entries,
-        started: census.started().len(),
+        started: tracker.started().len(),
     })
 }
 
 async fn kill_agent(
     cluster: &mut Cluster,
     index: usize,
-    load: &Running,
+    load: &RunningLoad,
     table: &mut Table,
 ) -> Result<()> {
     let before = cluster.processes(&SURVIVORS);
     faults::kill(&cluster.nodes[index], Role::Agent).await?;
-    load.more(RATE as usize).await?;
-    census::unchanged(&before, &cluster.processes(&SURVIVORS))
-        .context("the agent took others with it")?;
+    load.wait_for_requests(RATE as usize).await?;
+    process_tracker::ensure_unchanged(&before, &cluster.processes(&SURVIVORS))
+        .context("other processes exited with the agent")?;
     let name = cluster.nodes[index].name.clone();
-    let told = format!("{} other processes live on, same pids", before.len());
-    table.row(&format!("kill -9 the agent of {name}"), &told);
+    let result = format!("{} other processes keep running, same pids", before.len());
+    table.row(&format!("kill -9 the agent of {name}"), &result);
     cluster.nodes[index].start().await?;
     cluster.ready().await?;
-    census::unchanged(&before, &cluster.processes(&SURVIVORS))
-        .context("they were not adopted as they were")?;
+    process_tracker::ensure_unchanged(&before, &cluster.processes(&SURVIVORS))
+        .context("the agent did not adopt the same processes")?;
     table.row("start it again", "it adopted them, same pids");
     Ok(())
 }
@@ -223,41 +229,41 @@ async fn kill_leader(cluster: &Cluster, release: &str, table: &mut Table) -> Res
     cli.ok(&["env", "prod", "activate", release, "-a", app::APP])
         .await?;
     let killed = faults::kill(node, Role::Control).await?;
-    cluster.activated(app::APP, "prod", release).await?;
+    cluster.wait_until_active(app::APP, "prod", release).await?;
     ensure!(
         ingress.is_alive(),
         "the ingress of {} ended with its control process",
         node.name
     );
-    let told = format!(
+    let result = format!(
         "node {} leads, the activation is complete",
         cluster.leader().await? + 1
     );
     table.row(
         &format!("kill -9 the leader, {}, mid-activation", node.name),
-        &told,
+        &result,
     );
-    faults::replaced(node, &killed).await?;
+    faults::wait_for_replacement(node, &killed).await?;
     cluster.ready().await?;
-    cluster.agreed_state(3).await?;
-    table.row("wait for its return", "equal state hashes on all nodes");
+    cluster.wait_for_equal_states(3).await?;
+    table.row("wait for its restart", "equal state hashes on all nodes");
     Ok(())
 }
 
 async fn replace_ingress(
     cluster: &Cluster,
     index: usize,
-    load: &Running,
+    load: &RunningLoad,
     table: &mut Table,
 ) -> Result<()> {
     let node = &cluster.nodes[index];
     let before = node.process(Role::Ingress)?;
     cluster.local(node).ok(&["node", "replace-ingress"]).await?;
-    faults::gone(&before).await?;
+    faults::wait_for_exit(&before).await?;
     let after = node.process(Role::Ingress)?;
-    load.more(RATE as usize).await?;
-    let told = format!("process {} took over from {}", after.pid, before.pid);
-    table.row(&format!("replace the ingress of {}", node.name), &told);
+    load.wait_for_requests(RATE as usize).await?;
+    let result = format!("process {} took over from {}", after.pid, before.pid);
+    table.row(&format!("replace the ingress of {}", node.name), &result);
     Ok(())
 }
 
@@ -278,14 +284,16 @@ async fn promote(cluster: &Cluster, shop: &mut Shop, idle: &str, table: &mut Tab
     let samples = sampler.stop().await?;
     let healthy = samples.iter().map(|sample| sample.healthy).min();
     let total = samples.iter().map(|sample| sample.total).max();
-    let (healthy, total) = healthy.zip(total).context("nobody answered a sampler")?;
+    let (healthy, total) = healthy
+        .zip(total)
+        .context("no node responded to the sampler")?;
     // The default deployment bounds are 50 % and 200 % of the six frontends.
     ensure!(healthy >= 3, "only {healthy} frontends were healthy");
     ensure!(total <= 12, "there were {total} frontends at once");
     table.row(
-        "promote it: roll over, and 30 s of guard",
+        "promote it: rolling update, 30 s guard",
         &format!(
-            "{healthy} healthy at least (3), {total} in all at most (12), {} samples",
+            "at least {healthy} healthy (limit 3), at most {total} in total (limit 12), {} samples",
             samples.len()
         ),
     );
@@ -298,11 +306,11 @@ const PROMOTED: u32 = 6;
 /// The target of requests per second per frontend: the normal load needs four frontends, the
 /// doubled load eight. With more frontends, the need for the last one would be within the
 /// autoscaler's tolerance.
-const EACH: u32 = 50;
+const TARGET_RPS: u32 = 50;
 
 /// Doubles the load and waits until the autoscaler has followed.
-async fn surge(cluster: &Cluster, load: &Running, table: &mut Table) -> Result<()> {
-    let each = EACH.to_string();
+async fn surge(cluster: &Cluster, load: &RunningLoad, table: &mut Table) -> Result<()> {
+    let each = TARGET_RPS.to_string();
     let settings: [&[&str]; 2] = [
         &["targets", "prod", "--cpu", "none", "--rps", &each],
         &["policy", "prod", "target"],
@@ -311,17 +319,18 @@ async fn surge(cluster: &Cluster, load: &Running, table: &mut Table) -> Result<(
         let words = [&["env", "autoscaling"], setting, &["-a", app::APP]].concat();
         cluster.cli.ok(&words).await?;
     }
-    scale(cluster, RATE / EACH).await?;
-    let told = format!("{EACH} requests a second for each frontend");
-    table.row("let the count follow the load", &told);
+    scale(cluster, RATE / TARGET_RPS).await?;
+    let result = format!("target: {TARGET_RPS} requests per second per frontend");
+    table.row("enable autoscaling", &result);
 
-    let counts = Counts::watch(cluster.apis()?);
+    let counts = CountSampler::watch(cluster.apis()?);
     let began = Instant::now();
-    load.more(CALM * RATE as usize).await?;
+    load.wait_for_requests(STEADY_SECONDS * RATE as usize)
+        .await?;
     load.change_rate(2 * RATE);
     let doubled = Instant::now();
-    let grown = 2 * RATE / EACH;
-    wait::until("as many frontends as twice the load needs", async || {
+    let grown = 2 * RATE / TARGET_RPS;
+    wait::until("enough frontends for the doubled load", async || {
         let last = counts.so_far().last().copied();
         let healthy = last.map_or(0, |count| count.healthy);
         ensure!(healthy >= grown, "{healthy} of {grown} are healthy");
@@ -329,12 +338,17 @@ async fn surge(cluster: &Cluster, load: &Running, table: &mut Table) -> Result<(
     })
     .await?;
     let took = doubled.elapsed();
-    load.more(2 * CALM * RATE as usize).await?;
+    load.wait_for_requests(2 * STEADY_SECONDS * RATE as usize)
+        .await?;
     load.change_rate(RATE);
-    load.more(CALM * RATE as usize).await?;
-    let seen = counts.stop().await?;
-    let shown = Surge::between(began, Instant::now(), &load.since(began), &seen);
-    let steps: Vec<String> = scaling::steps(&seen).iter().map(u32::to_string).collect();
+    load.wait_for_requests(STEADY_SECONDS * RATE as usize)
+        .await?;
+    let observed = counts.stop().await?;
+    let chart = LoadChart::between(began, Instant::now(), &load.since(began), &observed);
+    let steps: Vec<String> = scaling::steps(&observed)
+        .iter()
+        .map(u32::to_string)
+        .collect();
     table.row(
         "double the load for a while",
         &format!(
@@ -343,14 +357,14 @@ async fn surge(cluster: &Cluster, load: &Running, table: &mut Table) -> Result<(
             took.as_secs_f64()
         ),
     );
-    for line in shown.lines() {
+    for line in chart.lines() {
         println!("{:>52} {line}", "");
     }
     Ok(())
 }
 
 /// Seconds of normal load before and after the surge.
-const CALM: usize = 5;
+const STEADY_SECONDS: usize = 5;
 
 /// Scales the active release to `count` frontends and waits until they are healthy.
 async fn scale(cluster: &Cluster, count: u32) -> Result<()> {
@@ -381,11 +395,11 @@ async fn container(cluster: &Cluster, table: &mut Table) -> Result<()> {
     let mut new = images::layer_blobs(&cluster.nodes)?;
     new.retain(|name, _| !before.contains_key(name));
     let (bytes, sent) = (new.values().sum::<u64>(), history.sent());
-    let seen = format!(
+    let observed = format!(
         "{} new layer of {bytes} bytes; 0 of {sent} requests failed",
         new.len()
     );
-    table.row("change one line and deploy again", &seen);
+    table.row("change one line and deploy again", &observed);
     Ok(())
 }
 
@@ -393,7 +407,7 @@ fn summary(history: &History, rollback: &Switch) {
     println!("requests sent      {:>8}", history.sent());
     println!("requests failed    {:>8}", history.failed());
     println!(
-        "sent again         {:>8}   (an idle kept connection had been closed)",
+        "sent again         {:>8}   (an idle keep-alive connection had been closed)",
         history.resent()
     );
     println!(
@@ -411,7 +425,7 @@ fn summary(history: &History, rollback: &Switch) {
     }
 }
 
-fn verdict(history: &History) -> Result<()> {
+fn check_history(history: &History) -> Result<()> {
     ensure!(
         history.sent() >= REQUESTS,
         "only {} requests were sent",
@@ -425,12 +439,12 @@ fn verdict(history: &History) -> Result<()> {
     Ok(())
 }
 
-fn explain(cluster: &Cluster, shop: &Shop) -> Result<()> {
+fn print_usage(cluster: &Cluster, shop: &Shop) -> Result<()> {
     let found = binaries::binaries()?;
     let bin = found
         .fleet
         .parent()
-        .context("binaries lie in a directory")?;
+        .context("the binary has no parent directory")?;
     println!("\nThe cluster is still running. To use it:\n");
     println!("  export PATH={}:$PATH", bin.display());
     for (name, value) in cluster.cli.variables() {
@@ -443,7 +457,7 @@ fn explain(cluster: &Cluster, shop: &Shop) -> Result<()> {
         app::host("www"),
         cluster.nodes[0].http()
     );
-    println!("\nTo end it:\n");
+    println!("\nTo stop it:\n");
     for node in &cluster.nodes {
         println!("  fleetd stop --data-dir {}", node.dir.display());
     }

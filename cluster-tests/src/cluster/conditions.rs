@@ -14,7 +14,7 @@ impl Cluster {
     /// Returns the index of the leader.
     pub async fn ready(&self) -> Result<usize> {
         wait::until_within(
-            "every node to be ready, and enough of them to vote",
+            "all nodes to be ready, with enough voters",
             Duration::from_secs(90),
             async || {
                 let leader = self.leader_now().await?;
@@ -50,8 +50,8 @@ impl Cluster {
                 // The state of a node refers to its agent. Its control process may still be
                 // restarting.
                 for (index, node) in self.nodes.iter().enumerate() {
-                    let answer = self.api(index)?.status().await;
-                    answer.with_context(|| format!("asking {}", node.name))?;
+                    let response = self.api(index)?.status().await;
+                    response.with_context(|| format!("getting the status of {}", node.name))?;
                 }
                 Ok(leader)
             },
@@ -77,20 +77,21 @@ impl Cluster {
             }
         }
         let (_, address) = newest.ok_or_else(|| anyhow!("no node knows a leader"))?;
-        let leads = |node: &Node| node.api().to_string() == address;
-        let index = self.nodes.iter().position(leads);
-        let index = index.with_context(|| format!("no node of ours listens on {address}"))?;
+        let is_leader = |node: &Node| node.api().to_string() == address;
+        let index = self.nodes.iter().position(is_leader);
+        let index =
+            index.with_context(|| format!("no node of this cluster listens on {address}"))?;
         let status = self.api(index)?.status().await?;
         ensure!(
             status.leader_id == status.node_id,
-            "{address} does not think that it leads"
+            "{address} does not report itself as leader"
         );
         Ok(index)
     }
 
     /// Waits until all responding control processes have the same applied index and state hash, and
-    /// returns the hash. At least `least` of them must respond.
-    pub async fn agreed_state(&self, least: usize) -> Result<String> {
+    /// returns the hash. At least `minimum` of them must respond.
+    pub async fn wait_for_equal_states(&self, minimum: usize) -> Result<String> {
         wait::until("equal states on all nodes", async || {
             let mut seen = Vec::new();
             for index in 0..self.nodes.len() {
@@ -98,7 +99,7 @@ impl Cluster {
                     seen.push((status.applied_index, status.state_hash));
                 }
             }
-            ensure!(seen.len() >= least, "only {} nodes answer", seen.len());
+            ensure!(seen.len() >= minimum, "only {} nodes respond", seen.len());
             seen.dedup();
             match seen.as_slice() {
                 [(_, hash)] if !hash.is_empty() => Ok(hash.clone()),
@@ -109,7 +110,12 @@ impl Cluster {
     }
 
     /// Waits until a release is active and no rollout is in progress.
-    pub async fn activated(&self, app: &str, environment: &str, release: &str) -> Result<()> {
+    pub async fn wait_until_active(
+        &self,
+        app: &str,
+        environment: &str,
+        release: &str,
+    ) -> Result<()> {
         wait::until(&format!("{release} to be active"), async || {
             let leader = self.leader_now().await?;
             let now = self.api(leader)?.environment(app, environment).await?;

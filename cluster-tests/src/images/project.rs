@@ -13,7 +13,7 @@ use crate::cli::{Cli, Output};
 use crate::cluster::{Cluster, DOMAIN};
 use crate::repository::copy_tree;
 use crate::wait;
-use crate::workload::{self, Load, Running};
+use crate::workload::{self, Load, RunningLoad};
 
 /// Methods that take no service use `web`.
 #[derive(Debug)]
@@ -135,7 +135,7 @@ impl Project {
     }
 
     /// Requests `/` through all ingresses, `rate` times per second.
-    pub fn load(&self, rate: u32) -> Running {
+    pub fn load(&self, rate: u32) -> RunningLoad {
         Load {
             host: self.host("web"),
             path: "/".to_owned(),

@@ -12,7 +12,7 @@ pub(super) struct Backend {
     accepting: JoinHandle<()>,
 }
 
-pub(super) const ANSWER: usize = 1 << 10;
+pub(super) const BODY_BYTES: usize = 1 << 10;
 
 impl Backend {
     pub(super) async fn start() -> Result<Self> {
@@ -35,15 +35,16 @@ impl Drop for Backend {
 
 async fn serve(mut stream: TcpStream) -> std::io::Result<()> {
     stream.set_nodelay(true)?;
-    let head =
-        format!("HTTP/1.1 200 OK\r\nContent-Type: text/plain\r\nContent-Length: {ANSWER}\r\n\r\n");
-    let mut answer = head.into_bytes();
-    answer.resize(answer.len() + ANSWER, b'x');
+    let head = format!(
+        "HTTP/1.1 200 OK\r\nContent-Type: text/plain\r\nContent-Length: {BODY_BYTES}\r\n\r\n"
+    );
+    let mut response = head.into_bytes();
+    response.resize(response.len() + BODY_BYTES, b'x');
     let mut bytes = Vec::with_capacity(64 << 10);
     loop {
-        while let Some(length) = whole(&bytes) {
+        while let Some(length) = request_length(&bytes) {
             bytes.drain(..length);
-            stream.write_all(&answer).await?;
+            stream.write_all(&response).await?;
         }
         if stream.read_buf(&mut bytes).await? == 0 {
             return Ok(());
@@ -53,7 +54,7 @@ async fn serve(mut stream: TcpStream) -> std::io::Result<()> {
 
 /// Returns the length of the first request if it is complete. The clients send `Content-Length`, so
 /// the proxies never use chunked encoding.
-fn whole(bytes: &[u8]) -> Option<usize> {
+fn request_length(bytes: &[u8]) -> Option<usize> {
     let end = bytes.windows(4).position(|window| window == b"\r\n\r\n")? + 4;
     let head = std::str::from_utf8(&bytes[..end])
         .ok()?

@@ -2,14 +2,14 @@
 
 use std::net::SocketAddr;
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 
 use super::backend::Backend;
-use super::entry::Certificate;
-use super::{load, lone};
+use super::connector::Certificate;
+use super::{load, standalone};
 use crate::cluster::Cluster;
 use crate::programs::{KillOnDrop, installed};
 use crate::wait;
@@ -32,7 +32,8 @@ pub(super) async fn start(
     certificate: &Certificate,
     routes: usize,
 ) -> Result<Vec<Contender>> {
-    let (process, address) = lone::start(cluster, backend.address, certificate, routes).await?;
+    let (process, address) =
+        standalone::start(cluster, backend.address, certificate, routes).await?;
     let mut contenders = vec![Contender {
         name: "fleet",
         http1: address,
@@ -71,10 +72,10 @@ pub(super) async fn start(
             https,
             process: KillOnDrop(process),
         };
-        wait::until(&format!("{name} to answer"), async || {
-            let answer = workload::get(http1, &load::host(routes - 1), "/").await;
+        wait::until(&format!("{name} to respond"), async || {
+            let response = workload::get(http1, &load::host(routes - 1), "/").await;
             let errors = std::fs::read_to_string(dir.join("errors")).unwrap_or_default();
-            ensure!(answer.succeeded(), "{:?}\n{errors}", answer.outcome);
+            ensure!(response.succeeded(), "{:?}\n{errors}", response.outcome);
             Ok(())
         })
         .await?;
@@ -91,7 +92,7 @@ impl Contender {
         let mut nanos = 0;
         for thread in threads {
             let text = std::fs::read_to_string(thread?.path().join("schedstat"))?;
-            let first = text.split(' ').next().context("no time of a thread")?;
+            let first = text.split(' ').next().context("invalid schedstat")?;
             nanos += first.parse::<u64>()?;
         }
         Ok(Duration::from_nanos(nanos))

@@ -12,8 +12,8 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 
-use super::backend::ANSWER;
-use super::entry::{Entry, Stream};
+use super::backend::BODY_BYTES;
+use super::connector::{Connector, Stream};
 use crate::wait;
 
 /// A request to one of `routes` hosts, with `body` bytes of content.
@@ -49,21 +49,21 @@ impl Request {
 }
 
 /// Sends requests as fast as possible on keep-alive connections, one at a time on each.
-pub(super) async fn kept(
-    entry: Entry,
+pub(super) async fn keep_alive(
+    connector: Connector,
     request: Request,
     connections: usize,
     requests: usize,
 ) -> Result<()> {
-    lanes(connections, requests, move |turns| {
-        let entry = entry.clone();
+    run_clients(connections, requests, move |counter| {
+        let connector = connector.clone();
         async move {
-            let mut stream = entry.open(&host(0), true).await?;
+            let mut stream = connector.open(&host(0), true).await?;
             let mut read = Vec::new();
-            while let Some(turn) = turns.next() {
+            while let Some(turn) = counter.next() {
                 stream.write_all(&request.bytes(turn)).await?;
                 stream.flush().await?;
-                answered(&mut stream, &mut read).await?;
+                read_response(&mut stream, &mut read).await?;
             }
             Ok(())
         }
@@ -72,20 +72,20 @@ pub(super) async fn kept(
 }
 
 /// Sends requests as fast as possible, each on a new connection.
-pub(super) async fn connecting(
-    entry: Entry,
+pub(super) async fn connection_per_request(
+    connector: Connector,
     request: Request,
     at_once: usize,
     requests: usize,
 ) -> Result<()> {
-    lanes(at_once, requests, move |turns| {
-        let entry = entry.clone();
+    run_clients(at_once, requests, move |counter| {
+        let connector = connector.clone();
         async move {
-            while let Some(turn) = turns.next() {
-                let mut stream = entry.open(&request.host(turn), false).await?;
+            while let Some(turn) = counter.next() {
+                let mut stream = connector.open(&request.host(turn), false).await?;
                 stream.write_all(&request.bytes(turn)).await?;
                 stream.flush().await?;
-                answered(&mut stream, &mut Vec::new()).await?;
+                read_response(&mut stream, &mut Vec::new()).await?;
             }
             Ok(())
         }
@@ -105,16 +105,16 @@ pub(super) async fn multiplexed(
         .handshake::<_, Empty<Bytes>>(TokioIo::new(connect(to).await?))
         .await?;
     let driver = tokio::spawn(connection);
-    let done = lanes(streams, requests, move |turns| {
+    let done = run_clients(streams, requests, move |counter| {
         let mut sender = sender.clone();
         async move {
-            while let Some(turn) = turns.next() {
+            while let Some(turn) = counter.next() {
                 let uri = format!("http://{}/", request.host(turn));
-                let asked = hyper::Request::get(uri).body(Empty::new())?;
-                let answer = sender.send_request(asked).await?;
-                ensure!(answer.status() == 200, "status {}", answer.status());
-                let body = answer.into_body().collect().await?.to_bytes();
-                ensure!(body.len() == ANSWER, "{} bytes", body.len());
+                let outgoing = hyper::Request::get(uri).body(Empty::new())?;
+                let response = sender.send_request(outgoing).await?;
+                ensure!(response.status() == 200, "status {}", response.status());
+                let body = response.into_body().collect().await?.to_bytes();
+                ensure!(body.len() == BODY_BYTES, "{} bytes", body.len());
             }
             Ok(())
         }
@@ -131,7 +131,7 @@ pub(super) async fn open_idle(to: SocketAddr, connections: usize) -> Result<Vec<
     for turn in 0..connections {
         let mut stream = connect(to).await?;
         stream.write_all(&request.bytes(turn)).await?;
-        answered(&mut stream, &mut Vec::new()).await?;
+        read_response(&mut stream, &mut Vec::new()).await?;
         idle.push(stream);
     }
     Ok(idle)
@@ -139,43 +139,47 @@ pub(super) async fn open_idle(to: SocketAddr, connections: usize) -> Result<Vec<
 
 /// Hands out request numbers up to a limit.
 #[derive(Clone)]
-struct Turns(Arc<AtomicUsize>, usize);
+struct RequestCounter(Arc<AtomicUsize>, usize);
 
-impl Turns {
+impl RequestCounter {
     fn next(&self) -> Option<usize> {
         let turn = self.0.fetch_add(1, Ordering::Relaxed);
         (turn < self.1).then_some(turn)
     }
 }
 
-async fn lanes<F>(count: usize, requests: usize, lane: impl Fn(Turns) -> F) -> Result<()>
+async fn run_clients<F>(
+    count: usize,
+    requests: usize,
+    client: impl Fn(RequestCounter) -> F,
+) -> Result<()>
 where
     F: Future<Output = Result<()>> + Send + 'static,
 {
-    let turns = Turns(Arc::default(), requests);
-    let mut lanes = JoinSet::new();
+    let counter = RequestCounter(Arc::default(), requests);
+    let mut clients = JoinSet::new();
     for _ in 0..count {
-        lanes.spawn(lane(turns.clone()));
+        clients.spawn(client(counter.clone()));
     }
-    while let Some(ended) = lanes.join_next().await {
-        ended.context("a lane panicked")??;
+    while let Some(ended) = clients.join_next().await {
+        ended.context("a client task panicked")??;
     }
     Ok(())
 }
 
 async fn connect(to: SocketAddr) -> Result<TcpStream> {
-    let stream = tokio::time::timeout(wait::GENEROUS, TcpStream::connect(to)).await??;
+    let stream = tokio::time::timeout(wait::DEFAULT_DEADLINE, TcpStream::connect(to)).await??;
     stream.set_nodelay(true)?;
     Ok(stream)
 }
 
 /// Reads one response of the backend, with any headers that the proxy added.
-async fn answered(stream: &mut (impl Stream + ?Sized), read: &mut Vec<u8>) -> Result<()> {
+async fn read_response(stream: &mut (impl Stream + ?Sized), read: &mut Vec<u8>) -> Result<()> {
     read.clear();
     let mut length = None;
     while length.is_none_or(|length| read.len() < length) {
-        let count = tokio::time::timeout(wait::GENEROUS, stream.read_buf(read)).await??;
-        ensure!(count > 0, "the connection ended within an answer");
+        let count = tokio::time::timeout(wait::DEFAULT_DEADLINE, stream.read_buf(read)).await??;
+        ensure!(count > 0, "the connection closed during a response");
         if length.is_none() {
             let end = read.windows(4).position(|window| window == b"\r\n\r\n");
             if let Some(end) = end {
@@ -185,7 +189,7 @@ async fn answered(stream: &mut (impl Stream + ?Sized), read: &mut Vec<u8>) -> Re
                     "{}",
                     String::from_utf8_lossy(&read[..end])
                 );
-                length = Some(end + 4 + ANSWER);
+                length = Some(end + 4 + BODY_BYTES);
             }
         }
     }

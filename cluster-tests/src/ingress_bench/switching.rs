@@ -8,10 +8,9 @@ use anyhow::{Context as _, Result, ensure};
 use crate::app::{self, Shop};
 use crate::cluster::Cluster;
 use crate::process::Role;
-use crate::workload::Load;
 
 /// The number of periods without switches. Each is followed by a period with switches.
-const SPANS: usize = 3;
+const PERIODS: usize = 3;
 /// The rate is low, so that the cost of the requests does not hide the cost of the switches.
 const RATE: u32 = 100;
 const REQUESTS: usize = 1_000;
@@ -42,71 +41,72 @@ pub async fn measure() -> Result<Switching> {
     let load = load.start();
     // The second release is active, so the cycle starts with the first.
     let mut next = releases.iter().cycle();
-    let (mut switches, mut calm, mut busy) = (0, Spent::default(), Spent::default());
-    for _ in 0..SPANS {
-        calm.during(&cluster, load.more(REQUESTS)).await?;
-        let asked = Cell::new(false);
-        let span = async {
-            let more = load.more(REQUESTS).await;
-            asked.set(true);
+    let (mut switches, mut idle, mut busy) = (0, CpuUsage::default(), CpuUsage::default());
+    for _ in 0..PERIODS {
+        idle.during(&cluster, load.wait_for_requests(REQUESTS))
+            .await?;
+        let requests_done = Cell::new(false);
+        let period = async {
+            let more = load.wait_for_requests(REQUESTS).await;
+            requests_done.set(true);
             more
         };
-        let turns = take_turns(&cluster, &mut next, &asked);
-        let both = async { tokio::try_join!(span, turns) };
+        let turns = alternate(&cluster, &mut next, &requests_done);
+        let both = async { tokio::try_join!(period, turns) };
         let ((), turns) = busy.during(&cluster, both).await?;
         switches += turns;
     }
     let history = load.stop_without_failures().await?;
     ensure!(switches > 0, "no release was activated");
     cluster.end()?;
-    let (calm, lasted) = (calm.share(), busy.lasted.as_secs_f64());
-    let each = (busy.share() - calm) * lasted / f64::from(switches);
+    let (idle, elapsed) = (idle.share(), busy.elapsed.as_secs_f64());
+    let each = (busy.share() - idle) * elapsed / f64::from(switches);
     Ok(Switching {
         requests: history.exchanges.len(),
         switches,
-        per_minute: f64::from(switches) / lasted * 60.0,
+        per_minute: f64::from(switches) / elapsed * 60.0,
         share: each / PACE.as_secs_f64(),
     })
 }
 
 /// The CPU time of the ingress, summed over several periods.
 #[derive(Debug, Default)]
-struct Spent {
+struct CpuUsage {
     used: Duration,
-    lasted: Duration,
+    elapsed: Duration,
 }
 
-impl Spent {
+impl CpuUsage {
     async fn during<T>(
         &mut self,
         cluster: &Cluster,
-        span: impl Future<Output = Result<T>>,
+        period: impl Future<Output = Result<T>>,
     ) -> Result<T> {
         let ingress = cluster.nodes[0].process(Role::Ingress)?;
         let (began, before) = (Instant::now(), ingress.cpu_time()?);
-        let done = span.await?;
+        let done = period.await?;
         self.used += ingress.cpu_time()?.saturating_sub(before);
-        self.lasted += began.elapsed();
+        self.elapsed += began.elapsed();
         Ok(done)
     }
 
     fn share(&self) -> f64 {
-        self.used.as_secs_f64() / self.lasted.as_secs_f64()
+        self.used.as_secs_f64() / self.elapsed.as_secs_f64()
     }
 }
 
 /// Activates the releases in turn until `done` is set. Returns the number of activations.
-async fn take_turns(
+async fn alternate(
     cluster: &Cluster,
     next: &mut impl Iterator<Item = &String>,
-    asked: &Cell<bool>,
+    requests_done: &Cell<bool>,
 ) -> Result<u32> {
     let api = cluster.api(0)?;
     let mut pace = tokio::time::interval(PACE);
     let mut turns = 0;
-    while !asked.get() {
+    while !requests_done.get() {
         pace.tick().await;
-        let release = next.next().context("they go on for ever")?;
+        let release = next.next().context("no release to activate")?;
         let activated = api.activate_until_confirmed(app::APP, "prod", release);
         activated.await?;
         turns += 1;

@@ -23,16 +23,16 @@ pub struct Cut {
 }
 
 impl Cut {
-    fn make(lan: &Lan, from: usize, to: usize) -> Result<Cut> {
+    fn create(lan: &Lan, from: usize, to: usize) -> Result<Cut> {
         let number = lan.cuts.get() + 1;
         lan.cuts.set(number);
-        let (from_seat, to_seat) = (lan.seat(from)?, lan.seat(to)?);
+        let (from_host, to_host) = (lan.lan_host(from)?, lan.lan_host(to)?);
         let cut = Cut {
             lan: lan.of("lan"),
             device: format!("sink{number}"),
             // The number is used as table and priority. It precedes the kernel's default rules.
             table: (1_000 + number).to_string(),
-            rule: ["iif", &from_seat.port, "to", &to_seat.address.to_string()]
+            rule: ["iif", &from_host.port, "to", &to_host.address.to_string()]
                 .map(str::to_owned)
                 .to_vec(),
             what: format!("node{} to node{}", from + 1, to + 1),
@@ -61,7 +61,7 @@ impl Cut {
     }
 
     /// Returns the number of dropped packets.
-    fn swallowed(&self) -> Result<u64> {
+    fn dropped_packets(&self) -> Result<u64> {
         let show = [
             "-n",
             &self.lan,
@@ -76,7 +76,7 @@ impl Cut {
         let links: serde_json::Value = serde_json::from_str(&text)?;
         let sent = &links[0]["stats64"]["tx"]["packets"];
         let sent = sent.as_u64();
-        sent.ok_or_else(|| anyhow::anyhow!("no count of packets in {text}"))
+        sent.ok_or_else(|| anyhow::anyhow!("no packet count in {text}"))
     }
 }
 
@@ -98,7 +98,7 @@ pub struct Fault {
 
 impl Fault {
     /// Cuts every link `(from, to)` and checks that a connection over it fails.
-    pub fn strike(
+    pub fn cut(
         lan: &Lan,
         nodes: &[Node],
         what: &str,
@@ -106,14 +106,14 @@ impl Fault {
     ) -> Result<Fault> {
         let mut cuts = Vec::new();
         for (from, to) in pairs {
-            cuts.push((Cut::make(lan, from, to)?, from, nodes[to].api()));
+            cuts.push((Cut::create(lan, from, to)?, from, nodes[to].api()));
         }
-        ensure!(!cuts.is_empty(), "{what} cuts nothing");
+        ensure!(!cuts.is_empty(), "{what} cuts no link");
         let fault = Fault {
             what: what.to_owned(),
             cuts,
         };
-        for (cut, reached) in fault.try_all(lan)? {
+        for (cut, reached) in fault.probe_all(lan)? {
             ensure!(!reached, "{what}: {} still connects", cut.what);
         }
         Ok(fault)
@@ -122,28 +122,28 @@ impl Fault {
     /// Cuts all links between the two sides.
     pub fn partition(lan: &Lan, nodes: &[Node], sides: [&[usize]; 2]) -> Result<Fault> {
         let [left, right] = sides;
-        let there = left.iter().flat_map(|l| right.iter().map(|r| (*l, *r)));
-        let pairs = there.flat_map(|(left, right)| [(left, right), (right, left)]);
-        Fault::strike(lan, nodes, &format!("{left:?} | {right:?}"), pairs)
+        let crossing = left.iter().flat_map(|l| right.iter().map(|r| (*l, *r)));
+        let pairs = crossing.flat_map(|(left, right)| [(left, right), (right, left)]);
+        Fault::cut(lan, nodes, &format!("{left:?} | {right:?}"), pairs)
     }
 
     /// Cuts all links except those between neighbours in a ring.
     pub fn ring(lan: &Lan, nodes: &[Node]) -> Result<Fault> {
         let count = nodes.len();
-        let apart = |a: usize, b: usize| (a + count - b) % count;
+        let distance = |a: usize, b: usize| (a + count - b) % count;
         let all = (0..count).flat_map(|a| (0..count).map(move |b| (a, b)));
-        let far = all.filter(|(a, b)| ![0, 1, count - 1].contains(&apart(*a, *b)));
-        Fault::strike(lan, nodes, "a ring", far)
+        let far = all.filter(|(a, b)| ![0, 1, count - 1].contains(&distance(*a, *b)));
+        Fault::cut(lan, nodes, "a ring", far)
     }
 
-    fn try_all(&self, lan: &Lan) -> Result<Vec<(&Cut, bool)>> {
+    fn probe_all(&self, lan: &Lan) -> Result<Vec<(&Cut, bool)>> {
         std::thread::scope(|scope| {
             let tries: Vec<_> = self
                 .cuts
                 .iter()
                 .map(|(cut, from, to)| {
-                    let seat = lan.seat(*from).cloned();
-                    let attempt = scope.spawn(move || seat?.reaches(*to));
+                    let lan_host = lan.lan_host(*from).cloned();
+                    let attempt = scope.spawn(move || lan_host?.reaches(*to));
                     (cut, attempt)
                 })
                 .collect();
@@ -161,9 +161,14 @@ impl Fault {
     pub async fn heal(self, lan: &Lan) -> Result<u64> {
         let mut lost = 0;
         for (cut, _, _) in &self.cuts {
-            let swallowed = cut.swallowed()?;
-            ensure!(swallowed > 0, "{}: {} lost nothing", self.what, cut.what);
-            lost += swallowed;
+            let dropped_packets = cut.dropped_packets()?;
+            ensure!(
+                dropped_packets > 0,
+                "{}: {} dropped no packet",
+                self.what,
+                cut.what
+            );
+            lost += dropped_packets;
         }
         let reaches: Vec<_> = self
             .cuts
@@ -171,11 +176,11 @@ impl Fault {
             .map(|(_, from, to)| (from, to))
             .collect();
         for (from, to) in reaches {
-            let seat = lan.seat(from)?.clone();
+            let lan_host = lan.lan_host(from)?.clone();
             wait::until_within("a healed network", Duration::from_secs(10), async || {
-                let (seat, to) = (seat.clone(), to);
-                let reached = tokio::task::spawn_blocking(move || seat.reaches(to)).await??;
-                ensure!(reached, "{} does not reach {to}", seat_name(from));
+                let (lan_host, to) = (lan_host.clone(), to);
+                let reached = tokio::task::spawn_blocking(move || lan_host.reaches(to)).await??;
+                ensure!(reached, "{} does not reach {to}", node_name(from));
                 Ok(())
             })
             .await?;
@@ -184,6 +189,6 @@ impl Fault {
     }
 }
 
-fn seat_name(index: usize) -> String {
+fn node_name(index: usize) -> String {
     format!("node{}", index + 1)
 }

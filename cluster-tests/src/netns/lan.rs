@@ -11,31 +11,31 @@ use super::thread;
 use crate::programs::run;
 
 /// The number of networks that this process has created.
-static MADE: AtomicU32 = AtomicU32::new(0);
+static CREATED: AtomicU32 = AtomicU32::new(0);
 
 /// The maximum number of nodes in a /24 network. Each node uses four addresses, and so does the
 /// test.
-const MOST: usize = 60;
+const MAX_NODES: usize = 60;
 
 /// The network of one cluster. It is removed when the value is dropped.
 #[derive(Debug)]
 pub struct Lan {
     /// The prefix of the names of its namespaces.
     name: String,
-    seats: Vec<Seat>,
+    hosts: Vec<LanHost>,
     pub(super) cuts: Cell<u32>,
 }
 
 /// The namespace and the address of one node.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Seat {
+pub struct LanHost {
     pub namespace: String,
     pub address: Ipv4Addr,
     /// The device of the router that it is connected to.
     pub(super) port: String,
 }
 
-impl Seat {
+impl LanHost {
     /// Returns a command that runs `program` in this namespace.
     pub fn command(&self, program: &std::path::Path) -> Command {
         // `ip netns exec` would mount a new /sys, which hides the cgroups.
@@ -55,32 +55,36 @@ impl Seat {
 
 impl Lan {
     /// Returns whether this process can create networks. Prints the reason if not.
-    #[allow(clippy::print_stderr, reason = "a test that shows nothing tells it")]
+    #[allow(clippy::print_stderr, reason = "a skipped test reports why")]
     pub fn possible() -> bool {
         let tried = Lan::create(1);
         if let Err(why) = &tried {
-            eprintln!("SKIPPED: no networks can be made here, so nothing was shown: {why:#}");
+            eprintln!("SKIPPED: network namespaces cannot be created: {why:#}");
         }
         tried.is_ok()
     }
 
     /// Creates a network for `count` nodes.
     pub fn create(count: usize) -> Result<Lan> {
-        ensure!(count <= MOST, "{count} nodes are too many");
+        ensure!(count <= MAX_NODES, "{count} nodes are too many");
         let pid = std::process::id();
-        let made = MADE.fetch_add(1, Ordering::Relaxed);
+        let created = CREATED.fetch_add(1, Ordering::Relaxed);
         let mut lan = Lan {
-            name: format!("fleet-{pid}-{made}"),
-            seats: Vec::new(),
+            name: format!("fleet-{pid}-{created}"),
+            hosts: Vec::new(),
             cuts: Cell::new(0),
         };
-        let net = [10, 64 + (pid % 128) as u8, ((pid / 128 + made) % 256) as u8];
+        let net = [
+            10,
+            64 + (pid % 128) as u8,
+            ((pid / 128 + created) % 256) as u8,
+        ];
         for what in ["lan", "sink"] {
             ip(&["netns", "add", &lan.of(what)])?;
         }
         // The test stays in its original namespace.
-        let tester = format!("fl{pid}x{made}");
-        lan.wire("tester", &tester, None, host(net, 0, 1))?;
+        let tester = format!("fl{pid}x{created}");
+        lan.add_veth_pair("tester", &tester, None, host(net, 0, 1))?;
         ip(&[
             "addr",
             "add",
@@ -89,11 +93,11 @@ impl Lan {
             &tester,
         ])?;
         ip(&["link", "set", "dev", &tester, "up"])?;
-        let whole = format!("{}/24", host(net, 0, 0));
+        let network = format!("{}/24", host(net, 0, 0));
         let router = host(net, 0, 1).to_string();
-        ip(&["route", "add", &whole, "via", &router])?;
+        ip(&["route", "add", &network, "via", &router])?;
         for number in 1..=count {
-            lan.seat_node(net, number)?;
+            lan.add_node(net, number)?;
         }
         run(Command::new("nsenter")
             .arg(format!("--net=/run/netns/{}", lan.of("lan")))
@@ -106,12 +110,12 @@ impl Lan {
         Ok(lan)
     }
 
-    fn seat_node(&mut self, net: [u8; 3], number: usize) -> Result<()> {
+    fn add_node(&mut self, net: [u8; 3], number: usize) -> Result<()> {
         let namespace = self.of(&format!("n{number}"));
         ip(&["netns", "add", &namespace])?;
         let (router, address) = (host(net, number, 1), host(net, number, 2));
         let port = format!("port{number}");
-        self.wire(&port, "eth0", Some(&namespace), router)?;
+        self.add_veth_pair(&port, "eth0", Some(&namespace), router)?;
         let inside = ["-n", &namespace];
         let add = format!("{address}/30");
         ip_in(inside, &["addr", "add", &add, "dev", "eth0"])?;
@@ -122,7 +126,7 @@ impl Lan {
             inside,
             &["route", "add", "default", "via", &router.to_string()],
         )?;
-        self.seats.push(Seat {
+        self.hosts.push(LanHost {
             namespace,
             address,
             port,
@@ -132,7 +136,13 @@ impl Lan {
 
     /// Creates a veth pair between the router's `port`, which gets `address`, and `device` in the
     /// namespace `to`.
-    fn wire(&self, port: &str, device: &str, to: Option<&str>, address: Ipv4Addr) -> Result<()> {
+    fn add_veth_pair(
+        &self,
+        port: &str,
+        device: &str,
+        to: Option<&str>,
+        address: Ipv4Addr,
+    ) -> Result<()> {
         let lan = self.of("lan");
         let inside = ["-n", lan.as_str()];
         let mut add = vec!["link", "add", port, "type", "veth", "peer", "name", device];
@@ -148,9 +158,9 @@ impl Lan {
     }
 
     /// Returns the namespace and the address of node `index`, counted from 0.
-    pub fn seat(&self, index: usize) -> Result<&Seat> {
-        let seat = self.seats.get(index);
-        seat.with_context(|| format!("there is no seat {index} of {}", self.seats.len()))
+    pub fn lan_host(&self, index: usize) -> Result<&LanHost> {
+        let lan_host = self.hosts.get(index);
+        lan_host.with_context(|| format!("no host {index} in a network of {}", self.hosts.len()))
     }
 
     pub(super) fn of(&self, what: &str) -> String {
@@ -161,17 +171,14 @@ impl Lan {
 impl Drop for Lan {
     /// Deleting a namespace deletes its devices and their veth peers, including the one of the
     /// test.
-    #[expect(
-        clippy::print_stderr,
-        reason = "nobody else could say what is left on the machine"
-    )]
+    #[expect(clippy::print_stderr, reason = "drop cannot return an error")]
     fn drop(&mut self) {
-        let seats = self.seats.iter().map(|seat| seat.namespace.clone());
-        for namespace in seats.chain(["lan", "sink"].map(|what| self.of(what))) {
+        let hosts = self.hosts.iter().map(|lan_host| lan_host.namespace.clone());
+        for namespace in hosts.chain(["lan", "sink"].map(|what| self.of(what))) {
             if std::path::Path::new("/run/netns").join(&namespace).exists()
                 && let Err(error) = ip(&["netns", "del", &namespace])
             {
-                eprintln!("the network namespace {namespace} is left: {error:#}");
+                eprintln!("cannot delete the network namespace {namespace}: {error:#}");
             }
         }
     }

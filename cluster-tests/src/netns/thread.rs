@@ -15,9 +15,9 @@ const ACCEPTED_WITHIN: Duration = Duration::from_millis(700);
 /// Returns whether a connection from a namespace succeeds in time.
 pub(super) fn connects(namespace: &str, address: SocketAddr) -> Result<bool> {
     let path = format!("/run/netns/{namespace}");
-    let there = File::open(&path).with_context(|| format!("opening {path}"))?;
+    let namespace_file = File::open(&path).with_context(|| format!("opening {path}"))?;
     let thread = std::thread::spawn(move || -> Result<bool> {
-        move_into_link_name_space(there.as_fd(), Some(LinkNameSpaceType::Network))?;
+        move_into_link_name_space(namespace_file.as_fd(), Some(LinkNameSpaceType::Network))?;
         Ok(TcpStream::connect_timeout(&address, ACCEPTED_WITHIN).is_ok())
     });
     thread.join().map_err(|_| anyhow!("the thread panicked"))?

@@ -25,21 +25,21 @@ pub(super) struct Multiplexed {
 type Connection = SendRequest<Empty<Bytes>>;
 
 /// The address, and the TLS configuration if TLS is used.
-type To<'a> = (SocketAddr, Option<&'a Arc<ClientConfig>>);
+type Target<'a> = (SocketAddr, Option<&'a Arc<ClientConfig>>);
 
 impl Multiplexed {
     /// Sends a request. Retries on a new connection only if the old one was closed or closing.
     pub(super) async fn send(
         &self,
-        to: To<'_>,
+        to: Target<'_>,
         host: &str,
         path: &str,
         resent: &mut bool,
     ) -> Result<(u16, String)> {
-        let (connection, kept) = self.connection(to, host).await.context("connecting")?;
+        let (connection, reused) = self.connection(to, host).await.context("connecting")?;
         match send_on(connection, to, host, path).await {
-            Err(cause) if kept && closed_early(&cause) => *resent = true,
-            Err(cause) if kept && after_goaway(&cause) => {
+            Err(cause) if reused && closed_early(&cause) => *resent = true,
+            Err(cause) if reused && after_goaway(&cause) => {
                 *resent = true;
                 *self.open.lock().await = None;
             }
@@ -50,18 +50,18 @@ impl Multiplexed {
     }
 
     /// Returns the connection, and whether it was reused.
-    async fn connection(&self, to: To<'_>, host: &str) -> Result<(Connection, bool)> {
+    async fn connection(&self, to: Target<'_>, host: &str) -> Result<(Connection, bool)> {
         let mut open = self.open.lock().await;
         if let Some(connection) = open.as_ref().filter(|connection| !connection.is_closed()) {
             return Ok((connection.clone(), true));
         }
         let stream = dial(to.0).await?;
         let connection = match to.1 {
-            None => begin(stream).await?,
+            None => handshake(stream).await?,
             Some(config) => {
                 let host = ServerName::try_from(host.to_owned())?;
                 let connector = TlsConnector::from(Arc::clone(config));
-                begin(connector.connect(host, stream).await?).await?
+                handshake(connector.connect(host, stream).await?).await?
             }
         };
         *open = Some(connection.clone());
@@ -80,7 +80,9 @@ fn after_goaway(cause: &anyhow::Error) -> bool {
     })
 }
 
-async fn begin(stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static) -> Result<Connection> {
+async fn handshake(
+    stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
+) -> Result<Connection> {
     let (sender, connection) = http2::handshake(TokioExecutor::new(), TokioIo::new(stream)).await?;
     // Errors of the connection are reported to the pending requests.
     tokio::spawn(async move { drop(connection.await) });
@@ -89,12 +91,12 @@ async fn begin(stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static) -> 
 
 async fn send_on(
     mut connection: Connection,
-    to: To<'_>,
+    to: Target<'_>,
     host: &str,
     path: &str,
 ) -> Result<(u16, String)> {
     let (scheme, port) = (if to.1.is_some() { "https" } else { "http" }, to.0.port());
     let request = Request::get(format!("{scheme}://{host}:{port}{path}")).body(Empty::new())?;
-    let answer = connection.send_request(request).await.context("sending")?;
-    read(answer).await
+    let response = connection.send_request(request).await.context("sending")?;
+    read(response).await
 }

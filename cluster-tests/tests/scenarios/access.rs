@@ -25,17 +25,17 @@ const PACE: Duration = Duration::from_millis(4);
 const LOOPBACK: &str = "127.0.0.0/8";
 
 #[tokio::test(flavor = "multi_thread")]
-async fn no_answer_is_wrong_once_a_change_is_acknowledged() -> Result<()> {
+async fn whitelist_changes_apply_once_they_are_acknowledged() -> Result<()> {
     let cluster = Cluster::start(2).await?;
     Shop::deploy(&cluster, "one").await?;
-    made_and_given(&cluster.cli).await?;
-    closed_and_opened_under_load(&cluster).await?;
-    limited(&cluster).await?;
-    remembered_without_control(&cluster).await?;
+    create_and_assign(&cluster.cli).await?;
+    toggle_under_load(&cluster).await?;
+    rate_limit(&cluster).await?;
+    restart_without_control(&cluster).await?;
     cluster.end()
 }
 
-async fn made_and_given(cli: &Cli) -> Result<()> {
+async fn create_and_assign(cli: &Cli) -> Result<()> {
     cli.ok(&["whitelist", "create", "office"]).await?;
     let refused = ["whitelist", "allow", "office", "127.0.0.1/8"];
     cli.refused(2, &["bits beyond its prefix", LOOPBACK], &refused)
@@ -43,10 +43,10 @@ async fn made_and_given(cli: &Cli) -> Result<()> {
     cli.ok(&["whitelist", "allow", "office", LOOPBACK]).await?;
     cli.ok(&["whitelist", "allow", "office", "2001:db8::7"])
         .await?;
-    let given = ["env", "whitelist", "prod", "office", "-a", "shop", "--wait"];
-    cli.ok(&given).await?;
-    let said = cli.ok(&["whitelist", "describe", "office"]).await?.stdout;
-    ensure!(said == " - 127.0.0.0/8\n - 2001:db8::7/128\n", "{said}");
+    let assign = ["env", "whitelist", "prod", "office", "-a", "shop", "--wait"];
+    cli.ok(&assign).await?;
+    let stdout = cli.ok(&["whitelist", "describe", "office"]).await?.stdout;
+    ensure!(stdout == " - 127.0.0.0/8\n - 2001:db8::7/128\n", "{stdout}");
     let listed = cli.ok(&["whitelist", "list"]).await?.stdout;
     ensure!(
         listed.contains("office     2/50     yes       no"),
@@ -64,28 +64,28 @@ async fn made_and_given(cli: &Cli) -> Result<()> {
 }
 
 /// The status of a response, with the start and the end of its request.
-struct Answered {
-    asked: Instant,
+struct Response {
+    sent: Instant,
     ended: Instant,
     status: u16,
 }
 
 /// The time from the acknowledgement of a change to the next command, and the expected status.
-struct Stretch {
+struct Period {
     from: Instant,
     to: Instant,
     status: u16,
 }
 
-async fn closed_and_opened_under_load(cluster: &Cluster) -> Result<()> {
+async fn toggle_under_load(cluster: &Cluster) -> Result<()> {
     let stop = Arc::new(AtomicBool::new(false));
-    let (mut counts, asking): (Vec<_>, Vec<_>) = cluster
+    let (mut counts, task_handles): (Vec<_>, Vec<_>) = cluster
         .ingresses()
         .into_iter()
         .flat_map(|ingress| [ingress; 2])
-        .map(|ingress| ask_all_the_time(ingress, Arc::clone(&stop)))
+        .map(|ingress| request_continuously(ingress, Arc::clone(&stop)))
         .unzip();
-    let mut stretches = Vec::new();
+    let mut periods = Vec::new();
     for _ in 0..TURNS {
         for (verb, status) in [("revoke", 403), ("allow", 200)] {
             let change = ["whitelist", verb, "office", LOOPBACK, "--wait"];
@@ -93,88 +93,92 @@ async fn closed_and_opened_under_load(cluster: &Cluster) -> Result<()> {
             let from = Instant::now();
             // The change also applies to new connections.
             for ingress in cluster.ingresses() {
-                let answer = app::get_version(ingress).await;
-                let Outcome::Answered { status: got, .. } = answer.outcome else {
-                    bail!("{answer:?} after {verb}");
+                let response = app::get_version(ingress).await;
+                let Outcome::Response { status: got, .. } = response.outcome else {
+                    bail!("{response:?} after {verb}");
                 };
                 ensure!(got == status, "{got} instead of {status} after {verb}");
             }
-            for answers in &mut counts {
-                one_asked_meanwhile(answers).await?;
+            for responses in &mut counts {
+                wait_for_fresh_response(responses).await?;
             }
             let to = Instant::now();
-            stretches.push(Stretch { from, to, status });
+            periods.push(Period { from, to, status });
         }
     }
     stop.store(true, Ordering::SeqCst);
-    let mut judged = 0;
-    for task in asking {
-        for answer in task.await?? {
+    let mut checked = 0;
+    for task in task_handles {
+        for response in task.await?? {
             ensure!(
-                [200, 403].contains(&answer.status),
+                [200, 403].contains(&response.status),
                 "status {}",
-                answer.status
+                response.status
             );
-            let within = stretches
+            let within = periods
                 .iter()
-                .find(|stretch| stretch.from <= answer.asked && answer.ended <= stretch.to);
-            if let Some(stretch) = within {
-                judged += 1;
+                .find(|period| period.from <= response.sent && response.ended <= period.to);
+            if let Some(period) = within {
+                checked += 1;
                 ensure!(
-                    answer.status == stretch.status,
+                    response.status == period.status,
                     "{} instead of {} on an open connection",
-                    answer.status,
-                    stretch.status
+                    response.status,
+                    period.status
                 );
             }
         }
     }
-    let least = stretches.len() * counts.len();
-    ensure!(judged >= least, "{judged} of {least} answers judged");
+    let minimum = periods.len() * counts.len();
+    ensure!(
+        checked >= minimum,
+        "only {checked} of {minimum} responses were checked"
+    );
     Ok(())
 }
 
 /// Waits for the response to a request that began after this call. The next response may belong to
 /// a request that was already in flight.
-async fn one_asked_meanwhile(answers: &mut watch::Receiver<usize>) -> Result<()> {
-    let before = *answers.borrow();
-    let another = answers.wait_for(|now| *now >= before + 2);
-    tokio::time::timeout(wait::GENEROUS, another).await??;
+async fn wait_for_fresh_response(responses: &mut watch::Receiver<usize>) -> Result<()> {
+    let before = *responses.borrow();
+    let another = responses.wait_for(|now| *now >= before + 2);
+    tokio::time::timeout(wait::DEFAULT_DEADLINE, another).await??;
     Ok(())
 }
 
 /// Sends requests on one connection until `stop` is set. Also returns a counter of the responses.
-fn ask_all_the_time(
+fn request_continuously(
     ingress: SocketAddr,
     stop: Arc<AtomicBool>,
-) -> (watch::Receiver<usize>, JoinHandle<Result<Vec<Answered>>>) {
+) -> (watch::Receiver<usize>, JoinHandle<Result<Vec<Response>>>) {
     let (count, counted) = watch::channel(0);
-    let asking = tokio::spawn(async move {
+    let task_handles = tokio::spawn(async move {
         let mut stream = BufStream::new(TcpStream::connect(ingress).await?);
         let host = app::host("www");
         let request = format!("GET {} HTTP/1.1\r\nHost: {host}\r\n\r\n", app::VERSION_PAGE);
-        let mut answers = Vec::new();
+        let mut responses = Vec::new();
         let mut pace = tokio::time::interval(PACE);
         while !stop.load(Ordering::SeqCst) {
             pace.tick().await;
-            let asked = Instant::now();
+            let sent = Instant::now();
             stream.write_all(request.as_bytes()).await?;
             stream.flush().await?;
-            let status = tokio::time::timeout(wait::GENEROUS, answer(&mut stream)).await??;
-            answers.push(Answered {
-                asked,
+            let status =
+                tokio::time::timeout(wait::DEFAULT_DEADLINE, read_status(&mut stream)).await??;
+            responses.push(Response {
+                sent,
                 ended: Instant::now(),
                 status,
             });
-            count.send_replace(answers.len());
+            count.send_replace(responses.len());
         }
-        Ok(answers)
+        Ok(responses)
     });
-    (counted, asking)
+    (counted, task_handles)
 }
 
 /// Reads the next response and returns its status.
-async fn answer(stream: &mut BufStream<TcpStream>) -> Result<u16> {
+async fn read_status(stream: &mut BufStream<TcpStream>) -> Result<u16> {
     let mut line = String::new();
     stream.read_line(&mut line).await?;
     let status = line.split(' ').nth(1).context("the connection ended")?;
@@ -192,13 +196,13 @@ async fn answer(stream: &mut BufStream<TcpStream>) -> Result<u16> {
         }
         chunked |= line == "transfer-encoding: chunked";
     }
-    ensure!(!chunked, "the sample app says how long its answers are");
+    ensure!(!chunked, "expected a Content-Length from the sample app");
     stream.read_exact(&mut vec![0; length]).await?;
     Ok(status)
 }
 
 /// A rate limit takes effect, is shown by `env describe`, and can be removed.
-async fn limited(cluster: &Cluster) -> Result<()> {
+async fn rate_limit(cluster: &Cluster) -> Result<()> {
     let limits = |rate| {
         [
             "env",
@@ -213,31 +217,34 @@ async fn limited(cluster: &Cluster) -> Result<()> {
     };
     cluster.cli.ok(&limits("1,2")).await?;
     let described = ["env", "describe", "prod", "-a", "shop"];
-    let said = cluster.cli.ok(&described).await?.stdout;
+    let stdout = cluster.cli.ok(&described).await?.stdout;
     ensure!(
-        said.contains("limits by address  1 a second (2 at once)"),
-        "{said}"
+        stdout.contains("limits by address  1 a second (2 at once)"),
+        "{stdout}"
     );
     let ingress = cluster.nodes[0].http();
     let mut refused = 0;
     for _ in 0..10 {
-        let answer = app::get_version(ingress).await;
+        let response = app::get_version(ingress).await;
         refused += usize::from(matches!(
-            answer.outcome,
-            Outcome::Answered { status: 429, .. }
+            response.outcome,
+            Outcome::Response { status: 429, .. }
         ));
     }
-    ensure!(refused > 0, "ten requests in a row at one a second");
+    ensure!(
+        refused > 0,
+        "none of ten requests was limited at one per second"
+    );
     cluster.cli.ok(&limits("off")).await?;
     for _ in 0..10 {
-        let answer = app::get_version(ingress).await;
-        ensure!(answer.succeeded(), "{answer:?}");
+        let response = app::get_version(ingress).await;
+        ensure!(response.succeeded(), "{response:?}");
     }
     Ok(())
 }
 
 /// Without a control plane, a new ingress process refuses the same clients as the old one.
-async fn remembered_without_control(cluster: &Cluster) -> Result<()> {
+async fn restart_without_control(cluster: &Cluster) -> Result<()> {
     let closed = ["whitelist", "revoke", "office", LOOPBACK, "--wait"];
     cluster.cli.ok(&closed).await?;
     let frozen: Vec<_> = cluster
@@ -247,21 +254,16 @@ async fn remembered_without_control(cluster: &Cluster) -> Result<()> {
         .collect::<Result<_>>()?;
     let node = &cluster.nodes[0];
     let killed = faults::kill(node, Role::Ingress).await?;
-    let answer = app::get_version(node.http()).await;
+    let response = app::get_version(node.http()).await;
     ensure!(
-        matches!(answer.outcome, Outcome::Answered { status: 403, .. }),
-        "{answer:?}"
+        matches!(response.outcome, Outcome::Response { status: 403, .. }),
+        "{response:?}"
     );
-    faults::replaced(node, &killed).await?;
+    faults::wait_for_replacement(node, &killed).await?;
     drop(frozen);
     cluster.cli.retry(&["whitelist", "list"]).await?;
     let opened = ["whitelist", "allow", "office", LOOPBACK, "--wait"];
     cluster.cli.ok(&opened).await?;
     // `--wait` does not wait for an ingress that has been silent for a long time.
-    wait::until("the node to let in again", async || {
-        let answer = app::get_version(node.http()).await;
-        ensure!(answer.succeeded(), "{answer:?}");
-        Ok(())
-    })
-    .await
+    workload::wait_until_served(node.http(), &app::host("www"), app::VERSION_PAGE).await
 }

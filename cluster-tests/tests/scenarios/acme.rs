@@ -20,33 +20,39 @@ const DOMAIN: &str = "shop.example.org";
 const OTHER: &str = "other.example.org";
 
 /// The certificates that use HTTP-01 and TLS-ALPN-01.
-const BOTH: [&str; 2] = ["pages", "shakes"];
+const NAMES: [&str; 2] = ["http", "alpn"];
 
 #[tokio::test(flavor = "multi_thread")]
-async fn certificates_are_given_and_renewed_whoever_leads_and_whoever_is_asked() -> Result<()> {
+async fn certificates_are_issued_and_renewed_across_a_leader_change() -> Result<()> {
     if let Some(missing) = pebble::missing() {
-        eprintln!("{missing} is not installed (package pebble): nothing is ordered");
+        eprintln!("SKIPPED: {missing} is not installed (package pebble)");
         return Ok(());
     }
     let cluster = Cluster::start(3).await?;
-    with_a_domain(&cluster).await?;
+    deploy_with_domain(&cluster).await?;
     let leader = cluster.leader().await?;
     // The CA sends all challenges to a follower.
-    let asked = &cluster.nodes[(leader + 1) % 3];
-    let pebble = Pebble::start(cluster.path(), asked.http(), asked.https(), pebble::LIFE).await?;
-    let told = all_of_it(&cluster, &pebble).await;
-    told.with_context(|| pebble.log())?;
+    let follower = &cluster.nodes[(leader + 1) % 3];
+    let pebble = Pebble::start(
+        cluster.path(),
+        follower.http(),
+        follower.https(),
+        pebble::LIFETIME,
+    )
+    .await?;
+    let result = issue_and_renew(&cluster, &pebble).await;
+    result.with_context(|| pebble.log())?;
     drop(pebble);
     cluster.end()
 }
 
-async fn all_of_it(cluster: &Cluster, pebble: &Pebble) -> Result<()> {
-    ordered(cluster, pebble).await?;
-    for name in BOTH {
-        given(cluster, name).await?;
+async fn issue_and_renew(cluster: &Cluster, pebble: &Pebble) -> Result<()> {
+    order_certificates(cluster, pebble).await?;
+    for name in NAMES {
+        wait_until_issued(cluster, name).await?;
     }
-    shown(cluster, pebble).await?;
-    refused(cluster, pebble).await?;
+    check_ingresses(cluster, pebble).await?;
+    check_rejected_order(cluster, pebble).await?;
 
     // Neither maintenance mode nor the HTTPS redirect, which is on by now, blocks a renewal. The
     // new leader renews with the account from the replicated state.
@@ -56,21 +62,24 @@ async fn all_of_it(cluster: &Cluster, pebble: &Pebble) -> Result<()> {
         .await?;
     let leader = cluster.leader().await?;
     kill(&cluster.nodes[leader], Role::Control).await?;
-    tokio::try_join!(renewed(cluster, BOTH[0]), renewed(cluster, BOTH[1]))?;
+    tokio::try_join!(
+        wait_until_renewed(cluster, NAMES[0]),
+        wait_until_renewed(cluster, NAMES[1])
+    )?;
     cluster
         .cli
         .ok(&["env", "prod", "maintenance", "OFF", "-a", APP])
         .await?;
-    shown(cluster, pebble).await?;
-    told(cluster).await
+    check_ingresses(cluster, pebble).await?;
+    check_events(cluster).await
 }
 
-async fn with_a_domain(cluster: &Cluster) -> Result<()> {
+async fn deploy_with_domain(cluster: &Cluster) -> Result<()> {
     let mut sources = Shop::create(cluster.path())?;
     let path = sources.repository.dir.join("fleet.yml");
     let manifest = std::fs::read_to_string(&path)?;
     let port = "    port: 8000\n";
-    ensure!(manifest.contains(port), "another manifest: {manifest}");
+    ensure!(manifest.contains(port), "unexpected manifest: {manifest}");
     let with = manifest.replace(port, &format!("{port}    domain: {DOMAIN}\n"));
     sources.repository.write("fleet.yml", &with)?;
     app::go_live(&cluster.cli, &mut sources, "one").await?;
@@ -79,69 +88,70 @@ async fn with_a_domain(cluster: &Cluster) -> Result<()> {
 
 /// Orders one certificate for the environment's domain with HTTP-01, and one for an explicit host
 /// with TLS-ALPN-01.
-async fn ordered(cluster: &Cluster, pebble: &Pebble) -> Result<()> {
-    let [pages, shakes] = BOTH;
+async fn order_certificates(cluster: &Cluster, pebble: &Pebble) -> Result<()> {
+    let [http, alpn] = NAMES;
     let directory = pebble.directory();
     let ca = pebble.server_ca.display().to_string();
     let from = ["--acme", "--directory", &directory, "--directory-ca", &ca];
     let add = |name| [&["cert", "add", name], &from[..]].concat();
     let mail = ["--email", "ops@example.org"];
-    let said = cluster.cli.ok(&[&add(pages)[..], &mail].concat()).await?;
+    let output = cluster.cli.ok(&[&add(http)[..], &mail].concat()).await?;
     ensure!(
-        said.stdout
+        output
+            .stdout
             .contains("waits for an environment with a domain"),
-        "{said}"
+        "{output}"
     );
     let named = ["--challenge", "tls-alpn-01", "--domain", OTHER];
-    cluster.cli.ok(&[&add(shakes)[..], &named].concat()).await?;
+    cluster.cli.ok(&[&add(alpn)[..], &named].concat()).await?;
     cluster
         .cli
-        .ok(&["env", "prod", "cert", pages, "-a", APP])
+        .ok(&["env", "prod", "cert", http, "-a", APP])
         .await?;
     Ok(())
 }
 
 /// Returns the JSON output of `cert show`.
-async fn look(cluster: &Cluster, name: &str) -> Result<Value> {
+async fn show(cluster: &Cluster, name: &str) -> Result<Value> {
     cluster.cli.json(&["cert", "show", name]).await
 }
 
-fn chain(seen: &Value) -> &str {
-    seen["chain"].as_str().unwrap_or_default()
+fn chain(certificate: &Value) -> &str {
+    certificate["chain"].as_str().unwrap_or_default()
 }
 
 /// Waits until the certificate has been issued, and returns its current chain.
-async fn given(cluster: &Cluster, name: &str) -> Result<String> {
-    wait::until(&format!("{name} to be given"), async || {
-        let seen = look(cluster, name).await?;
-        ensure!(!chain(&seen).is_empty(), "{seen}");
-        let issuer = seen["issuer"].as_str().unwrap_or_default();
-        ensure!(issuer.starts_with("Pebble"), "{seen}");
-        Ok(chain(&seen).to_owned())
+async fn wait_until_issued(cluster: &Cluster, name: &str) -> Result<String> {
+    wait::until(&format!("{name} to be issued"), async || {
+        let certificate = show(cluster, name).await?;
+        ensure!(!chain(&certificate).is_empty(), "{certificate}");
+        let issuer = certificate["issuer"].as_str().unwrap_or_default();
+        ensure!(issuer.starts_with("Pebble"), "{certificate}");
+        Ok(chain(&certificate).to_owned())
     })
     .await
 }
 
 /// Waits until the current certificate has been replaced.
-async fn renewed(cluster: &Cluster, name: &str) -> Result<()> {
-    let first = given(cluster, name).await?;
-    let within = wait::GENEROUS + std::time::Duration::from_secs(pebble::LIFE.into());
+async fn wait_until_renewed(cluster: &Cluster, name: &str) -> Result<()> {
+    let first = wait_until_issued(cluster, name).await?;
+    let within = wait::DEFAULT_DEADLINE + std::time::Duration::from_secs(pebble::LIFETIME.into());
     wait::until_within(&format!("{name} to be renewed"), within, async || {
-        let seen = look(cluster, name).await?;
-        ensure!(chain(&seen) != first.as_str(), "{seen}");
-        ensure!(seen["acme"]["failures"] == 0, "{seen}");
+        let certificate = show(cluster, name).await?;
+        ensure!(chain(&certificate) != first.as_str(), "{certificate}");
+        ensure!(certificate["acme"]["failures"] == 0, "{certificate}");
         Ok(())
     })
     .await
 }
 
 /// Every ingress serves the certificate and redirects plain HTTP to HTTPS.
-async fn shown(cluster: &Cluster, pebble: &Pebble) -> Result<()> {
+async fn check_ingresses(cluster: &Cluster, pebble: &Pebble) -> Result<()> {
     let client = Client::trusting_pem(&[&pebble.root().await?])?;
     for node in &cluster.nodes {
-        wait::until("the certificate to be shown", async || {
-            let answer = client.get(node.https(), DOMAIN, app::VERSION_PAGE).await;
-            let (status, body) = answer?;
+        wait::until("the certificate to be served", async || {
+            let response = client.get(node.https(), DOMAIN, app::VERSION_PAGE).await;
+            let (status, body) = response?;
             ensure!(
                 status == 200 && app::version_in(&body) == "one",
                 "{status} {body}"
@@ -156,22 +166,24 @@ async fn shown(cluster: &Cluster, pebble: &Pebble) -> Result<()> {
 }
 
 /// A rejected order is shown in the list and is not retried immediately.
-async fn refused(cluster: &Cluster, pebble: &Pebble) -> Result<()> {
+async fn check_rejected_order(cluster: &Cluster, pebble: &Pebble) -> Result<()> {
     let directory = pebble.directory();
     let add = ["cert", "add", "blocked", "--acme", "--domain", BLOCKED];
     cluster
         .cli
         .ok(&[&add[..], &["--directory", &directory]].concat())
         .await?;
-    let seen = wait::until("a refusal", async || {
-        let seen = look(cluster, "blocked").await?;
-        ensure!(seen["acme"]["failures"] == 1, "{seen}");
-        Ok(seen)
+    let certificate = wait::until("a refusal", async || {
+        let certificate = show(cluster, "blocked").await?;
+        ensure!(certificate["acme"]["failures"] == 1, "{certificate}");
+        Ok(certificate)
     })
     .await?;
-    let error = seen["acme"]["last_error"].as_str().unwrap_or_default();
-    ensure!(error.starts_with("rejectedIdentifier: "), "{seen}");
-    ensure!(seen["acme"]["state"] == "due", "{seen}");
+    let error = certificate["acme"]["last_error"]
+        .as_str()
+        .unwrap_or_default();
+    ensure!(error.starts_with("rejectedIdentifier: "), "{certificate}");
+    ensure!(certificate["acme"]["state"] == "due", "{certificate}");
     let listed = cluster.cli.ok(&["cert", "list"]).await?.stdout;
     ensure!(
         listed.contains("tried again") && listed.contains("rejectedIdentifier"),
@@ -180,18 +192,21 @@ async fn refused(cluster: &Cluster, pebble: &Pebble) -> Result<()> {
     Ok(())
 }
 
-async fn told(cluster: &Cluster) -> Result<()> {
+async fn check_events(cluster: &Cluster) -> Result<()> {
     let events = cluster.cli.ok(&["events"]).await?.stdout;
-    for sentence in [
-        "certificate pages issued",
-        "certificate pages renewed",
-        "certificate shakes renewed",
+    for text in [
+        "certificate http issued",
+        "certificate http renewed",
+        "certificate alpn renewed",
         "certificate blocked was not issued: rejectedIdentifier",
     ] {
-        ensure!(events.contains(sentence), "{sentence}: {events}");
+        ensure!(events.contains(text), "{text}: {events}");
     }
     // The account that the first order created is still in use.
-    let seen = look(cluster, BOTH[0]).await?;
-    ensure!(seen["acme"]["email"] == "ops@example.org", "{seen}");
+    let certificate = show(cluster, NAMES[0]).await?;
+    ensure!(
+        certificate["acme"]["email"] == "ops@example.org",
+        "{certificate}"
+    );
     Ok(())
 }

@@ -9,29 +9,27 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
-use fleet_cluster_tests::binaries::source_root;
-use fleet_cluster_tests::cluster::{Cluster, DOMAIN};
+use fleet_cluster_tests::cluster::Cluster;
 use fleet_cluster_tests::history::{Exchange, History};
 use fleet_cluster_tests::long_run;
 use fleet_cluster_tests::node::Node;
-use fleet_cluster_tests::repository::Repository;
-use fleet_cluster_tests::sockets::{self, Life, Sockets};
 use fleet_cluster_tests::switches::{Switch, Switches};
 use fleet_cluster_tests::version_app::{self, APP, host};
 use fleet_cluster_tests::wait;
-use fleet_cluster_tests::websocket::Heard;
-use fleet_cluster_tests::workload::{Load, Manner, Running};
+use fleet_cluster_tests::websocket::Message;
+use fleet_cluster_tests::websocket_load::{self, SocketRecord, WebSocketLoad};
+use fleet_cluster_tests::workload::{ConnectionMode, Load, RunningLoad};
 use rustls::{ClientConfig, RootCertStore};
 
 /// The drain time in the app's manifest.
 const DRAIN: Duration = Duration::from_secs(1);
 /// The close code "going away" of RFC 6455.
-const GOING_AWAY: Heard = Heard::Closed(Some(1001));
+const GOING_AWAY: Message = Message::Closed(Some(1001));
 /// The number of WebSockets at each ingress.
 const SOCKETS: usize = 4;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn they_cost_no_request_and_websockets_live_for_the_drain_time() -> Result<()> {
+async fn no_request_fails_and_websockets_stay_open_for_the_drain_time() -> Result<()> {
     let turns = if long_run() { 100 } else { 12 };
     let cluster = Cluster::start(3).await?;
     // With three releases, a response from the second-to-last one is detected even during a switch.
@@ -39,98 +37,101 @@ async fn they_cost_no_request_and_websockets_live_for_the_drain_time() -> Result
     let now = Instant::now();
     let mut switches = vec![Switch {
         release: releases[0].0.clone(),
-        asked: now,
+        requested: now,
         acknowledged: now,
     }];
     let clients = Clients::start(&cluster).await?;
-    clients.more(50).await?;
+    clients.wait_for_requests(50).await?;
 
     let api = cluster.api(0)?;
     for turn in 1..=turns {
         let (label, release) = &releases[turn % releases.len()];
-        let asked = Instant::now();
+        let requested = Instant::now();
         let took = api.activate_until_confirmed(APP, "prod", release).await?;
         switches.push(Switch {
             release: label.clone(),
-            asked,
-            acknowledged: asked + took,
+            requested,
+            acknowledged: requested + took,
         });
         // Open WebSockets delay the end of the rollout by the drain time, and no longer.
-        let drained = asked.elapsed();
+        let drained = requested.elapsed();
         ensure!(
-            drained >= DRAIN && drained < DRAIN + wait::GENEROUS / 3,
+            drained >= DRAIN && drained < DRAIN + wait::DEFAULT_DEADLINE / 3,
             "the rollout was complete after {drained:?}"
         );
-        clients.more(20).await?;
+        clients.wait_for_requests(20).await?;
     }
-    let (histories, lives) = clients.stop().await?;
-    judge(&Switches(switches), &histories, &lives, turns)?;
+    let (histories, records) = clients.stop().await?;
+    check(&Switches(switches), &histories, &records, turns)?;
     cluster.end()
 }
 
-#[allow(clippy::print_stdout, reason = "the figures are worth reading")]
-fn judge(
+#[allow(clippy::print_stdout, reason = "part of a test's output")]
+fn check(
     switches: &Switches,
     histories: &[(&str, History)],
-    lives: &[Life],
+    records: &[SocketRecord],
     turns: usize,
 ) -> Result<()> {
     for (name, history) in histories {
         println!("{name:<16} {history}");
         ensure!(history.failed() == 0, "{name}: {history}");
-        let answer = |e: &'_ Exchange| Some((e.sent, e.ended(), e.body()?.to_owned()));
-        let answers: Vec<_> = history.exchanges.iter().filter_map(answer).collect();
-        let verdict = switches.judge(
-            answers
+        let response = |e: &'_ Exchange| Some((e.sent, e.ended(), e.body()?.to_owned()));
+        let responses: Vec<_> = history.exchanges.iter().filter_map(response).collect();
+        let result = switches.check(
+            responses
                 .iter()
-                .map(|(sent, ended, by)| (*sent, *ended, &**by)),
+                .map(|(sent, ended, version)| (*sent, *ended, &**version)),
         );
-        ensure!(verdict.wrong.is_empty(), "{name}: {:#?}", verdict.wrong);
+        ensure!(result.wrong.is_empty(), "{name}: {:#?}", result.wrong);
         // The check proves nothing unless some responses had only one valid release.
         ensure!(
-            verdict.certain > 0 && history.bodies().len() == 3,
-            "{name}: {verdict:?}, {:?}",
+            result.unambiguous > 0 && history.bodies().len() == 3,
+            "{name}: {result:?}, {:?}",
             history.bodies()
         );
     }
-    let opened = lives
+    let opened = records
         .iter()
-        .map(|life| (life.begun, life.opened, &*life.answered_by));
-    let verdict = switches.judge(opened);
-    ensure!(verdict.wrong.is_empty(), "{:#?}", verdict.wrong);
-    let ended = lives.iter().filter(|life| life.ended.is_some()).count();
+        .map(|record| (record.connecting, record.opened, &*record.version));
+    let result = switches.check(opened);
+    ensure!(result.wrong.is_empty(), "{:#?}", result.wrong);
+    let ended = records
+        .iter()
+        .filter(|record| record.ended.is_some())
+        .count();
     println!(
-        "{} WebSockets, {ended} ended by 1001 at the drain time, {} messages answered",
-        lives.len(),
-        lives.iter().map(|life| life.answers).sum::<usize>()
+        "{} WebSockets, {ended} closed with 1001 at the drain time, {} replies",
+        records.len(),
+        records.iter().map(|record| record.replies).sum::<usize>()
     );
-    for life in lives {
-        lived_as_long_as_it_should(switches, life)?;
+    for record in records {
+        check_lifetime(switches, record)?;
     }
     // Each switch closes all WebSockets that are open at that moment.
-    ensure!(ended >= turns * SOCKETS, "only {ended} were ended");
+    ensure!(ended >= turns * SOCKETS, "only {ended} were closed");
     Ok(())
 }
 
 /// A WebSocket stays open for at least the drain time after its release was replaced, and not much
 /// longer.
-fn lived_as_long_as_it_should(switches: &Switches, life: &Life) -> Result<()> {
+fn check_lifetime(switches: &Switches, record: &SocketRecord) -> Result<()> {
     let (_, end) = switches
-        .reign(&life.answered_by, life.begun, life.opened)
-        .context("judged before")?;
-    let Some((at, how)) = &life.ended else {
+        .active_period(&record.version, record.connecting, record.opened)
+        .context("the WebSocket was served by an invalid release")?;
+    let Some((at, message)) = &record.ended else {
         return Ok(());
     };
-    let end = end.with_context(|| format!("ended though its release was active: {life:?}"))?;
-    ensure!(*how == GOING_AWAY, "it ended by {how:?}");
+    let end = end.with_context(|| format!("closed although its release was active: {record:?}"))?;
+    ensure!(*message == GOING_AWAY, "it ended with {message:?}");
     ensure!(
-        *at >= end.asked + DRAIN,
-        "it ended {:?} after the switch was asked for",
-        at.duration_since(end.asked)
+        *at >= end.requested + DRAIN,
+        "it was closed {:?} after the switch was requested",
+        at.duration_since(end.requested)
     );
     ensure!(
-        *at < end.acknowledged + DRAIN + wait::GENEROUS / 3,
-        "it lived for {:?} after the switch",
+        *at < end.acknowledged + DRAIN + wait::DEFAULT_DEADLINE / 3,
+        "it stayed open for {:?} after the switch",
         at.duration_since(end.acknowledged)
     );
     Ok(())
@@ -138,14 +139,14 @@ fn lived_as_long_as_it_should(switches: &Switches, life: &Life) -> Result<()> {
 
 /// Clients of every kind: 200 requests per second, and WebSockets.
 pub(crate) struct Clients {
-    loads: Vec<(&'static str, Running)>,
-    sockets: Sockets,
-    held: usize,
+    loads: Vec<(&'static str, RunningLoad)>,
+    sockets: WebSocketLoad,
+    socket_count: usize,
 }
 
 impl Clients {
     pub(crate) async fn start(cluster: &Cluster) -> Result<Self> {
-        let tls = Manner::Http2OverTls(trusting_the_cluster(cluster).await?);
+        let tls = ConnectionMode::Http2OverTls(tls_config(cluster).await?);
         let plain = cluster.ingresses();
         let secure: Vec<SocketAddr> = cluster.nodes.iter().map(Node::https).collect();
         let load = |path: &str, ingresses: &[SocketAddr], rate| Load {
@@ -155,36 +156,39 @@ impl Clients {
             rate,
         };
         let loads = vec![
-            ("kept", load("/", &plain, 80).start()),
+            ("keep-alive", load("/", &plain, 80).start()),
             (
                 "new connections",
-                load("/", &plain, 50).start_in(Manner::New),
+                load("/", &plain, 50).start_with(ConnectionMode::New),
             ),
-            ("HTTP/2", load("/", &plain, 30).start_in(Manner::Http2)),
-            ("HTTP/2 over TLS", load("/", &secure, 30).start_in(tls)),
+            (
+                "HTTP/2",
+                load("/", &plain, 30).start_with(ConnectionMode::Http2),
+            ),
+            ("HTTP/2 over TLS", load("/", &secure, 30).start_with(tls)),
             // These requests are in flight when the routes change.
             ("slow", load("/slow", &plain, 10).start()),
         ];
-        let sockets = Sockets::hold(&plain, SOCKETS, &host(), "/");
-        let held = plain.len() * SOCKETS;
-        sockets::living(&sockets, held).await?;
+        let sockets = WebSocketLoad::start(&plain, SOCKETS, &host(), "/");
+        let socket_count = plain.len() * SOCKETS;
+        websocket_load::wait_until_open(&sockets, socket_count).await?;
         Ok(Self {
             loads,
             sockets,
-            held,
+            socket_count,
         })
     }
 
     /// Waits until every WebSocket is open and about `count` more requests have finished.
-    pub(crate) async fn more(&self, count: usize) -> Result<()> {
-        sockets::living(&self.sockets, self.held).await?;
+    pub(crate) async fn wait_for_requests(&self, count: usize) -> Result<()> {
+        websocket_load::wait_until_open(&self.sockets, self.socket_count).await?;
         for (_, load) in &self.loads {
-            load.more(count / self.loads.len()).await?;
+            load.wait_for_requests(count / self.loads.len()).await?;
         }
         Ok(())
     }
 
-    pub(crate) async fn stop(self) -> Result<(Vec<(&'static str, History)>, Vec<Life>)> {
+    pub(crate) async fn stop(self) -> Result<(Vec<(&'static str, History)>, Vec<SocketRecord>)> {
         let mut histories = Vec::new();
         for (name, load) in self.loads {
             histories.push((name, load.stop().await?));
@@ -194,8 +198,8 @@ impl Clients {
 }
 
 /// Returns a TLS configuration for HTTP/2 that trusts the cluster's self-signed certificate.
-async fn trusting_the_cluster(cluster: &Cluster) -> Result<Arc<ClientConfig>> {
-    let pem = crate::certificates::the_clusters_own(cluster).await?;
+async fn tls_config(cluster: &Cluster) -> Result<Arc<ClientConfig>> {
+    let pem = crate::certificates::self_signed_certificate(cluster).await?;
     let mut store = RootCertStore::empty();
     for der in fleet_trust::certificates_from_pem(&pem)? {
         store.add(der)?;

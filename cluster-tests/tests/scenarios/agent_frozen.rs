@@ -3,48 +3,48 @@
 //! resumes.
 
 use anyhow::{Context as _, Result, ensure};
-use fleet_cluster_tests::app::{self, Shop};
+use fleet_cluster_tests::app::Shop;
 use fleet_cluster_tests::cluster::Cluster;
-use fleet_cluster_tests::lives::{self, Lives};
+use fleet_cluster_tests::lifetimes::{self, LifetimeWatcher};
 use fleet_cluster_tests::process::{Process, Role};
 use fleet_cluster_tests::{faults, wait};
 
-use super::worker_partitioned::{MANIFEST, count_of, replaced, service_on};
+use super::worker_partitioned::{MANIFEST, processes_on, wait_for_healthy, wait_until_moved};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_holder_ends_its_singleton() -> Result<()> {
+async fn the_supervisor_stops_the_singleton() -> Result<()> {
     let cluster = Cluster::start(3).await?;
     Shop::deploy_with_manifest(&cluster, MANIFEST, "one").await?;
-    let lives = Lives::watch(cluster.dirs(), "clock");
-    let clock = count_of(&cluster, "clock", 1, wait::GENEROUS)
+    let lifetimes = LifetimeWatcher::watch(cluster.dirs(), "clock");
+    let clock = wait_for_healthy(&cluster, "clock", 1, wait::DEFAULT_DEADLINE)
         .await?
         .remove(0);
     let node = cluster.index_of(&clock.node)?;
-    let first = service_on(&cluster, node, "clock");
+    let first = processes_on(&cluster, node, "clock");
     ensure!(first.len() == 1, "{first:?}");
-    let kept = service_on(&cluster, node, "www");
+    let kept = processes_on(&cluster, node, "www");
 
     let frozen = faults::freeze(&cluster.nodes[node], Role::Agent)?;
-    faults::gone(&first[0]).await?;
+    faults::wait_for_exit(&first[0]).await?;
     ensure!(
         kept.iter().all(Process::is_alive),
-        "the holder ended more than the singleton"
+        "the supervisor stopped more than the singleton"
     );
-    replaced(&cluster, &[0, 1, 2], "clock", 1, &clock.node).await?;
+    wait_until_moved(&cluster, &[0, 1, 2], "clock", 1, &clock.node).await?;
     frozen.thaw();
 
     cluster.ready().await?;
-    let now = count_of(&cluster, "clock", 1, wait::GENEROUS)
+    let now = wait_for_healthy(&cluster, "clock", 1, wait::DEFAULT_DEADLINE)
         .await?
         .remove(0);
     ensure!(now.node != clock.node && now.id != clock.id, "{now:?}");
     ensure!(
-        service_on(&cluster, node, "clock").is_empty(),
-        "it came back"
+        processes_on(&cluster, node, "clock").is_empty(),
+        "the singleton restarted on the old node"
     );
-    let lives = lives.stop()?;
-    let gap = lives::apart(&lives)?.context("the singleton was never replaced")?;
-    ensure!(lives.len() == 2, "{lives:?}");
-    eprintln!("{lives:?}, {gap:?} apart");
+    let lifetimes = lifetimes.stop()?;
+    let gap = lifetimes::shortest_gap(&lifetimes)?.context("the singleton was never replaced")?;
+    ensure!(lifetimes.len() == 2, "{lifetimes:?}");
+    eprintln!("{lifetimes:?}, {gap:?} apart");
     cluster.end()
 }

@@ -1,36 +1,40 @@
 //! An agent is killed under load. Control, ingress and frontends keep running with the same pids,
 //! the next agent adopts them, and no request fails.
 
-use anyhow::{Result, ensure};
+use anyhow::Result;
 use fleet_cluster_tests::app::{self, Shop};
 use fleet_cluster_tests::cluster::Cluster;
 use fleet_cluster_tests::process::Role;
-use fleet_cluster_tests::workload::Load;
-use fleet_cluster_tests::{census, faults, wait};
+use fleet_cluster_tests::{faults, process_tracker};
 
-const SURVIVORS: [Role; 4] = [Role::Holder, Role::Control, Role::Ingress, Role::Frontend];
+const SURVIVORS: [Role; 4] = [
+    Role::Supervisor,
+    Role::Control,
+    Role::Ingress,
+    Role::Frontend,
+];
 
 #[tokio::test(flavor = "multi_thread")]
 async fn everything_else_survives_and_is_adopted() -> Result<()> {
     let mut cluster = Cluster::start(3).await?;
     Shop::deploy(&cluster, "one").await?;
     let load = app::traffic(cluster.ingresses(), 100).start();
-    load.more(100).await?;
+    load.wait_for_requests(100).await?;
 
     for index in 0..cluster.nodes.len() {
         let before = cluster.processes(&SURVIVORS);
         faults::kill(&cluster.nodes[index], Role::Agent).await?;
-        load.more(200).await?;
-        census::unchanged(&before, &cluster.processes(&SURVIVORS))?;
+        load.wait_for_requests(200).await?;
+        process_tracker::ensure_unchanged(&before, &cluster.processes(&SURVIVORS))?;
 
         cluster.nodes[index].start().await?;
         cluster.ready().await?;
-        load.more(100).await?;
-        census::unchanged(&before, &cluster.processes(&SURVIVORS))?;
+        load.wait_for_requests(100).await?;
+        process_tracker::ensure_unchanged(&before, &cluster.processes(&SURVIVORS))?;
     }
 
     // The cluster still controls the adopted frontends: it can scale the service.
-    app::limit(&cluster.cli, 3, 10).await?;
+    app::set_limits(&cluster.cli, 3, 10).await?;
     app::wait_for_healthy_www(&cluster.api(0)?, 3).await?;
     load.stop_without_failures().await?;
     cluster.end()

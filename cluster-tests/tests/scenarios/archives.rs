@@ -16,22 +16,22 @@ use tar::{EntryType, Header};
 const REFUSALS: [i32; 3] = [1, 2, 3];
 
 #[tokio::test(flavor = "multi_thread")]
-async fn bad_archives_are_refused_by_name() -> Result<()> {
+async fn bad_archives_are_refused_with_the_name_of_the_entry() -> Result<()> {
     let cluster = Cluster::start(1).await?;
     let mut sources = Shop::deploy(&cluster, "one").await?;
     let shop = cluster.cli.in_dir(&sources.repository.dir);
     let outside = cluster.path().join("outside");
-    let reach = format!("../../../../../../../../{}", outside.display()).replace("//", "/");
+    let traversal = format!("../../../../../../../../{}", outside.display()).replace("//", "/");
 
     let cases: Vec<(&str, Vec<Entry>)> = vec![
-        ("dot-dot", vec![file(&reach)]),
+        ("dot-dot", vec![file(&traversal)]),
         ("dot-dot-inside", vec![file("a/../../escaped")]),
         ("absolute", vec![file(&outside.to_string_lossy())]),
         (
             "symlink-out",
             vec![
-                link(EntryType::Symlink, "door", "/etc"),
-                file("door/fleet-was-here"),
+                link(EntryType::Symlink, "link", "/etc"),
+                file("link/fleet-was-here"),
             ],
         ),
         (
@@ -54,11 +54,11 @@ async fn bad_archives_are_refused_by_name() -> Result<()> {
             ])
             .await?;
         ensure!(REFUSALS.contains(&output.code), "{name}: {output}");
-        let culprit = &entries[0].name;
-        let last = culprit.rsplit('/').next().unwrap_or(culprit);
+        let bad_entry = &entries[0].name;
+        let last = bad_entry.rsplit('/').next().unwrap_or(bad_entry);
         ensure!(
             output.stderr.contains(last),
-            "{name}: the entry {culprit} is not named: {output}"
+            "{name}: the entry {bad_entry} is not named: {output}"
         );
         ensure!(!outside.exists(), "{name}: something was written outside");
         ensure!(

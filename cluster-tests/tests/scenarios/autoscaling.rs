@@ -7,31 +7,33 @@ use anyhow::{Context as _, Result, ensure};
 use fleet_cluster_tests::app::{self, Shop};
 use fleet_cluster_tests::cluster::Cluster;
 use fleet_cluster_tests::long_run;
-use fleet_cluster_tests::scaling::{self, Counts, MANIFEST, MAX, MIN, RPS, described};
+use fleet_cluster_tests::scaling::{
+    self, CountSampler, MANIFEST, MAX, MIN, RPS, autoscaling_state,
+};
 use fleet_cluster_tests::wait;
 
-const CALM: u32 = 20;
-const CROWD: u32 = 400;
+const LOW_RATE: u32 = 20;
+const HIGH_RATE: u32 = 400;
 
 /// The scale-down window is at most one minute, and the cooldown is ten seconds.
-const BACK_WITHIN: Duration = Duration::from_secs(180);
+const SCALE_DOWN_DEADLINE: Duration = Duration::from_secs(180);
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_count_follows_the_load() -> Result<()> {
     let cluster = Cluster::start(3).await?;
     Shop::deploy_with_manifest(&cluster, MANIFEST, "one").await?;
 
-    let counts = Counts::watch(cluster.apis()?);
-    let load = scaling::load(&cluster, &[0, 1, 2], CALM);
-    load.more(2 * CALM as usize).await?;
-    let calm = load.so_far().percentile(0.95);
+    let counts = CountSampler::watch(cluster.apis()?);
+    let load = scaling::load(&cluster, &[0, 1, 2], LOW_RATE);
+    load.wait_for_requests(2 * LOW_RATE as usize).await?;
+    let baseline = load.so_far().percentile(0.95);
 
     let grew = Instant::now();
-    load.change_rate(CROWD);
-    let wanted = CROWD.div_ceil(RPS);
+    load.change_rate(HIGH_RATE);
+    let wanted = HIGH_RATE.div_ceil(RPS);
     let api = cluster.api(0)?;
     let ready = wait::until("the count to follow", async || {
-        let now = described(&api).await?;
+        let now = autoscaling_state(&api).await?;
         // The autoscaler tolerates 10 % more load than the target, so one frontend fewer is enough.
         ensure!(
             now.ready + 1 >= wanted,
@@ -44,13 +46,13 @@ async fn the_count_follows_the_load() -> Result<()> {
     .await?;
     let took = grew.elapsed();
     // The requests that queued before the scale-up are served first.
-    let recovered = wait::until("quick answers", async || {
+    let recovered = wait::until("low latency", async || {
         let mark = Instant::now();
-        load.more(CROWD as usize).await?;
+        load.wait_for_requests(HIGH_RATE as usize).await?;
         let p95 = load.since(mark).percentile(0.95);
         // The limit is 2.5 times the latency without queueing, with a margin for a busy machine.
         ensure!(
-            p95 < calm * 5 / 2 + Duration::from_millis(50),
+            p95 < baseline * 5 / 2 + Duration::from_millis(50),
             "95 % within {p95:?}"
         );
         Ok(p95)
@@ -60,10 +62,10 @@ async fn the_count_follows_the_load() -> Result<()> {
         // The count does not drop while the high load lasts.
         let stay = Duration::from_secs(180);
         wait::holds_for("the count", stay, async || {
-            let now = described(&api).await?;
+            let now = autoscaling_state(&api).await?;
             ensure!(
                 now.desired + 1 >= wanted,
-                "{} are wanted: {}",
+                "the desired count is {}: {}",
                 now.desired,
                 now.next
             );
@@ -72,29 +74,33 @@ async fn the_count_follows_the_load() -> Result<()> {
         .await?;
     }
 
-    load.change_rate(CALM);
-    wait::until_within("the count to come back", BACK_WITHIN, async || {
-        let now = described(&api).await?;
-        ensure!(
-            now.desired == MIN,
-            "{} are wanted: {}",
-            now.desired,
-            now.next
-        );
-        ensure!(now.ready == MIN, "{} are ready", now.ready);
-        Ok(())
-    })
+    load.change_rate(LOW_RATE);
+    wait::until_within(
+        "the count to return to the minimum",
+        SCALE_DOWN_DEADLINE,
+        async || {
+            let now = autoscaling_state(&api).await?;
+            ensure!(
+                now.desired == MIN,
+                "the desired count is {}: {}",
+                now.desired,
+                now.next
+            );
+            ensure!(now.ready == MIN, "{} are ready", now.ready);
+            Ok(())
+        },
+    )
     .await?;
-    load.more(CALM as usize).await?;
+    load.wait_for_requests(LOW_RATE as usize).await?;
     let history = load.stop().await?;
-    let seen = counts.stop().await?;
-    let more = seen
+    let samples = counts.stop().await?;
+    let more = samples
         .iter()
         .find(|count| count.at > grew && count.desired > MIN);
-    let noticed = more.context("nobody saw it grow")?.at - grew;
-    let steps = scaling::steps(&seen);
+    let reaction = more.context("no sample shows a scale-up")?.at - grew;
+    let steps = scaling::steps(&samples);
     eprintln!(
-        "{steps:?}; more were wanted after {noticed:.1?}, {ready} ready after {took:.1?}, then 95 % \
+        "{steps:?}; scaled up after {reaction:.1?}, {ready} ready after {took:.1?}, then 95 % \
          within {recovered:.1?}\n{history}"
     );
     ensure!(history.failed() == 0, "{history}");
@@ -106,15 +112,15 @@ async fn the_count_follows_the_load() -> Result<()> {
         before != after
     });
     ensure!(turns.count() == 1, "{steps:?}");
-    tells_why(&cluster, top).await?;
+    check_decision_log(&cluster, top).await?;
     cluster.end()
 }
 
 /// Every change appears with its figures in the log of the release and in the events.
-async fn tells_why(cluster: &Cluster, top: u32) -> Result<()> {
+async fn check_decision_log(cluster: &Cluster, top: u32) -> Result<()> {
     // A follower must be able to serve this too.
     let api = cluster.api((cluster.leader().await? + 1) % 3)?;
-    let now = described(&api).await?;
+    let now = autoscaling_state(&api).await?;
     let changes: Vec<_> = now.decisions.iter().filter(|d| d.to != d.from).collect();
     ensure!(changes.iter().any(|d| d.to == top), "{changes:?}");
     ensure!(changes.first().is_some_and(|d| d.to == MIN), "{changes:?}");
@@ -126,8 +132,8 @@ async fn tells_why(cluster: &Cluster, top: u32) -> Result<()> {
         ensure!(line.contains("bounds 2 to 10"), "{line:?} names no bounds");
         let logged = log.iter().any(|logged| logged.text.contains(line));
         ensure!(logged, "{line:?} is missing in {log:?}");
-        let told = events.iter().any(|event| event.text.contains(line));
-        ensure!(told, "{line:?} is missing in the history");
+        let in_events = events.iter().any(|event| event.text.contains(line));
+        ensure!(in_events, "{line:?} is missing in the events");
     }
     Ok(())
 }

@@ -7,13 +7,11 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, ensure};
-use fleet_cluster_tests::api::{Api, Keys};
+use fleet_cluster_tests::api::{Api, Credentials};
 use fleet_cluster_tests::app::{self, Shop};
-use fleet_cluster_tests::cli::Output;
 use fleet_cluster_tests::cli::REFUSED;
 use fleet_cluster_tests::cluster::Cluster;
 use fleet_cluster_tests::wait;
-use fleet_cluster_tests::workload::Load;
 use fleet_proto::v1;
 use futures::{StreamExt as _, TryStreamExt as _};
 
@@ -22,15 +20,16 @@ const RELEASES: usize = 1_000;
 const ENVIRONMENTS: usize = 50;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_same_state_comes_back() -> Result<()> {
+async fn a_restore_has_the_same_state() -> Result<()> {
     let cluster = Cluster::start(1).await?;
     Shop::deploy(&cluster, "one").await?;
-    make_releases(&cluster).await?;
+    create_releases(&cluster).await?;
 
-    let kept = tempfile::tempdir()?;
-    let bare = backed_up(&cluster, kept.path(), "bare", &[]).await?;
-    let whole = backed_up(&cluster, kept.path(), "whole", &["--with-artefacts"]).await?;
-    ensure!(whole.artefacts > 0, "no artefact is in {whole:?}");
+    let directory = tempfile::tempdir()?;
+    let state_only = create_backup(&cluster, directory.path(), "bare", &[]).await?;
+    let complete =
+        create_backup(&cluster, directory.path(), "whole", &["--with-artefacts"]).await?;
+    ensure!(complete.artefacts > 0, "no artefact is in {complete:?}");
     let releases = releases(&cluster.api(0)?).await?;
     ensure!(
         releases.len() >= RELEASES,
@@ -41,19 +40,26 @@ async fn the_same_state_comes_back() -> Result<()> {
     let old_id = cluster.api(0)?.status().await?.cluster_id;
     cluster.end()?;
 
-    without_artefacts(&bare, &old_id).await?;
-    with_artefacts(&whole, &releases, &old_keys).await
+    without_artefacts(&state_only, &old_id).await?;
+    with_artefacts(&complete, &releases, &old_keys).await
 }
 
 /// The restored cluster has all data and serves requests.
-async fn with_artefacts(backup: &BackedUp, releases: &[String], old_keys: &Keys) -> Result<()> {
-    let (mut restored, said) = Cluster::restore(&backup.path).await?;
-    let said = said.json()?;
+async fn with_artefacts(
+    backup: &Backup,
+    releases: &[String],
+    old_keys: &Credentials,
+) -> Result<()> {
+    let (mut restored, report) = Cluster::restore(&backup.path).await?;
+    let report = report.json()?;
     ensure!(
-        said["state_hash"] == backup.state_hash,
-        "{said} is not {backup:?}"
+        report["state_hash"] == backup.state_hash,
+        "{report} is not {backup:?}"
     );
-    ensure!(said["lost"].as_array().is_some_and(Vec::is_empty), "{said}");
+    ensure!(
+        report["lost"].as_array().is_some_and(Vec::is_empty),
+        "{report}"
+    );
     let api = restored.api(0)?;
     let now = self::releases(&api).await?;
     ensure!(now == releases, "the releases differ");
@@ -63,10 +69,10 @@ async fn with_artefacts(backup: &BackedUp, releases: &[String], old_keys: &Keys)
     ensure!(status.node_id == backup.index + 1, "{status:?}");
     ensure!(
         Api::of(api.address, old_keys)?.status().await.is_err(),
-        "the old keys are good"
+        "the old credentials still work"
     );
     let load = app::traffic(restored.ingresses(), 50);
-    wait::until("the frontends to be placed anew", async || {
+    wait::until("the frontends to start again", async || {
         let frontends = restored.api(0)?.frontends(app::APP).await?;
         let healthy = frontends
             .iter()
@@ -82,7 +88,7 @@ async fn with_artefacts(backup: &BackedUp, releases: &[String], old_keys: &Keys)
     .await
     .with_context(|| restored.logs())?;
     let load = load.start();
-    load.more(100).await?;
+    load.wait_for_requests(100).await?;
     load.stop_without_failures().await?;
     // It works like any other cluster: it survives a restart, and nodes can join.
     restored.nodes[0].stop().await?;
@@ -90,26 +96,28 @@ async fn with_artefacts(backup: &BackedUp, releases: &[String], old_keys: &Keys)
     restored.leader().await?;
     restored.join_one().await?;
     restored.ready().await?;
-    restored.agreed_state(2).await?;
+    restored.wait_for_equal_states(2).await?;
     restored.end()
 }
 
 /// The state is the same, and the restore reports the builds that have lost their artefacts.
-async fn without_artefacts(backup: &BackedUp, old_id: &str) -> Result<()> {
+async fn without_artefacts(backup: &Backup, old_id: &str) -> Result<()> {
     refuse_damage(backup).await?;
-    let (restored, said) = Cluster::restore(&backup.path).await?;
-    let said = said.json()?;
+    let (restored, report) = Cluster::restore(&backup.path).await?;
+    let report = report.json()?;
     ensure!(
-        said["state_hash"] == backup.state_hash,
-        "{said} is not {backup:?}"
+        report["state_hash"] == backup.state_hash,
+        "{report} is not {backup:?}"
     );
     ensure!(
-        said["restored_from"] == *old_id && said["cluster_id"] != *old_id,
-        "{said}"
+        report["restored_from"] == *old_id && report["cluster_id"] != *old_id,
+        "{report}"
     );
     ensure!(
-        said["lost"].as_array().is_some_and(|lost| !lost.is_empty()),
-        "{said}"
+        report["lost"]
+            .as_array()
+            .is_some_and(|lost| !lost.is_empty()),
+        "{report}"
     );
     let listed = restored
         .cli
@@ -120,7 +128,7 @@ async fn without_artefacts(backup: &BackedUp, old_id: &str) -> Result<()> {
 }
 
 /// A file that is truncated or has a flipped bit is refused.
-async fn refuse_damage(backup: &BackedUp) -> Result<()> {
+async fn refuse_damage(backup: &Backup) -> Result<()> {
     let bytes = std::fs::read(&backup.path)?;
     let mut flipped = bytes.clone();
     flipped[bytes.len() / 2] ^= 1;
@@ -136,7 +144,7 @@ async fn refuse_damage(backup: &BackedUp) -> Result<()> {
         let path = backup.path.with_extension(name);
         std::fs::write(&path, bytes)?;
         let refused = Cluster::restore(&path).await.err();
-        let text = format!("{:#}", refused.context("it was taken")?);
+        let text = format!("{:#}", refused.context("the damaged backup was accepted")?);
         ensure!(
             text.contains(why) && text.contains(&format!("ended with {REFUSED}")),
             "{name}: {text}"
@@ -146,7 +154,7 @@ async fn refuse_damage(backup: &BackedUp) -> Result<()> {
 }
 
 #[derive(Debug)]
-struct BackedUp {
+struct Backup {
     path: PathBuf,
     index: u64,
     state_hash: String,
@@ -154,21 +162,21 @@ struct BackedUp {
 }
 
 /// Creates a backup and returns what the command reports about it.
-async fn backed_up(
+async fn create_backup(
     cluster: &Cluster,
     directory: &Path,
     name: &str,
     options: &[&str],
-) -> Result<BackedUp> {
+) -> Result<Backup> {
     let path = directory.join(name);
     let file = path.to_string_lossy();
     let mut command = vec!["cluster", "backup", &file, "-o", "json"];
     command.extend(options);
-    let said = cluster.cli.ok(&command).await?.json()?;
-    let number = |key: &str| said[key].as_u64().context(key.to_owned());
-    Ok(BackedUp {
+    let report = cluster.cli.ok(&command).await?.json()?;
+    let number = |key: &str| report[key].as_u64().context(key.to_owned());
+    Ok(Backup {
         index: number("index")?,
-        state_hash: said["state_hash"]
+        state_hash: report["state_hash"]
             .as_str()
             .context("state_hash")?
             .to_owned(),
@@ -178,7 +186,7 @@ async fn backed_up(
 }
 
 /// Each change of a variable creates a release.
-async fn make_releases(cluster: &Cluster) -> Result<()> {
+async fn create_releases(cluster: &Cluster) -> Result<()> {
     let api = cluster.api(0)?;
     let created = futures::stream::iter(0..ENVIRONMENTS).map(|number| {
         let mut environments = api.environments();
@@ -229,9 +237,9 @@ async fn backups_are_taken_by_schedule() -> Result<()> {
     let listed = async || cluster.cli.json(&["cluster", "backup", "list"]).await;
     let schedule = ["cluster", "backup", "schedule", "60s", "--keep", "2"];
     // Not even root can create a file there.
-    let nowhere = [&schedule[..], &["--dir", "/proc/backups"]].concat();
-    cluster.cli.ok(&nowhere).await?;
-    wait::until("a failure to be told", async || {
+    let unwritable = [&schedule[..], &["--dir", "/proc/backups"]].concat();
+    cluster.cli.ok(&unwritable).await?;
+    wait::until("a failure to be reported", async || {
         let list = listed().await?;
         ensure!(
             list["failure"].is_string() && list["backups"] == serde_json::json!([]),
@@ -242,10 +250,10 @@ async fn backups_are_taken_by_schedule() -> Result<()> {
     .await
     .with_context(|| cluster.logs())?;
     let events = cluster.api(0)?.events().await?;
-    let told = events
+    let reported = events
         .iter()
         .any(|event| event.text.starts_with("backup failed on node node1"));
-    ensure!(told, "no event of the failure: {events:?}");
+    ensure!(reported, "no event of the failure: {events:?}");
 
     cluster.cli.ok(&schedule).await?;
     let taken = wait::until("a backup to be taken", async || {
@@ -261,25 +269,28 @@ async fn backups_are_taken_by_schedule() -> Result<()> {
         path.starts_with(cluster.nodes[0].dir.join("backups")),
         "{taken}"
     );
-    let about = std::fs::metadata(&path)?;
+    let metadata = std::fs::metadata(&path)?;
     ensure!(
-        Some(about.len()) == taken["bytes"].as_u64(),
+        Some(metadata.len()) == taken["bytes"].as_u64(),
         "{taken}, {} bytes",
-        about.len()
+        metadata.len()
     );
-    ensure!(about.permissions().mode() & 0o777 == 0o600, "{about:?}");
-    let kept = tempfile::tempdir()?;
-    let copy = kept.path().join("copy");
+    ensure!(
+        metadata.permissions().mode() & 0o777 == 0o600,
+        "{metadata:?}"
+    );
+    let directory = tempfile::tempdir()?;
+    let copy = directory.path().join("copy");
     std::fs::copy(&path, &copy)?;
     cluster
         .cli
         .ok(&["cluster", "backup", "schedule", "off"])
         .await?;
     cluster.end()?;
-    let (restored, said) = Cluster::restore(&copy).await?;
+    let (restored, report) = Cluster::restore(&copy).await?;
     ensure!(
-        said.json()?["state_hash"] == taken["state_hash"],
-        "{said} is not {taken}"
+        report.json()?["state_hash"] == taken["state_hash"],
+        "{report} is not {taken}"
     );
     restored.end()
 }

@@ -6,16 +6,14 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use fleet_cluster_tests::app::{self, Shop};
 use fleet_cluster_tests::cluster::Cluster;
-use fleet_cluster_tests::process::Role;
-use fleet_cluster_tests::workload::Load;
-use fleet_cluster_tests::{census, wait};
+use fleet_cluster_tests::wait;
 use fleet_proto::v1::LoadedStatus;
 
 /// A frontend has 60 s to become healthy. The rest is a margin.
-const PATIENCE: Duration = Duration::from_secs(150);
+const DEADLINE: Duration = Duration::from_secs(150);
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_release_that_cannot_run_fails_and_says_why() -> Result<()> {
+async fn a_release_that_cannot_run_fails_with_its_last_output() -> Result<()> {
     let cluster = Cluster::start(3).await?;
     let mut sources = Shop::deploy(&cluster, "good").await?;
     let shop = cluster.cli.in_dir(&sources.repository.dir);
@@ -34,11 +32,11 @@ async fn a_release_that_cannot_run_fails_and_says_why() -> Result<()> {
         app::create_release(&shop, &name).await?;
         shop.ok(&["env", "prod", "load", &name, "-a", app::APP])
             .await?;
-        let reason = wait::until_within(&format!("{fault} to fail"), PATIENCE, async || {
+        let reason = wait::until_within(&format!("{fault} to fail"), DEADLINE, async || {
             let description = api.environment(app::APP, "prod").await?;
             let release = description.releases.into_iter();
             let release = release.into_iter().find(|release| release.name == name);
-            let release = release.context("the release is loaded")?;
+            let release = release.context("the release is not loaded")?;
             let status = release.status();
             ensure!(status == LoadedStatus::Failed, "it is {status:?}");
             Ok(release.reason)
@@ -51,7 +49,7 @@ async fn a_release_that_cannot_run_fails_and_says_why() -> Result<()> {
         if fault == "exit" {
             ensure!(
                 reason.contains("status 1"),
-                "how it ended is not told: {reason:?}"
+                "the exit status is missing: {reason:?}"
             );
         }
         shop.refused(3, &[], &["env", "prod", "activate", &name, "-a", app::APP])
@@ -63,11 +61,11 @@ async fn a_release_that_cannot_run_fails_and_says_why() -> Result<()> {
     let after = cluster.frontends();
     ensure!(
         after == before,
-        "the active release was touched: {before:?}, {after:?}"
+        "the frontends of the active release changed: {before:?}, {after:?}"
     );
     let history = load.stop_without_failures().await?;
     ensure!(
-        app::answers_of(&history, "good") == history.sent(),
+        app::responses_from(&history, "good") == history.sent(),
         "{:?}",
         history.bodies()
     );

@@ -8,7 +8,7 @@ use fleet_cluster_tests::app::{self, APP, Shop};
 use fleet_cluster_tests::cluster::{Cluster, DOMAIN};
 use fleet_cluster_tests::programs::installed;
 use fleet_cluster_tests::wait;
-use fleet_cluster_tests::workload::{self, Load, Running};
+use fleet_cluster_tests::workload::{self, Load, RunningLoad};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::process::{Child, Command};
@@ -59,7 +59,7 @@ async fn no_request_fails_during_deploys() -> Result<()> {
         let history = load.stop().await?;
         println!("{history}");
         ensure!(history.failed() == 0, "{history}");
-        ensure!(app::answers_of(&history, "v1") > 0, "{history}");
+        ensure!(app::responses_from(&history, "v1") > 0, "{history}");
     }
     for mut balancer in balancers {
         balancer.kill().await?;
@@ -82,7 +82,7 @@ async fn deploy(cluster: &Cluster, shop: &mut Shop, label: &str) -> Result<()> {
     Ok(())
 }
 
-async fn load(balancer: SocketAddr, environment: &str) -> Result<Running> {
+async fn load(balancer: SocketAddr, environment: &str) -> Result<RunningLoad> {
     let host = format!("www.{environment}.{APP}.{DOMAIN}");
     workload::wait_until_served(balancer, &host, "/").await?;
     let load = Load {
@@ -101,7 +101,7 @@ async fn the_app_gets_a_request_before_its_body(ingress: SocketAddr) -> Result<(
     let mut stream = TcpStream::connect(ingress).await?;
     stream.write_all(head.as_bytes()).await?;
     let mut status = [0; 12];
-    tokio::time::timeout(wait::GENEROUS, stream.read_exact(&mut status)).await??;
+    tokio::time::timeout(wait::DEFAULT_DEADLINE, stream.read_exact(&mut status)).await??;
     ensure!(&status == b"HTTP/1.1 413", "{}", status.escape_ascii());
     Ok(())
 }

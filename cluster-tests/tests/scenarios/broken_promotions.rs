@@ -5,7 +5,6 @@ use anyhow::{Context as _, Result, ensure};
 use fleet_cluster_tests::app::{self, Shop};
 use fleet_cluster_tests::cluster::Cluster;
 use fleet_cluster_tests::wait;
-use fleet_cluster_tests::workload::Load;
 use fleet_proto::v1::EnvironmentDescription;
 
 /// The shop with fast health checks, so that faults are detected quickly.
@@ -37,7 +36,7 @@ const FAULTS: [(&[&str], &[&str]); 3] = [
 
 /// Faults that appear after the release has taken over. Requests may fail until the rollback, so
 /// these run without load.
-const LATE: [(&[&str], &[&str]); 3] = [
+const LATE_FAULTS: [(&[&str], &[&str]); 3] = [
     (&["FAIL=flap"], &["unhealthy", "status 500"]),
     (
         &["FAIL=crash", "FAIL_AFTER_MS=3000"],
@@ -50,7 +49,7 @@ const LATE: [(&[&str], &[&str]); 3] = [
 ];
 
 #[tokio::test(flavor = "multi_thread")]
-async fn each_is_taken_back_with_its_own_sentence() -> Result<()> {
+async fn each_fault_is_rolled_back_with_a_specific_error() -> Result<()> {
     let cluster = Cluster::start(3).await?;
     let mut sources = Shop::deploy_with_manifest(&cluster, MANIFEST, "good").await?;
     let shop = cluster.cli.in_dir(&sources.repository.dir);
@@ -58,12 +57,12 @@ async fn each_is_taken_back_with_its_own_sentence() -> Result<()> {
     let before = api.environment(app::APP, "prod").await?;
     let load = app::traffic(cluster.ingresses(), 50).start();
 
-    for (variables, says) in FAULTS {
+    for (variables, expected) in FAULTS {
         let mut words = vec!["env", "set"];
         words.extend(variables);
         words.extend(["--replace", "-a", app::APP]);
         shop.ok(&words).await?;
-        promote_in_vain(&cluster, &shop, variables[0], says, &before).await?;
+        expect_rollback(&cluster, &shop, variables[0], expected, &before).await?;
     }
 
     let failing_step =
@@ -73,11 +72,13 @@ async fn each_is_taken_back_with_its_own_sentence() -> Result<()> {
     shop.ok(&["env", "set", "FAIL=", "--replace", "-a", app::APP])
         .await?;
     shop.ok(&["build", "-a", app::APP]).await?;
-    let says = ["init step exited with status 3", "no schema"];
-    promote_in_vain(&cluster, &shop, "init", &says, &before).await?;
+    let expected = ["init step exited with status 3", "no schema"];
+    expect_rollback(&cluster, &shop, "init", &expected, &before).await?;
 
-    let demanding = format!("environment: [SECRET_KEY]\n{MANIFEST}");
-    sources.repository.write("fleet.yml", &demanding)?;
+    let with_required_variable = format!("environment: [SECRET_KEY]\n{MANIFEST}");
+    sources
+        .repository
+        .write("fleet.yml", &with_required_variable)?;
     sources.version("variable")?;
     let refused = [
         "needs variables that are not set: SECRET_KEY",
@@ -90,37 +91,37 @@ async fn each_is_taken_back_with_its_own_sentence() -> Result<()> {
     shop.ok(&["build", "-a", app::APP]).await?;
     shop.refused(3, &refused, &["releases", "promote", "-a", app::APP])
         .await?;
-    as_before(&cluster, &before).await?;
+    wait_for_previous_state(&cluster, &before).await?;
 
     load.stop_without_failures().await?;
 
     sources.repository.write("fleet.yml", MANIFEST)?;
     sources.version("late")?;
     shop.ok(&["build", "-a", app::APP]).await?;
-    for (variables, says) in LATE {
+    for (variables, expected) in LATE_FAULTS {
         let mut words = vec!["env", "set"];
         words.extend(variables);
         words.extend(["--replace", "-a", app::APP]);
         shop.ok(&words).await?;
-        promote_in_vain(&cluster, &shop, variables[0], says, &before).await?;
+        expect_rollback(&cluster, &shop, variables[0], expected, &before).await?;
     }
     cluster.end()
 }
 
-async fn promote_in_vain(
+async fn expect_rollback(
     cluster: &Cluster,
     shop: &fleet_cluster_tests::cli::Cli,
     fault: &str,
-    says: &[&str],
+    expected: &[&str],
     before: &EnvironmentDescription,
 ) -> Result<()> {
     // On a paused machine, a health check times out, which is a different fault from the injected
     // one.
-    wait::undisturbed(async || {
+    wait::retry_if_paused(async || {
         let output = shop.run(&["releases", "promote", "-a", app::APP]).await?;
-        let restored = as_before(cluster, before).await;
+        let restored = wait_for_previous_state(cluster, before).await;
         ensure!(output.code == 1, "{fault}: exit code 1 expected: {output}");
-        for words in says {
+        for words in expected {
             ensure!(
                 words.split('|').any(|words| output.stderr.contains(words)),
                 "{fault}: no {words:?} in {output}"
@@ -132,9 +133,9 @@ async fn promote_in_vain(
 }
 
 /// Waits until the same release is the only loaded one, with the same number of frontends.
-async fn as_before(cluster: &Cluster, before: &EnvironmentDescription) -> Result<()> {
+async fn wait_for_previous_state(cluster: &Cluster, before: &EnvironmentDescription) -> Result<()> {
     let api = cluster.api(0)?;
-    wait::until("the environment as it was", async || {
+    wait::until("the previous state of the environment", async || {
         let now = api.environment(app::APP, "prod").await?;
         let releases = |description: &EnvironmentDescription| {
             let each = description.releases.iter();

@@ -36,7 +36,7 @@ print('done', flush=True)
 ";
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_step_makes_what_is_served() -> Result<()> {
+async fn the_output_of_a_build_command_is_served() -> Result<()> {
     let mut cluster = Cluster::start(3).await?;
     let sources = cluster.path().join("maker");
     std::fs::create_dir(&sources)?;
@@ -58,7 +58,10 @@ async fn a_step_makes_what_is_served() -> Result<()> {
     }
     let release = id(&built.stdout, "Release: ")?;
     cli.ok(&["releases", "promote", &release]).await?;
-    ensure!(generated(&cluster).await? == "green", "not what was made");
+    ensure!(
+        generated(&cluster).await? == "green",
+        "the generated file is not served"
+    );
 
     // A failing command.
     write("make.py", BROKEN)?;
@@ -71,14 +74,17 @@ async fn a_step_makes_what_is_served() -> Result<()> {
     let broken = newest.split_whitespace().next().context("no id")?;
     let logs = cli.ok(&["builds", "logs", broken]).await?;
     ensure!(logs.stdout.ends_with("no such header\n"), "{logs}");
-    ensure!(generated(&cluster).await? == "green", "something changed");
+    ensure!(
+        generated(&cluster).await? == "green",
+        "the failed build changed the served file"
+    );
 
-    agents_die(&mut cluster, &sources).await?;
+    kill_agents_during_build(&mut cluster, &sources).await?;
     cluster.end()
 }
 
 /// Every agent is killed while the command runs. The command is neither lost nor started again.
-async fn agents_die(cluster: &mut Cluster, sources: &std::path::Path) -> Result<()> {
+async fn kill_agents_during_build(cluster: &mut Cluster, sources: &std::path::Path) -> Result<()> {
     // /dev/shm is the only directory that both the test and a build command can see.
     let gate = PathBuf::from(format!("/dev/shm/fleet-gate-{}", std::process::id()));
     let manifest = APP.replace("COLOUR=green", &format!("GATE={}", gate.display()));
@@ -100,7 +106,7 @@ async fn agents_die(cluster: &mut Cluster, sources: &std::path::Path) -> Result<
         let begun = logs
             .filter_map(|log| std::fs::read_to_string(log).ok())
             .any(|log| log.contains("begun"));
-        ensure!(begun, "nothing of it is in {step}");
+        ensure!(begun, "{step} has no output yet");
         Ok(())
     })
     .await?;
@@ -114,14 +120,17 @@ async fn agents_die(cluster: &mut Cluster, sources: &std::path::Path) -> Result<
     let built = building.wait_with_output().await;
     std::fs::remove_file(&gate)?;
     let built = built?;
-    let told = String::from_utf8_lossy(&built.stdout).into_owned();
-    ensure!(built.status.success(), "{told}");
-    ensure!(told.matches("begun").count() == 1, "{told}");
-    ensure!(told.matches("done").count() == 1, "{told}");
+    let stdout = String::from_utf8_lossy(&built.stdout).into_owned();
+    ensure!(built.status.success(), "{stdout}");
+    ensure!(stdout.matches("begun").count() == 1, "{stdout}");
+    ensure!(stdout.matches("done").count() == 1, "{stdout}");
     cluster.ready().await?;
-    let release = id(&told, "Release: ")?;
+    let release = id(&stdout, "Release: ")?;
     cli.ok(&["releases", "promote", &release]).await?;
-    ensure!(generated(cluster).await? == "slow", "not what was made");
+    ensure!(
+        generated(cluster).await? == "slow",
+        "the generated file is not served"
+    );
     Ok(())
 }
 
@@ -135,8 +144,8 @@ fn id(text: &str, before: &str) -> Result<String> {
 
 async fn generated(cluster: &Cluster) -> Result<String> {
     let host = format!("web.prod.maker.{DOMAIN}");
-    let answer = workload::get(cluster.nodes[0].http(), &host, "/generated.txt").await;
-    let body = answer.body();
+    let response = workload::get(cluster.nodes[0].http(), &host, "/generated.txt").await;
+    let body = response.body();
     body.map(str::to_owned)
-        .with_context(|| format!("{:?}", answer.outcome))
+        .with_context(|| format!("{:?}", response.outcome))
 }

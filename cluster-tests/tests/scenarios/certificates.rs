@@ -16,32 +16,33 @@ use fleet_cluster_tests::cluster::Cluster;
 use fleet_cluster_tests::{faults, process::Role, wait, workload};
 
 use self::client::Client;
-use self::material::{Files, Made};
+use self::material::{Files, KeyedCertificate};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn hosts_show_what_they_are_given_and_no_handshake_fails() -> Result<()> {
+async fn ingresses_serve_assigned_certificates_and_no_handshake_fails() -> Result<()> {
     let cluster = Cluster::start(2).await?;
     Shop::deploy(&cluster, "one").await?;
     let files = Files::in_dir(cluster.path().join("pem"))?;
 
-    the_clusters_own_is_believed(&cluster).await?;
-    bad_ones_are_refused(&cluster, &files).await?;
-    let first = Made::server(&[&app::host("www")])?;
-    given_to_an_environment(&cluster, &files, &first).await?;
-    sessions_move(&cluster, &first).await?;
-    let last = replaced_under_load(&cluster, &files, first).await?;
+    self_signed_certificate_is_served(&cluster).await?;
+    invalid_certificates_are_refused(&cluster, &files).await?;
+    let first = KeyedCertificate::server(&[&app::host("www")])?;
+    assign_to_environment(&cluster, &files, &first).await?;
+    sessions_resume_across_ingresses(&cluster, &first).await?;
+    let last = replace_under_load(&cluster, &files, first).await?;
     // An ingress uses a route table before it saves it.
-    wait::until("keys to lie where they should", async || {
-        keys_lie_nowhere_else(&cluster, &last)
-    })
+    wait::until(
+        "the key to be stored only in the route tables",
+        async || check_key_locations(&cluster, &last),
+    )
     .await?;
     an_ingress_starts_with_its_certificates(&cluster, &last).await?;
     cluster.end()
 }
 
 /// Waits for the cluster's self-signed certificate and returns it.
-pub(crate) async fn the_clusters_own(cluster: &Cluster) -> Result<String> {
-    wait::until("the cluster's own certificate", async || {
+pub(crate) async fn self_signed_certificate(cluster: &Cluster) -> Result<String> {
+    wait::until("the self-signed certificate", async || {
         let shown = cluster.cli.ok(&["cert", "show", "self-signed"]).await?;
         Ok(shown.stdout)
     })
@@ -49,11 +50,11 @@ pub(crate) async fn the_clusters_own(cluster: &Cluster) -> Result<String> {
 }
 
 /// A client that trusts the output of `cert show` can use every ingress.
-async fn the_clusters_own_is_believed(cluster: &Cluster) -> Result<()> {
-    let pem = the_clusters_own(cluster).await?;
+async fn self_signed_certificate_is_served(cluster: &Cluster) -> Result<()> {
+    let pem = self_signed_certificate(cluster).await?;
     let client = Client::trusting_pem(&[&pem])?;
     for node in &cluster.nodes {
-        wait::until("the own certificate to be shown", async || {
+        wait::until("the self-signed certificate to be served", async || {
             let (status, body) = client
                 .get(node.https(), &app::host("www"), app::VERSION_PAGE)
                 .await?;
@@ -72,13 +73,19 @@ async fn the_clusters_own_is_believed(cluster: &Cluster) -> Result<()> {
 }
 
 /// The error names the invalid PEM block, and nothing is stored.
-async fn bad_ones_are_refused(cluster: &Cluster, files: &Files) -> Result<()> {
+async fn invalid_certificates_are_refused(cluster: &Cluster, files: &Files) -> Result<()> {
     let host = app::host("www");
-    let (one, other) = (Made::server(&[&host])?, Made::server(&[&host])?);
-    let (chained, expired) = (Made::chained(&[&host])?, Made::expired(&[&host])?);
+    let (one, other) = (
+        KeyedCertificate::server(&[&host])?,
+        KeyedCertificate::server(&[&host])?,
+    );
+    let (chained, expired) = (
+        KeyedCertificate::chained(&[&host])?,
+        KeyedCertificate::expired(&[&host])?,
+    );
     let encrypted =
         "-----BEGIN ENCRYPTED PRIVATE KEY-----\nAAAA\n-----END ENCRYPTED PRIVATE KEY-----\n";
-    let [_, high] = &chained.chain;
+    let [_, root] = &chained.chain;
     let cases = [
         (
             &one.pem,
@@ -94,7 +101,7 @@ async fn bad_ones_are_refused(cluster: &Cluster, files: &Files) -> Result<()> {
         ),
         (
             &chained.server.pem,
-            high.as_str(),
+            root.as_str(),
             &chained.server.key,
             "the chain block does not begin with the one that signed the certificate",
         ),
@@ -105,22 +112,22 @@ async fn bad_ones_are_refused(cluster: &Cluster, files: &Files) -> Result<()> {
             "the private key block is encrypted",
         ),
         (
-            &chained.high.pem,
+            &chained.root.pem,
             "",
-            &chained.high.key,
+            &chained.root.key,
             "the certificate block is the certificate of an authority",
         ),
     ];
-    for (certificate, chain, key, sentence) in cases {
+    for (certificate, chain, key, message) in cases {
         let paths = files.write(certificate, chain, key)?;
         let refused = cluster
             .cli
-            .refused(USAGE, &[sentence], &paths.add("bad", &[]))
+            .refused(USAGE, &[message], &paths.add("bad", &[]))
             .await?;
         let secret = key.lines().nth(1).unwrap_or_default();
         ensure!(
             !refused.stderr.contains(secret),
-            "it echoes the key: {refused}"
+            "the error contains the key: {refused}"
         );
     }
     let listed = cluster.cli.ok(&["cert", "list"]).await?.stdout;
@@ -131,13 +138,17 @@ async fn bad_ones_are_refused(cluster: &Cluster, files: &Files) -> Result<()> {
         .refused(4, &["there is no certificate \"bad\""], &refused)
         .await?;
     // The daemons still work.
-    let answer = workload::get(cluster.nodes[0].http(), &host, app::VERSION_PAGE).await;
-    ensure!(answer.succeeded(), "{:?}", answer.outcome);
+    let response = workload::get(cluster.nodes[0].http(), &host, app::VERSION_PAGE).await;
+    ensure!(response.succeeded(), "{:?}", response.outcome);
     Ok(())
 }
 
-async fn given_to_an_environment(cluster: &Cluster, files: &Files, made: &Made) -> Result<()> {
-    let paths = files.write(&made.pem, "", &made.key)?;
+async fn assign_to_environment(
+    cluster: &Cluster,
+    files: &Files,
+    issued: &KeyedCertificate,
+) -> Result<()> {
+    let paths = files.write(&issued.pem, "", &issued.key)?;
     cluster.cli.ok(&paths.add("shop", &[])).await?;
     let twice = paths.add("shop", &[]);
     cluster
@@ -158,9 +169,9 @@ async fn given_to_an_environment(cluster: &Cluster, files: &Files, made: &Made) 
         .await?
         .stdout;
     ensure!(described.contains("ssl certificate   shop"), "{described}");
-    let client = Client::trusting_pem(&[&made.pem])?;
+    let client = Client::trusting_pem(&[&issued.pem])?;
     for node in &cluster.nodes {
-        wait::until("the certificate to be shown", async || {
+        wait::until("the certificate to be served", async || {
             client
                 .get(node.https(), &app::host("www"), app::VERSION_PAGE)
                 .await
@@ -188,15 +199,18 @@ async fn given_to_an_environment(cluster: &Cluster, files: &Files, made: &Made) 
 
 /// A session ticket from one ingress is valid at the other, because the cluster shares the ticket
 /// keys.
-async fn sessions_move(cluster: &Cluster, made: &Made) -> Result<()> {
-    let client = Client::trusting_pem(&[&made.pem])?.remembering();
+async fn sessions_resume_across_ingresses(
+    cluster: &Cluster,
+    issued: &KeyedCertificate,
+) -> Result<()> {
+    let client = Client::trusting_pem(&[&issued.pem])?.with_resumption();
     let [one, other] = [0, 1].map(|index| cluster.nodes[index].https());
     // The first tickets may be older than the shared keys, so this retries.
-    wait::until("a session to move", async || {
+    wait::until("a session to resume at the other ingress", async || {
         client.get(one, &app::host("www"), "/").await?;
         ensure!(
             client.resumes(other, &app::host("www")).await?,
-            "a full handshake"
+            "the session was not resumed"
         );
         Ok(())
     })
@@ -204,67 +218,74 @@ async fn sessions_move(cluster: &Cluster, made: &Made) -> Result<()> {
 }
 
 /// All handshakes with both ingresses succeed while the certificate is replaced.
-async fn replaced_under_load(cluster: &Cluster, files: &Files, first: Made) -> Result<Made> {
+async fn replace_under_load(
+    cluster: &Cluster,
+    files: &Files,
+    first: KeyedCertificate,
+) -> Result<KeyedCertificate> {
     const TIMES: usize = 20;
     let mut all = vec![first];
     for _ in 0..TIMES {
-        all.push(Made::server(&[&app::host("www")])?);
+        all.push(KeyedCertificate::server(&[&app::host("www")])?);
     }
-    let pems: Vec<&str> = all.iter().map(|made| made.pem.as_str()).collect();
+    let pems: Vec<&str> = all.iter().map(|issued| issued.pem.as_str()).collect();
     let client = Client::trusting_pem(&pems)?;
-    let over = Arc::new(AtomicBool::new(false));
+    let stop = Arc::new(AtomicBool::new(false));
     let load: Vec<_> = cluster
         .nodes
         .iter()
         .map(|node| {
-            let (client, over, address) = (client.clone(), Arc::clone(&over), node.https());
+            let (client, stop, address) = (client.clone(), Arc::clone(&stop), node.https());
             tokio::spawn(async move {
-                let mut answered = 0_u32;
-                while !over.load(Ordering::SeqCst) {
+                let mut served = 0_u32;
+                while !stop.load(Ordering::SeqCst) {
                     let (status, _) = client
                         .get(address, &app::host("www"), app::VERSION_PAGE)
                         .await?;
                     ensure!(status == 200, "status {status}");
-                    answered += 1;
+                    served += 1;
                 }
-                anyhow::Ok(answered)
+                anyhow::Ok(served)
             })
         })
         .collect();
-    for made in &all[1..] {
-        let paths = files.write(&made.pem, "", &made.key)?;
+    for issued in &all[1..] {
+        let paths = files.write(&issued.pem, "", &issued.key)?;
         cluster.cli.ok(&paths.add("shop", &["--replace"])).await?;
     }
-    let last = all.pop().context("there is one")?;
+    let last = all.pop().context("no certificate")?;
     let newest = Client::trusting_pem(&[&last.pem])?;
     for node in &cluster.nodes {
-        wait::until("the last certificate to be shown", async || {
+        wait::until("the last certificate to be served", async || {
             newest.get(node.https(), &app::host("www"), "/").await
         })
         .await?;
     }
-    over.store(true, Ordering::SeqCst);
+    stop.store(true, Ordering::SeqCst);
     for task in load {
-        let answered = task.await?.context("a handshake or a request failed")?;
-        ensure!(answered > 10, "only {answered} requests in all that time");
+        let served = task.await?.context("a handshake or a request failed")?;
+        ensure!(served > 10, "only {served} requests were served");
     }
     Ok(last)
 }
 
 /// The state, the Raft log, the snapshots and the daemons' logs contain no unencrypted key.
-fn keys_lie_nowhere_else(cluster: &Cluster, made: &Made) -> Result<()> {
+fn check_key_locations(cluster: &Cluster, issued: &KeyedCertificate) -> Result<()> {
     let mut found = Vec::new();
     for node in &cluster.nodes {
-        search(&node.dir, &made.secret, &mut found);
+        search(&node.dir, &issued.secret, &mut found);
     }
     let logs = cluster.logs();
     ensure!(
-        !logs.contains(made.key.lines().nth(1).unwrap_or_default()),
-        "a daemon wrote a key"
+        !logs.contains(issued.key.lines().nth(1).unwrap_or_default()),
+        "a daemon logged a key"
     );
     let expected = |path: &&std::path::PathBuf| path.ends_with("ingress/table.pb");
     let elsewhere: Vec<_> = found.iter().filter(|path| !expected(path)).collect();
-    ensure!(elsewhere.is_empty(), "the key lies open in {elsewhere:?}");
+    ensure!(
+        elsewhere.is_empty(),
+        "the key is stored unencrypted in {elsewhere:?}"
+    );
     // This proves that the search works.
     ensure!(
         found.len() == cluster.nodes.len(),
@@ -291,8 +312,11 @@ fn search(dir: &Path, secret: &[u8], found: &mut Vec<std::path::PathBuf>) {
     }
 }
 
-async fn an_ingress_starts_with_its_certificates(cluster: &Cluster, made: &Made) -> Result<()> {
-    let client = Client::trusting_pem(&[&made.pem])?;
+async fn an_ingress_starts_with_its_certificates(
+    cluster: &Cluster,
+    issued: &KeyedCertificate,
+) -> Result<()> {
+    let client = Client::trusting_pem(&[&issued.pem])?;
     let node = &cluster.nodes[1];
     let killed = faults::kill(node, Role::Ingress).await?;
     // The connection waits in the backlog of the socket, which the supervisor keeps open.
@@ -300,6 +324,6 @@ async fn an_ingress_starts_with_its_certificates(cluster: &Cluster, made: &Made)
         .get(node.https(), &app::host("www"), app::VERSION_PAGE)
         .await?;
     ensure!(status == 200, "status {status}");
-    faults::replaced(node, &killed).await?;
+    faults::wait_for_replacement(node, &killed).await?;
     Ok(())
 }

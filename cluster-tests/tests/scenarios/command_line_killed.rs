@@ -7,10 +7,9 @@ use anyhow::{Context as _, Result, ensure};
 use fleet_cluster_tests::app::{self, Shop};
 use fleet_cluster_tests::cluster::Cluster;
 use fleet_cluster_tests::wait;
-use fleet_cluster_tests::workload::Load;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_activation_goes_on_without_it() -> Result<()> {
+async fn an_activation_continues_without_the_command_line() -> Result<()> {
     let cluster = Cluster::start(3).await?;
     let mut sources = Shop::create(cluster.path())?;
     let first = app::go_live(&cluster.cli, &mut sources, "one").await?;
@@ -39,20 +38,20 @@ async fn the_activation_goes_on_without_it() -> Result<()> {
         .await?;
         let active = description
             .environment
-            .context("an environment")?
+            .context("no environment")?
             .active_release;
         ensure!(active == first || active == second, "{active} is active");
     }
     // The environment accepts another command after the last kill. This retries, because the
     // rollout of the killed command may have started only now.
-    wait::until("a command to be obeyed", async || {
+    wait::until("an activation to succeed", async || {
         let now = api.environment(app::APP, "prod").await?.environment;
-        let active = now.context("an environment")?.active_release;
+        let active = now.context("no environment")?.active_release;
         let other = if active == first { &second } else { &first };
         app::activate(&cluster.cli, other).await
     })
     .await?;
     load.stop_without_failures().await?;
-    cluster.agreed_state(3).await?;
+    cluster.wait_for_equal_states(3).await?;
     cluster.end()
 }

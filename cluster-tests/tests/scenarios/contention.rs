@@ -4,10 +4,9 @@
 use anyhow::{Result, ensure};
 use fleet_cluster_tests::app::{self, Shop};
 use fleet_cluster_tests::cluster::Cluster;
-use fleet_cluster_tests::workload;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn one_wins_and_the_other_is_told() -> Result<()> {
+async fn one_activation_succeeds_and_the_other_is_refused() -> Result<()> {
     let cluster = Cluster::start(3).await?;
     let mut sources = Shop::deploy(&cluster, "zero").await?;
     let shop = cluster.cli.in_dir(&sources.repository.dir);
@@ -44,8 +43,8 @@ async fn one_wins_and_the_other_is_told() -> Result<()> {
         (0, _) => (&first, &second, "one"),
         _ => (&second, &first, "two"),
     };
-    ensure!(winner.code == 0, "neither won: {first}\n{second}");
-    ensure!(loser.code == 3, "refused by a rule (3) expected: {loser}");
+    ensure!(winner.code == 0, "both failed: {first}\n{second}");
+    ensure!(loser.code == 3, "expected exit code 3: {loser}");
     let other = if active == "one" {
         &names[0]
     } else {

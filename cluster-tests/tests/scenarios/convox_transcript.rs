@@ -8,8 +8,8 @@ use anyhow::{Context as _, Result, ensure};
 use fleet_cluster_tests::binaries::source_root;
 use fleet_cluster_tests::cli::Cli;
 use fleet_cluster_tests::cluster::Cluster;
+use fleet_cluster_tests::live_output::LiveOutput;
 use fleet_cluster_tests::repository::Repository;
-use fleet_cluster_tests::told::Told;
 use fleet_cluster_tests::wait;
 
 const APP: &str = "myapp";
@@ -42,33 +42,42 @@ fn repository(cluster: &Cluster) -> Result<Repository> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_page_about_releases_holds_on_a_real_cluster() -> Result<()> {
+async fn the_output_matches_the_convox_documentation() -> Result<()> {
     let cluster = Cluster::start(3).await?;
     let repository = repository(&cluster)?;
     let cli = cluster.cli.in_dir(&repository.dir);
     cli.ok(&["apps", "create", APP]).await?;
-    let mut page = Page::new(cli);
+    let mut transcript = Transcript::new(cli);
 
-    page.reads("build -a myapp", BUILD).await?;
+    transcript.expect_output("build -a myapp", BUILD).await?;
     // The documentation omits that the first release is promoted before the second is created.
-    page.promotes("releases promote -a myapp", "Promoting R1...")
+    transcript
+        .expect_promotion("releases promote -a myapp", "Promoting R1...")
         .await?;
-    page.reads("env set FOO=bar -a myapp", SET).await?;
-    page.reads("releases -a myapp", RELEASES).await?;
-    page.reads("releases info R2 -a myapp", INFO).await?;
-    page.promotes("releases promote R2 -a myapp", "Promoting R2...")
+    transcript
+        .expect_output("env set FOO=bar -a myapp", SET)
         .await?;
-    let manifest = page.run("releases manifest R2 -a myapp").await?;
+    transcript
+        .expect_output("releases -a myapp", RELEASES)
+        .await?;
+    transcript
+        .expect_output("releases info R2 -a myapp", INFO)
+        .await?;
+    transcript
+        .expect_promotion("releases promote R2 -a myapp", "Promoting R2...")
+        .await?;
+    let manifest = transcript.run("releases manifest R2 -a myapp").await?;
     ensure!(manifest == MANIFEST, "{manifest}");
     let opening = "Rolling back to R1... OK, R3";
-    page.promotes("releases rollback R1 -a myapp", opening)
+    transcript
+        .expect_promotion("releases rollback R1 -a myapp", opening)
         .await?;
-    page.reads("releases -a myapp", AFTER).await?;
+    transcript.expect_output("releases -a myapp", AFTER).await?;
     cluster.end()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_promotion_that_fails_says_why_and_one_lost_sight_of_is_found_again() -> Result<()> {
+async fn a_promotion_can_be_reattached_and_reports_its_failure() -> Result<()> {
     let cluster = Cluster::start(3).await?;
     let repository = repository(&cluster)?;
     let cli = cluster.cli.in_dir(&repository.dir);
@@ -80,7 +89,9 @@ async fn a_promotion_that_fails_says_why_and_one_lost_sight_of_is_found_again() 
     let newest = newest.trim();
     let mut watcher = cli.spawn(&["releases", "promote", newest])?;
     let opening = format!("Promoting {newest}...\n");
-    Told::by(&mut watcher)?.until(&opening).await?;
+    LiveOutput::capture(&mut watcher)?
+        .wait_for(&opening)
+        .await?;
     watcher.kill().await?;
     let rest = cli.ok(&["releases", "promote", newest, "--wait"]).await?;
     ensure!(rest.stdout.starts_with(&opening), "{rest}");
@@ -97,7 +108,7 @@ async fn a_promotion_that_fails_says_why_and_one_lost_sight_of_is_found_again() 
         "{failed}"
     );
     ensure!(failed.stderr.contains("error: "), "{failed}");
-    wait::until_true("the app to be as it was", async || {
+    wait::until_true("the rollback to finish", async || {
         let info = cli.run(&["apps", "info"]).await;
         info.is_ok_and(|info| {
             info.stdout.contains("Status      running") && info.stdout.contains(newest)
@@ -142,7 +153,7 @@ R1 B1 AGO build HASH my commit message
 ";
 
 /// Every promotion prints these lines in this order, possibly with others between them.
-const STORY: &[&str] = &[
+const PROMOTION_STEPS: &[&str] = &[
     "system/app Status: Running => Pending",
     "system/app Status: Pending => Updating",
     "system/web Scaled up web of",
@@ -154,21 +165,21 @@ const STORY: &[&str] = &[
 ];
 
 /// Runs commands and maps real ids to placeholders, such as `R1` for the first release.
-struct Page {
+struct Transcript {
     cli: Cli,
     ids: BTreeMap<String, String>,
 }
 
-impl Page {
-    fn new(cli: Cli) -> Page {
-        Page {
+impl Transcript {
+    fn new(cli: Cli) -> Transcript {
+        Transcript {
             cli,
             ids: BTreeMap::new(),
         }
     }
 
     /// Runs a command that must print exactly `expected`.
-    async fn reads(&mut self, line: &str, expected: &str) -> Result<()> {
+    async fn expect_output(&mut self, line: &str, expected: &str) -> Result<()> {
         let printed = self.run(line).await?;
         let printed = self.masked(&printed);
         ensure!(
@@ -179,17 +190,17 @@ impl Page {
     }
 
     /// Runs a command that must print `opening`, the steps of a promotion, and OK.
-    async fn promotes(&mut self, line: &str, opening: &str) -> Result<()> {
+    async fn expect_promotion(&mut self, line: &str, opening: &str) -> Result<()> {
         let printed = self.run(line).await?;
         let printed = self.masked(&printed);
         let mut lines = printed.lines();
         ensure!(lines.next() == Some(opening), "{printed}");
         ensure!(lines.next_back() == Some("OK"), "{printed}");
-        let mut wanted = STORY.iter().peekable();
+        let mut wanted = PROMOTION_STEPS.iter().peekable();
         for line in lines {
             let step = line
                 .strip_prefix("TIME system/")
-                .with_context(|| format!("{line:?} is no step of a story\n{printed}"))?;
+                .with_context(|| format!("{line:?} is not a step of a promotion\n{printed}"))?;
             if wanted
                 .peek()
                 .is_some_and(|wanted| format!("system/{step}").contains(**wanted))
@@ -199,7 +210,7 @@ impl Page {
         }
         ensure!(
             wanted.peek().is_none(),
-            "no {:?} in its place\n{printed}",
+            "{:?} is missing or out of order\n{printed}",
             wanted.peek()
         );
         Ok(())

@@ -49,7 +49,7 @@ async fn damaged_and_diverged_replicas_are_repaired_by_the_others() -> Result<()
             fs::read_to_string(&log).is_ok_and(|text| text.contains(logged))
         })
         .await?;
-        cluster.agreed_state(3).await?;
+        cluster.wait_for_equal_states(3).await?;
         let variables = variables(&cluster.cli_to(&[index])).await?;
         print_recovery(fault, began);
         ensure!(variables.contains(VICTIM), "{variables}");
@@ -108,7 +108,7 @@ async fn prepared() -> Result<Cluster> {
     for pair in ["KEPT=1", VICTIM] {
         cluster.cli.ok(&["env", "set", pair, "-a", "shop"]).await?;
     }
-    cluster.agreed_state(3).await?;
+    cluster.wait_for_equal_states(3).await?;
     Ok(cluster)
 }
 

@@ -13,10 +13,8 @@ use fleet_cluster_tests::faults::print_recovery;
 use fleet_cluster_tests::node::Node;
 use fleet_cluster_tests::process::Role;
 use fleet_cluster_tests::programs::run;
-use fleet_cluster_tests::workload::Load;
 use fleet_cluster_tests::writes::Writes;
 use fleet_cluster_tests::{faults, netns, wait};
-use serde_json::Value;
 
 const DISK_BYTES: u64 = 200 << 20;
 const FULL: &str = "disk is full";
@@ -62,7 +60,7 @@ fn three_nodes_serve_while_disks_fill_and_are_freed() -> Result<()> {
         }
         load.stop_without_failures().await?;
         writes.check(&cluster.cli).await?;
-        cluster.agreed_state(3).await.map(drop)
+        cluster.wait_for_equal_states(3).await.map(drop)
     })
 }
 
@@ -70,7 +68,7 @@ async fn fill_and_free(cluster: &Cluster, shop: &mut Shop) -> Result<()> {
     let leader = cluster.leader().await?;
     let others = [(leader + 1) % 3, (leader + 2) % 3];
     let node = &cluster.nodes[leader];
-    let survivors = [node.process(Role::Holder)?, node.process(Role::Agent)?];
+    let survivors = [node.process(Role::Supervisor)?, node.process(Role::Agent)?];
     let mut fillers = vec![fill_until_ballast_is_released(node).await?, fill(node)?];
     // The last page of the supervisor's log still has space.
     append_until_full(
@@ -169,7 +167,7 @@ fn on_small_disks(nodes: usize, test: impl AsyncFnOnce(&Cluster) -> Result<()>) 
     let thread = std::thread::current();
     // A wrong name would select no test, and that passes.
     let name = thread.name().filter(|name| name.starts_with("disks::"));
-    if netns::alone(name.context("the thread is not named after the test")?)? {
+    if netns::run_test_isolated(name.context("the thread is not named after the test")?)? {
         return Ok(());
     }
     tokio::runtime::Runtime::new()?.block_on(async {

@@ -28,8 +28,8 @@ async fn a_failure_leaves_no_trace_in_later_releases() -> Result<()> {
     let first = format!("{} ({first_name})", first.trim());
 
     let live = format!("release {first} is live in prod");
-    let says = ["exits at once, as FAIL asks", &live];
-    cli.refused(1, &says, &["env", "set", "FAIL=exit", "-p"])
+    let expected_error = ["exits at once, as FAIL asks", &live];
+    cli.refused(1, &expected_error, &["env", "set", "FAIL=exit", "-p"])
         .await?;
     cli.ok(&["env", "set", "A=1"]).await?;
     let variables = cli.ok(&["env"]).await?;

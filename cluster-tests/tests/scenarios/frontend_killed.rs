@@ -3,18 +3,16 @@
 
 use anyhow::{Context as _, Result, ensure};
 use fleet_cluster_tests::app::{self, Shop};
-use fleet_cluster_tests::census::{self, Census};
 use fleet_cluster_tests::cluster::Cluster;
-use fleet_cluster_tests::process::Role;
+use fleet_cluster_tests::process_tracker::ProcessTracker;
 use fleet_cluster_tests::wait;
-use fleet_cluster_tests::workload::Load;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn it_is_replaced_once_and_no_request_notices() -> Result<()> {
+async fn it_is_replaced_once_and_no_request_fails() -> Result<()> {
     let cluster = Cluster::start(3).await?;
     Shop::deploy(&cluster, "one").await?;
     // A request in flight on the victim is not retried on the last healthy frontend.
-    app::limit(&cluster.cli, 3, 3).await?;
+    app::set_limits(&cluster.cli, 3, 3).await?;
     let api = cluster.api(0)?;
     wait::until("a third frontend", async || {
         let running = cluster.frontends().len();
@@ -24,16 +22,16 @@ async fn it_is_replaced_once_and_no_request_notices() -> Result<()> {
     })
     .await?;
     let load = app::traffic(cluster.ingresses(), 100).start();
-    load.more(100).await?;
+    load.wait_for_requests(100).await?;
 
-    let mut census = Census::default();
+    let mut tracker = ProcessTracker::default();
     let before = cluster.frontends();
-    census.take(&before);
-    let victim = before.iter().next().context("a frontend runs")?.clone();
+    tracker.record(&before);
+    let victim = before.iter().next().context("no frontend runs")?.clone();
     victim.kill()?;
 
     wait::until("the replacement to be healthy", async || {
-        census.take(&cluster.frontends());
+        tracker.record(&cluster.frontends());
         ensure!(!victim.is_alive(), "the killed process still runs");
         let now = cluster.frontends();
         ensure!(now.len() == before.len(), "{} frontends run", now.len());
@@ -47,13 +45,10 @@ async fn it_is_replaced_once_and_no_request_notices() -> Result<()> {
         Ok(())
     })
     .await?;
-    load.more(200).await?;
-    census.take(&cluster.frontends());
-    let started = census.started();
-    ensure!(
-        started.len() == 1,
-        "one process was to be started: {started:?}"
-    );
+    load.wait_for_requests(200).await?;
+    tracker.record(&cluster.frontends());
+    let started = tracker.started();
+    ensure!(started.len() == 1, "expected one new process: {started:?}");
     load.stop_without_failures().await?;
     cluster.end()
 }

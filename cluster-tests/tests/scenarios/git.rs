@@ -7,7 +7,7 @@ use anyhow::{Context as _, Result, ensure};
 use fleet_cluster_tests::app::{self, Shop};
 use fleet_cluster_tests::cluster::Cluster;
 use fleet_cluster_tests::ssh::SshClient;
-use fleet_cluster_tests::{wait, workload};
+use fleet_cluster_tests::wait;
 
 const BROKEN_BUILD: &str = r#"services:
   www:
@@ -59,7 +59,7 @@ async fn a_push_through_any_node_is_deployed() -> Result<()> {
     ada.ok(&back("--force -o force shop@node0:")).await?;
     serves(&cluster, "one").await?;
     untracked_branches(&cluster, &ada).await?;
-    cluster.agreed_state(2).await?;
+    cluster.wait_for_equal_states(2).await?;
     cluster.end()
 }
 
@@ -175,8 +175,8 @@ async fn fleet(cluster: &Cluster, line: &str) -> Result<String> {
 
 async fn serves(cluster: &Cluster, version: &str) -> Result<()> {
     wait::until(&format!("version {version}"), async || {
-        let answer = app::get_version(cluster.nodes[0].http()).await;
-        let body = answer.body().context("no response")?;
+        let response = app::get_version(cluster.nodes[0].http()).await;
+        let body = response.body().context("no response")?;
         ensure!(app::version_in(body) == version, "{body}");
         Ok(())
     })

@@ -11,7 +11,6 @@ use fleet_cluster_tests::cli::Cli;
 use fleet_cluster_tests::cluster::Cluster;
 use fleet_cluster_tests::history::History;
 use fleet_cluster_tests::long_run;
-use fleet_cluster_tests::workload::Load;
 use tokio::io::AsyncReadExt as _;
 
 const RATE: u32 = 200;
@@ -53,17 +52,17 @@ async fn no_request_fails_after_a_failure_is_detected() -> Result<()> {
     eprintln!(
         "fault, seconds, requests, failed, first failure to detection, failed after detection"
     );
-    for (fault, seconds, says, _) in FAULTS.iter().filter(|fault| long || fault.3) {
+    for (fault, seconds, expected_error, _) in FAULTS.iter().filter(|fault| long || fault.3) {
         // Only root can create the cgroup that has the limit.
         if *fault == "memory" && !rustix::process::geteuid().is_root() {
             continue;
         }
         let load = app::traffic(cluster.ingresses(), RATE).start();
-        load.more(RATE as usize).await?;
+        load.wait_for_requests(RATE as usize).await?;
         let (detected, errors) = promote(&cluster.cli, fault, *seconds).await?;
-        load.more(RATE as usize).await?;
+        load.wait_for_requests(RATE as usize).await?;
         let history = load.stop().await?;
-        ensure!(errors.contains(says), "{errors}");
+        ensure!(errors.contains(expected_error), "{errors}");
         ensure!(errors.contains("is live in prod"), "{errors}");
         ensure!(
             processes().await? == before,

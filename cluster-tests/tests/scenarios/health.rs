@@ -23,9 +23,9 @@ async fn members_that_do_not_follow_are_reported() -> Result<()> {
     let occupied = TcpListener::bind(cluster.nodes[2].api())?;
     cluster.nodes[2].start().await?;
     let error = format!("failed listening on {}", cluster.nodes[2].api());
-    for asked in [0, 1] {
-        reported(&cluster, asked, 2, "NOT_FOLLOWING", "its agent runs").await?;
-        reported(&cluster, asked, 2, "CONTROL_FAILED", &error).await?;
+    for queried in [0, 1] {
+        reported(&cluster, queried, 2, "NOT_FOLLOWING", "its agent runs").await?;
+        reported(&cluster, queried, 2, "CONTROL_FAILED", &error).await?;
     }
     wait::until("the node commands to show it", async || {
         let list = cluster.cli_to(&[0]).ok(&["node", "list"]).await?;
@@ -59,7 +59,7 @@ async fn members_that_do_not_follow_are_reported() -> Result<()> {
     drop(occupied);
     let repaired = Instant::now();
     responds(control, "/readyz", 200).await?;
-    cluster.agreed_state(3).await?;
+    cluster.wait_for_equal_states(3).await?;
     print_recovery("control process cannot start", repaired);
     healthy(&cluster, &[0, 1, 2]).await?;
     cluster.end()
@@ -118,23 +118,23 @@ async fn nodes_without_the_control_role_are_monitored() -> Result<()> {
     cluster.end()
 }
 
-async fn healthy(cluster: &Cluster, asked: &[usize]) -> Result<()> {
-    for index in asked {
+async fn healthy(cluster: &Cluster, queried: &[usize]) -> Result<()> {
+    for index in queried {
         let cli = cluster.cli_to(&[*index]);
         cli.retry(&CHECK).await?;
     }
     Ok(())
 }
 
-/// Waits until the check fails on node `asked` with a problem of `node`.
+/// Waits until the check fails on node `queried` with a problem of `node`.
 async fn reported(
     cluster: &Cluster,
-    asked: usize,
+    queried: usize,
     node: usize,
     kind: &str,
     text: &str,
 ) -> Result<()> {
-    let cli = cluster.cli_to(&[asked]);
+    let cli = cluster.cli_to(&[queried]);
     let subject = format!("node {}: ", cluster.nodes[node].name);
     let expected = |problem: &Value| {
         let message = problem["message"].as_str().unwrap_or_default();
@@ -154,7 +154,7 @@ async fn responds(address: SocketAddr, path: &str, expected: u16) -> Result<()> 
     let what = format!("{expected} from {address}{path}");
     wait::until(&what, async || {
         let outcome = workload::get(address, "health", path).await.outcome;
-        let matches = matches!(outcome, Outcome::Answered { status, .. } if status == expected);
+        let matches = matches!(outcome, Outcome::Response { status, .. } if status == expected);
         ensure!(matches, "{outcome:?}");
         Ok(())
     })

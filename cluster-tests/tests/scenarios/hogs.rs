@@ -1,7 +1,7 @@
 //! An idle cluster shares the machine with two busy loops per core. The leader's heartbeats arrive
 //! in time, so there is no election. Runs for 20 seconds, or five minutes with `FLEET_LONG=1`.
 
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
@@ -11,7 +11,7 @@ use fleet_cluster_tests::programs::KillOnDrop;
 use fleet_cluster_tests::wait;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_busy_machine_elects_nobody() -> Result<()> {
+async fn a_busy_machine_causes_no_election() -> Result<()> {
     let span = if long_run() {
         Duration::from_secs(300)
     } else {
@@ -23,7 +23,7 @@ async fn a_busy_machine_elects_nobody() -> Result<()> {
     let mut hogs: Vec<Hog> = (0..2 * processors)
         .map(|_| Hog::start())
         .collect::<Result<_>>()?;
-    let held = wait::undisturbed(async || {
+    let result = wait::retry_if_paused(async || {
         let before = cluster.api(leader)?.status().await?;
         wait::holds_for("one term", span, async || {
             for index in 0..3 {
@@ -31,7 +31,7 @@ async fn a_busy_machine_elects_nobody() -> Result<()> {
                 let (term, leader) = (status.term, status.leader_id);
                 ensure!(
                     (term, leader) == (before.term, before.leader_id),
-                    "node {} is in term {term} under {leader}, it was {} under {}",
+                    "node {} has term {term} and leader {leader}, expected term {} and leader {}",
                     status.node_id,
                     before.term,
                     before.leader_id
@@ -43,10 +43,13 @@ async fn a_busy_machine_elects_nobody() -> Result<()> {
     })
     .await;
     for hog in &mut hogs {
-        ensure!(hog.runs()?, "a hog ended early: nothing was shown");
+        ensure!(
+            hog.runs()?,
+            "a busy loop exited early, so the test proves nothing"
+        );
     }
     drop(hogs);
-    held?;
+    result?;
     cluster.end()
 }
 

@@ -17,28 +17,28 @@ use fleet_cluster_tests::attack::{self, Attack};
 use fleet_cluster_tests::cluster::{Cluster, DOMAIN};
 use fleet_cluster_tests::history::History;
 use fleet_cluster_tests::long_run;
-use fleet_cluster_tests::netns::{Lan, alone};
-use fleet_cluster_tests::process::{self, Favoured, Process, Role};
+use fleet_cluster_tests::netns::{Lan, run_test_isolated};
+use fleet_cluster_tests::process::{self, PriorityGuard, Process, Role};
 use fleet_cluster_tests::version_app::{self, APP};
 use fleet_cluster_tests::wait;
-use fleet_cluster_tests::workload::{Load, Running};
+use fleet_cluster_tests::workload::{Load, RunningLoad};
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::process::{Child, Command};
 
 /// The normal requests per second, and the number of requests in one period.
 const RATE: u32 = 150;
-const SPAN: usize = 150;
+const PERIOD_REQUESTS: usize = 150;
 /// The number of rounds through all attacks. An attack that exceeds its limit is measured up to
 /// `RETRIES` more times.
 const ROUNDS: usize = 2;
 const LONG_ROUNDS: usize = 9;
-const DOUBTS: usize = 3;
+const RETRIES: usize = 3;
 /// The minimum baseline for the p99. On a machine with one busy process per core, a request can
 /// wait for two time slices.
-const AUDIBLE: Duration = Duration::from_millis(10);
+const MIN_BASELINE: Duration = Duration::from_millis(10);
 /// The minimum baseline with two rounds instead of nine. On a shared machine, a p99 of 70 ms has
 /// been measured without any attack.
-const SHORT_AUDIBLE: Duration = Duration::from_millis(500);
+const SHORT_MIN_BASELINE: Duration = Duration::from_millis(500);
 /// The maximum memory growth of the ingress per attack, and per idle connection (docs/ingress.md).
 const GROWTH_MIB: f64 = 96.0;
 const IDLE_KIB: f64 = 24.0;
@@ -53,37 +53,39 @@ const MANIFEST: &str = "services:
 ";
 
 #[tokio::test(flavor = "multi_thread")]
-async fn those_beside_hostile_clients_notice_little() -> Result<()> {
-    if !Lan::possible() || alone("hostile_clients::those_beside_hostile_clients_notice_little")? {
+async fn attacks_barely_affect_normal_clients() -> Result<()> {
+    if !Lan::possible()
+        || run_test_isolated("hostile_clients::attacks_barely_affect_normal_clients")?
+    {
         return Ok(());
     }
     let long = long_run();
     let cluster = Cluster::start(1).await?;
     version_app::deploy_with_manifest(&cluster, Some(MANIFEST), &["one"]).await?;
-    let mut siege = Siege::lay(&cluster).await?;
-    let start = siege.resident()?;
+    let mut experiment = Experiment::start(&cluster).await?;
+    let start = experiment.resident()?;
     let mut after_first = start;
     for round in 0..if long { LONG_ROUNDS } else { ROUNDS } {
         for attack in Attack::ALL {
-            siege.span(None).await?;
-            siege.span(Some(attack)).await?;
+            experiment.measure(None).await?;
+            experiment.measure(Some(attack)).await?;
         }
         if round == 0 {
-            after_first = siege.resident()?;
+            after_first = experiment.resident()?;
         }
     }
-    for _ in 0..DOUBTS {
-        for attack in siege.noticed() {
-            siege.span(None).await?;
-            siege.span(Some(attack)).await?;
+    for _ in 0..RETRIES {
+        for attack in experiment.failing() {
+            experiment.measure(None).await?;
+            experiment.measure(Some(attack)).await?;
         }
     }
-    let leaked = siege.resident()? - after_first;
-    let (spans, heard) = siege.lift().await?;
-    println!("{}", table(&spans, &heard, start)?);
-    ensure!(heard.through.failed() == 0, "{}", heard.through);
+    let leaked = experiment.resident()? - after_first;
+    let (periods, histories) = experiment.stop().await?;
+    println!("{}", table(&periods, &histories, start)?);
+    ensure!(histories.proxied.failed() == 0, "{}", histories.proxied);
     for attack in Attack::ALL {
-        judge(attack, &spans, &heard)?;
+        check(attack, &periods, &histories)?;
     }
     // After only two rounds, a leak cannot be distinguished from memory that the allocator retains.
     ensure!(
@@ -94,35 +96,35 @@ async fn those_beside_hostile_clients_notice_little() -> Result<()> {
 }
 
 /// One ingress under normal load, and the periods measured so far.
-struct Siege {
+struct Experiment {
     ingress: Process,
     address: std::net::SocketAddr,
-    load: Running,
+    load: RunningLoad,
     /// The same load, sent directly to the same frontends.
-    straight: Running,
-    spans: Vec<Span>,
-    _favoured: Vec<Favoured>,
+    direct: RunningLoad,
+    periods: Vec<Period>,
+    _prioritised: Vec<PriorityGuard>,
 }
 
 /// The requests of the normal clients, through the ingress and direct.
-struct Heard {
-    through: History,
-    straight: History,
+struct Histories {
+    proxied: History,
+    direct: History,
 }
 
 /// A period with or without an attack.
-struct Span {
+struct Period {
     attack: Option<Attack>,
     from: Instant,
     to: Instant,
     /// The growth of the ingress's resident memory in MiB.
-    grown: f64,
+    growth_mib: f64,
     /// The CPU time of the ingress as a fraction of the period.
-    busy: f64,
+    cpu_share: f64,
 }
 
-impl Siege {
-    async fn lay(cluster: &Cluster) -> Result<Self> {
+impl Experiment {
+    async fn start(cluster: &Cluster) -> Result<Self> {
         let node = &cluster.nodes[0];
         let load = Load {
             host: version_app::host(),
@@ -132,11 +134,14 @@ impl Siege {
         };
         // The measured processes get priority over the attacker, the attacked service and any other
         // load.
-        let honest = |process: &Process| process.variable("SERVICE").as_deref() == Some("web");
-        let asked: Vec<Process> = node.frontends().into_iter().filter(honest).collect();
-        let ports = asked.iter().filter_map(|process| process.variable("PORT"));
+        let is_normal = |process: &Process| process.variable("SERVICE").as_deref() == Some("web");
+        let normal_frontends: Vec<Process> =
+            node.frontends().into_iter().filter(is_normal).collect();
+        let ports = normal_frontends
+            .iter()
+            .filter_map(|process| process.variable("PORT"));
         let ports: Vec<u16> = ports.map(|port| port.parse()).collect::<Result<_, _>>()?;
-        let straight = Load {
+        let direct = Load {
             ingresses: ports
                 .iter()
                 .map(|port| ([127, 0, 0, 1], *port).into())
@@ -144,88 +149,91 @@ impl Siege {
             ..load.clone()
         };
         let measured = [node.process(Role::Ingress)?, process::own()?];
-        let favoured = measured.into_iter().chain(asked);
-        let favoured = favoured.map(|process| process.favour()).collect();
-        let siege = Self {
+        let prioritised = measured.into_iter().chain(normal_frontends);
+        let prioritised = prioritised.map(|process| process.prioritise()).collect();
+        let experiment = Self {
             ingress: node.process(Role::Ingress)?,
             address: node.http(),
             load: load.start(),
-            straight: straight.start(),
-            spans: Vec::new(),
-            _favoured: favoured,
+            direct: direct.start(),
+            periods: Vec::new(),
+            _prioritised: prioritised,
         };
         // Warm-up.
-        siege.load.more(SPAN).await?;
-        Ok(siege)
+        experiment.load.wait_for_requests(PERIOD_REQUESTS).await?;
+        Ok(experiment)
     }
 
     /// Measures one period. An attack lasts from its start until after all its connections are
     /// open.
-    async fn span(&mut self, attack: Option<Attack>) -> Result<()> {
+    async fn measure(&mut self, attack: Option<Attack>) -> Result<()> {
         let (size, used) = (self.resident()?, self.ingress.cpu_time()?);
         let from = Instant::now();
         let mut attacker = attack
-            .map(|attack| Attacker::begin(attack, self.address))
+            .map(|attack| Attacker::spawn(attack, self.address))
             .transpose()?;
-        self.load.more(SPAN).await?;
+        self.load.wait_for_requests(PERIOD_REQUESTS).await?;
         if let Some(attacker) = &mut attacker {
-            attacker.stands().await?;
-            self.load.more(SPAN / 2).await?;
+            attacker.wait_until_established().await?;
+            self.load.wait_for_requests(PERIOD_REQUESTS / 2).await?;
         }
         let to = Instant::now();
-        let busy = self.ingress.cpu_time()?.saturating_sub(used);
-        self.spans.push(Span {
+        let cpu_share = self.ingress.cpu_time()?.saturating_sub(used);
+        self.periods.push(Period {
             attack,
             from,
             to,
-            grown: self.resident()? - size,
-            busy: busy.as_secs_f64() / to.duration_since(from).as_secs_f64(),
+            growth_mib: self.resident()? - size,
+            cpu_share: cpu_share.as_secs_f64() / to.duration_since(from).as_secs_f64(),
         });
         if let Some(attacker) = attacker {
             attacker.end().await?;
             // Its remaining connections must not affect the next period.
-            wait::until("its connections to end", async || {
+            wait::until("the attacker's connections to close", async || {
                 let left = attack::connections_at(self.address.port())?;
-                ensure!(left == 0, "{left} of its connections are there yet");
+                ensure!(left == 0, "{left} connections are still open");
                 Ok(())
             })
             .await?;
         }
-        ensure!(self.ingress.is_alive(), "{attack:?} ended the ingress");
+        ensure!(
+            self.ingress.is_alive(),
+            "the ingress exited during {attack:?}"
+        );
         Ok(())
     }
 
     /// Returns the attacks that have exceeded their limits so far.
-    fn noticed(&self) -> Vec<Attack> {
-        let heard = Heard {
-            through: self.load.so_far(),
-            straight: self.straight.so_far(),
+    fn failing(&self) -> Vec<Attack> {
+        let histories = Histories {
+            proxied: self.load.so_far(),
+            direct: self.direct.so_far(),
         };
-        let noticed = |attack: &Attack| judge(*attack, &self.spans, &heard).is_err();
-        Attack::ALL.into_iter().filter(noticed).collect()
+        let failing = |attack: &Attack| check(*attack, &self.periods, &histories).is_err();
+        Attack::ALL.into_iter().filter(failing).collect()
     }
 
     fn resident(&self) -> Result<f64> {
         resident(&self.ingress)
     }
 
-    async fn lift(self) -> Result<(Vec<Span>, Heard)> {
-        let heard = Heard {
-            through: self.load.stop().await?,
-            straight: self.straight.stop().await?,
+    async fn stop(self) -> Result<(Vec<Period>, Histories)> {
+        let histories = Histories {
+            proxied: self.load.stop().await?,
+            direct: self.direct.stop().await?,
         };
-        Ok((self.spans, heard))
+        Ok((self.periods, histories))
     }
 }
 
 /// The process of an attack.
 struct Attacker {
     child: Child,
-    said: BufReader<tokio::process::ChildStdout>,
+    stdout: BufReader<tokio::process::ChildStdout>,
 }
 
 impl Attacker {
-    fn begin(attack: Attack, address: std::net::SocketAddr) -> Result<Self> {
+    fn spawn(attack: Attack, address: std::net::SocketAddr) -> Result<Self> {
         let host = format!("attacked.prod.{APP}.{DOMAIN}");
         let mut child = Command::new(env!("CARGO_BIN_EXE_fleet-attack"))
             .args([attack.name(), &address.to_string(), &host])
@@ -234,16 +242,25 @@ impl Attacker {
             .kill_on_drop(true)
             .spawn()
             .context("starting an attack")?;
-        let said = BufReader::new(child.stdout.take().context("it has an output")?);
-        Ok(Self { child, said })
+        let stdout = BufReader::new(
+            child
+                .stdout
+                .take()
+                .context("standard output is not piped")?,
+        );
+        Ok(Self { child, stdout })
     }
 
     /// Waits until all its connections are open.
-    async fn stands(&mut self) -> Result<()> {
+    async fn wait_until_established(&mut self) -> Result<()> {
         let mut line = String::new();
-        let said = tokio::time::timeout(wait::GENEROUS, self.said.read_line(&mut line)).await;
-        said.context("the attack does not come about")??;
-        ensure!(line.trim() == "standing", "the attack said {line:?}");
+        let read =
+            tokio::time::timeout(wait::DEFAULT_DEADLINE, self.stdout.read_line(&mut line)).await;
+        read.context("the attack was not established in time")??;
+        ensure!(
+            line.trim() == "established",
+            "the attacker printed {line:?}"
+        );
         Ok(())
     }
 
@@ -254,10 +271,10 @@ impl Attacker {
 }
 
 /// Returns the median of the p99 latencies of the periods with this attack.
-fn p99(spans: &[Span], attack: Option<Attack>, history: &History) -> Duration {
-    let spans = spans.iter().filter(|span| span.attack == attack);
-    let mut p99s: Vec<Duration> = spans
-        .map(|span| history.between(span.from, span.to).percentile(0.99))
+fn p99(periods: &[Period], attack: Option<Attack>, history: &History) -> Duration {
+    let periods = periods.iter().filter(|period| period.attack == attack);
+    let mut p99s: Vec<Duration> = periods
+        .map(|period| history.between(period.from, period.to).percentile(0.99))
         .collect();
     p99s.sort_unstable();
     let middle = p99s.len() / 2;
@@ -267,44 +284,49 @@ fn p99(spans: &[Span], attack: Option<Attack>, history: &History) -> Duration {
     }
 }
 
-fn most(spans: &[Span], attack: Attack, of: impl Fn(&Span) -> f64) -> f64 {
-    let spans = spans.iter().filter(|span| span.attack == Some(attack));
-    spans.map(of).fold(0.0, f64::max)
+fn maximum(periods: &[Period], attack: Attack, of: impl Fn(&Period) -> f64) -> f64 {
+    let periods = periods
+        .iter()
+        .filter(|period| period.attack == Some(attack));
+    periods.map(of).fold(0.0, f64::max)
 }
 
 /// Returns the baseline p99. The p99 during the attack must be less than twice as high.
-fn accepted(attack: Attack, spans: &[Span], heard: &Heard) -> Duration {
-    let without = p99(spans, None, &heard.through);
+fn baseline(attack: Attack, periods: &[Period], histories: &Histories) -> Duration {
+    let without = p99(periods, None, &histories.proxied);
     match std::env::var_os("FLEET_LONG") {
-        Some(_) => without.max(AUDIBLE),
+        Some(_) => without.max(MIN_BASELINE),
         None => without
-            .max(SHORT_AUDIBLE)
-            .max(p99(spans, Some(attack), &heard.straight)),
+            .max(SHORT_MIN_BASELINE)
+            .max(p99(periods, Some(attack), &histories.direct)),
     }
 }
 
-fn judge(attack: Attack, spans: &[Span], heard: &Heard) -> Result<()> {
-    let beside = p99(spans, Some(attack), &heard.through);
-    let accepted = accepted(attack, spans, heard);
+fn check(attack: Attack, periods: &[Period], histories: &Histories) -> Result<()> {
+    let during = p99(periods, Some(attack), &histories.proxied);
+    let baseline = baseline(attack, periods, histories);
     ensure!(
-        beside < 2 * accepted,
-        "{attack:?}: p99 {beside:?} beside it, twice {accepted:?} would be too much"
+        during < 2 * baseline,
+        "{attack:?}: p99 is {during:?}, the limit is twice {baseline:?}"
     );
-    let grown = most(spans, attack, |span| span.grown);
+    let growth_mib = maximum(periods, attack, |period| period.growth_mib);
     let bound = match attack {
         Attack::Idle => attack.connections() as f64 * IDLE_KIB / 1024.0,
         _ => GROWTH_MIB,
     };
-    ensure!(grown < bound, "{attack:?}: {grown:.1} MiB more");
+    ensure!(
+        growth_mib < bound,
+        "{attack:?}: the ingress grew by {growth_mib:.1} MiB"
+    );
     Ok(())
 }
 
-fn table(spans: &[Span], heard: &Heard, start: f64) -> Result<String> {
-    let Heard { through, straight } = heard;
-    let without = p99(spans, None, through);
+fn table(periods: &[Period], histories: &Histories, start: f64) -> Result<String> {
+    let Histories { proxied, direct } = histories;
+    let without = p99(periods, None, proxied);
     let mut text = format!(
-        "{through}\np99 without an attack {without:.1?}; the ingress had {start:.1} MiB at first\n\
-         attack          connections  p99 beside  at the app  MiB added  processors used\n"
+        "{proxied}\np99 without an attack {without:.1?}; the ingress had {start:.1} MiB at first\n\
+         attack          connections  p99 normal  p99 direct  MiB added       cores used\n"
     );
     for attack in Attack::ALL {
         writeln!(
@@ -312,10 +334,10 @@ fn table(spans: &[Span], heard: &Heard, start: f64) -> Result<String> {
             "{:<15} {:>11} {:>11} {:>11} {:>10.1} {:>16.2}",
             attack.name(),
             attack.connections(),
-            format!("{:.1?}", p99(spans, Some(attack), through)),
-            format!("{:.1?}", p99(spans, Some(attack), straight)),
-            most(spans, attack, |span| span.grown),
-            most(spans, attack, |span| span.busy),
+            format!("{:.1?}", p99(periods, Some(attack), proxied)),
+            format!("{:.1?}", p99(periods, Some(attack), direct)),
+            maximum(periods, attack, |period| period.growth_mib),
+            maximum(periods, attack, |period| period.cpu_share),
         )?;
     }
     Ok(text)

@@ -12,13 +12,12 @@ use fleet_cluster_tests::faults::print_recovery;
 use fleet_cluster_tests::node::Node;
 use fleet_cluster_tests::version_app::{APP, host};
 use fleet_cluster_tests::wait;
-use fleet_cluster_tests::workload::{self, Load, Running};
-use serde_json::Value;
+use fleet_cluster_tests::workload::{self, Load, RunningLoad};
 use tokio::sync::watch;
 
 /// 200 requests per second to the app, and writes of variables to the control plane.
 struct Traffic {
-    load: Running,
+    load: RunningLoad,
     /// Names of the variables. The writer stops when this is dropped.
     acknowledged: watch::Receiver<Vec<String>>,
 }
@@ -54,7 +53,7 @@ impl Traffic {
     async fn progress(&self) -> Result<()> {
         let count = || self.acknowledged.borrow().len();
         let before = count();
-        self.load.more(50).await?;
+        self.load.wait_for_requests(50).await?;
         wait::until_true("an acknowledged write", async || count() > before).await
     }
 
@@ -75,7 +74,7 @@ async fn check_writes(cluster: &Cluster, names: &[String]) -> Result<()> {
     for name in names {
         ensure!(stored.contains(name), "{name} is lost: {stored}");
     }
-    cluster.agreed_state(3).await.map(drop)
+    cluster.wait_for_equal_states(3).await.map(drop)
 }
 
 /// Activates a release and waits until every ingress serves it, which proves that it is connected.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use fleet_cluster_tests::cluster::Cluster;
-use fleet_cluster_tests::netns::{Lan, alone};
+use fleet_cluster_tests::netns::{Lan, run_test_isolated};
 use fleet_cluster_tests::wait;
 
 /// Thirty heartbeats and at least one status report.
@@ -12,7 +12,7 @@ const QUIET: Duration = Duration::from_secs(3);
 
 #[tokio::test(flavor = "multi_thread")]
 async fn heartbeats_open_no_connections() -> Result<()> {
-    if !Lan::possible() || alone("idle::heartbeats_open_no_connections")? {
+    if !Lan::possible() || run_test_isolated("idle::heartbeats_open_no_connections")? {
         return Ok(());
     }
     let cluster = Cluster::start(3).await?;

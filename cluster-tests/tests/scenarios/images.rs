@@ -12,10 +12,10 @@ mod resources;
 mod sessions;
 mod ssh;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result};
 use fleet_cluster_tests::cluster::Cluster;
 use fleet_cluster_tests::images::{Project, Registry};
-use fleet_cluster_tests::workload::Running;
+use fleet_cluster_tests::workload::RunningLoad;
 use fleet_cluster_tests::{images, netns};
 
 const BUSYBOX: &str = "busybox";
@@ -32,7 +32,7 @@ fn isolated(base: &str, scenario: impl Future<Output = Result<()>>) -> Result<()
     let thread = std::thread::current();
     // A wrong name would select no test, and that passes.
     let test = thread.name().filter(|name| name.starts_with("images::"));
-    if netns::alone(test.context("the thread is not named after the test")?)? {
+    if netns::run_test_isolated(test.context("the thread is not named after the test")?)? {
         return Ok(());
     }
     tokio::runtime::Runtime::new()?.block_on(scenario)
@@ -46,7 +46,7 @@ async fn start_with_hello(nodes: usize) -> Result<(Cluster, Registry, Project)> 
     Ok((cluster, registry, app))
 }
 
-async fn expect_no_failures(load: Running) -> Result<()> {
-    load.more(20).await?;
+async fn expect_no_failures(load: RunningLoad) -> Result<()> {
+    load.wait_for_requests(20).await?;
     load.stop_without_failures().await.map(drop)
 }

@@ -15,26 +15,29 @@ use fleet_cluster_tests::long_run;
 use fleet_cluster_tests::node::Node;
 use fleet_cluster_tests::process::Role;
 use fleet_cluster_tests::wait;
-use fleet_cluster_tests::workload::{self, Load, Manner, Running};
+use fleet_cluster_tests::workload::{ConnectionMode, Load, RunningLoad};
 
 /// The limit for the median recovery time.
 const REPLACED_WITHIN: Duration = Duration::from_secs(1);
 /// A process that has run this long is restarted without a backoff.
-const LIVED: Duration = Duration::from_secs(10);
+const BACKOFF_RESET: Duration = Duration::from_secs(10);
 
 #[tokio::test(flavor = "multi_thread")]
-async fn only_requests_inside_it_may_fail() -> Result<()> {
+async fn only_requests_inside_the_killed_process_fail() -> Result<()> {
     let rounds = if long_run() { 4 } else { 1 };
     let cluster = Cluster::start(3).await?;
     let mut sources = Shop::deploy(&cluster, "one").await?;
     let mut kills = Vec::new();
     for round in 0..rounds {
         for node in &cluster.nodes {
-            kills.push(killed(&cluster, node).await?);
+            kills.push(kill_under_load(&cluster, node).await?);
         }
         if round + 1 < rounds {
-            let until = kills[kills.len() - cluster.nodes.len()].gone + LIVED;
-            wait::until_true("a long life", async || Instant::now() > until).await?;
+            let until = kills[kills.len() - cluster.nodes.len()].exited + BACKOFF_RESET;
+            wait::until_true("the restart backoff to reset", async || {
+                Instant::now() > until
+            })
+            .await?;
         }
     }
     // The new ingresses are connected: an activation waits for their confirmation.
@@ -42,11 +45,11 @@ async fn only_requests_inside_it_may_fail() -> Result<()> {
     for ingress in cluster.ingresses() {
         app::expect_version(ingress, "two").await?;
     }
-    let mut times: Vec<Duration> = kills.iter().map(|kill| kill.until_answered).collect();
+    let mut times: Vec<Duration> = kills.iter().map(|kill| kill.downtime).collect();
     times.sort_unstable();
     let median = times[times.len() / 2];
     println!(
-        "{} kills: answered again after {times:.0?}, median {median:.0?}",
+        "{} kills: serving again after {times:.0?}, median {median:.0?}",
         times.len()
     );
     // Three samples are too few for a median on a busy machine.
@@ -59,71 +62,74 @@ async fn only_requests_inside_it_may_fail() -> Result<()> {
 
 /// The result of one kill.
 struct Kill {
-    gone: Instant,
+    exited: Instant,
     /// The time from the signal to the first response to a later request.
-    until_answered: Duration,
+    downtime: Duration,
 }
 
-async fn killed(cluster: &Cluster, node: &Node) -> Result<Kill> {
+async fn kill_under_load(cluster: &Cluster, node: &Node) -> Result<Kill> {
     let others = cluster
         .ingresses()
         .into_iter()
         .filter(|to| *to != node.http());
 
     let elsewhere = app::traffic(others.collect(), 60).start();
-    let kept = app::traffic(vec![node.http()], 60).start();
-    let new = app::traffic(vec![node.http()], 60).start_in(Manner::New);
+    let keep_alive = app::traffic(vec![node.http()], 60).start();
+    let new = app::traffic(vec![node.http()], 60).start_with(ConnectionMode::New);
     // These requests are in flight when the process is killed.
     let slow = Load {
         path: "/slow?ms=300".to_owned(),
         ..app::traffic(vec![node.http()], 20)
     };
-    let slow = slow.start_in(Manner::New);
-    for load in [&elsewhere, &kept, &new, &slow] {
-        load.more(30).await?;
+    let slow = slow.start_with(ConnectionMode::New);
+    for load in [&elsewhere, &keep_alive, &new, &slow] {
+        load.wait_for_requests(30).await?;
     }
 
-    let struck = Instant::now();
+    let signalled = Instant::now();
     let victim = faults::kill(node, Role::Ingress).await?;
-    let gone = Instant::now();
+    let exited = Instant::now();
     // No process accepts connections yet, but none is refused.
     let first = app::get_version(node.http()).await;
-    let until_answered = struck.elapsed();
+    let downtime = signalled.elapsed();
     ensure!(first.succeeded(), "the first request: {:?}", first.outcome);
     ensure!(
         app::version_in(first.body().unwrap_or_default()) == "one",
-        "the new ingress knows the routes before it accepts: {first:?}"
+        "the new ingress must load the routes before it accepts: {first:?}"
     );
-    faults::replaced(node, &victim).await?;
-    for load in [&kept, &new] {
-        load.more(60).await?;
+    faults::wait_for_replacement(node, &victim).await?;
+    for load in [&keep_alive, &new] {
+        load.wait_for_requests(60).await?;
     }
 
     let untouched = elsewhere.stop().await?;
-    ensure!(untouched.failed() == 0, "elsewhere: {untouched}");
-    for (name, load) in [("kept", kept), ("new", new), ("slow", slow)] {
-        judge(name, load, gone).await?;
+    ensure!(
+        untouched.failed() == 0,
+        "through the other ingresses: {untouched}"
+    );
+    for (name, load) in [("kept", keep_alive), ("new", new), ("slow", slow)] {
+        check(name, load, exited).await?;
     }
-    Ok(Kill {
-        gone,
-        until_answered,
-    })
+    Ok(Kill { exited, downtime })
 }
 
 /// Checks that every connection succeeded, and that only requests from before the kill failed.
-#[allow(clippy::print_stdout, reason = "the figures are worth reading")]
-async fn judge(name: &str, load: Running, gone: Instant) -> Result<()> {
+#[allow(clippy::print_stdout, reason = "part of a test's output")]
+async fn check(name: &str, load: RunningLoad, exited: Instant) -> Result<()> {
     let history = load.stop().await?;
-    let outside = history.since(gone);
+    let outside = history.since(exited);
     ensure!(outside.failed() == 0, "{name}, after the kill: {outside}");
-    ensure!(outside.sent() > 0, "{name}: nobody came after the kill");
+    ensure!(
+        outside.sent() > 0,
+        "{name}: no request was sent after the kill"
+    );
     let not_connected = not_connected(&history);
     ensure!(
         not_connected == 0,
         "{name}: {not_connected} not connected: {history}"
     );
     println!(
-        "{name:<5} {} sent, {} of them inside the killed process broke, {} sent again, 0 refused",
+        "{name:<5} {} sent, {} failed inside the killed process, {} sent again, 0 refused",
         history.sent(),
         history.failed(),
         history.resent()
@@ -136,8 +142,8 @@ fn not_connected(history: &History) -> usize {
     let outcomes = history.exchanges.iter().map(|exchange| &exchange.outcome);
     outcomes
         .filter(|outcome| match outcome {
-            Outcome::Broken(cause) => cause.starts_with("connecting") || cause.contains("within"),
-            Outcome::Answered { .. } => false,
+            Outcome::Error(cause) => cause.starts_with("connecting") || cause.contains("within"),
+            Outcome::Response { .. } => false,
         })
         .count()
 }

@@ -101,7 +101,7 @@ async fn one_off_commands() -> Result<()> {
 async fn cancel_while_pending(cli: &Cli, id: &str) -> Result<()> {
     let mut client = cli.spawn(&["run", "web", "--node-labels", "a=b", "true"])?;
     let mut errors = BufReader::new(client.stderr.take().context("no output")?).lines();
-    let line = timeout(wait::GENEROUS, errors.next_line()).await??;
+    let line = timeout(wait::DEFAULT_DEADLINE, errors.next_line()).await??;
     ensure!(
         line.as_ref()
             .is_some_and(|line| line.contains("no node can take")),
@@ -131,12 +131,12 @@ async fn a_job_survives_kills_and_never_starts_twice() -> Result<()> {
     let cli = &app.cli;
     let mut client = Client::start(cli, &["run", "task", COUNTER])?;
     client.exchange("start", 1).await?;
-    for (role, number) in [(Role::Agent, 2), (Role::Control, 3), (Role::Holder, 4)] {
+    for (role, number) in [(Role::Agent, 2), (Role::Control, 3), (Role::Supervisor, 4)] {
         let killed = faults::kill(&cluster.nodes[0], role).await?;
         if role == Role::Agent {
             cluster.nodes[0].start().await?;
         }
-        faults::replaced(&cluster.nodes[0], &killed).await?;
+        faults::wait_for_replacement(&cluster.nodes[0], &killed).await?;
         client.exchange(&format!("{role:?}"), number).await?;
     }
     client.process.kill().await?;
@@ -144,7 +144,7 @@ async fn a_job_survives_kills_and_never_starts_twice() -> Result<()> {
     let mut client = Client::start(cli, &["attach", "task-2"])?;
     client.exchange("attached", 5).await?;
     drop(client.input);
-    let status = timeout(wait::GENEROUS, client.process.wait()).await??;
+    let status = timeout(wait::DEFAULT_DEADLINE, client.process.wait()).await??;
     assert_eq!(status.code(), Some(9));
     assert_eq!(
         reach(cli, "task-2", "failed").await?["job"]["exit_status"],
@@ -183,7 +183,7 @@ impl Client {
     async fn exchange(&mut self, text: &str, number: u32) -> Result<()> {
         self.input.write_all(format!("{text}\n").as_bytes()).await?;
         loop {
-            let line = timeout(wait::GENEROUS, self.output.next_line()).await??;
+            let line = timeout(wait::DEFAULT_DEADLINE, self.output.next_line()).await??;
             let line = line.with_context(|| format!("the output ended before {text:?}"))?;
             if line.ends_with(text) {
                 ensure!(line == format!("{number} {text}"), "{line}");

@@ -5,7 +5,6 @@ use anyhow::{Result, ensure};
 use fleet_cluster_tests::app::{self, Shop};
 use fleet_cluster_tests::cluster::Cluster;
 use fleet_cluster_tests::process::Role;
-use fleet_cluster_tests::workload::Load;
 use fleet_cluster_tests::{faults, wait};
 
 #[tokio::test(flavor = "multi_thread")]
@@ -20,7 +19,7 @@ async fn the_activation_completes() -> Result<()> {
     app::wait_for_healthy_www(&cluster.api(0)?, 4).await?;
 
     let load = app::traffic(cluster.ingresses(), 100).start();
-    load.more(100).await?;
+    load.wait_for_requests(100).await?;
     let leader = cluster.leader().await?;
     let ingress = cluster.nodes[leader].process(Role::Ingress)?;
 
@@ -28,23 +27,23 @@ async fn the_activation_completes() -> Result<()> {
         .await?;
     let killed = faults::kill(&cluster.nodes[leader], Role::Control).await?;
 
-    cluster.activated(app::APP, "prod", &next).await?;
-    let after = wait::until("answers of the new release alone", async || {
+    cluster.wait_until_active(app::APP, "prod", &next).await?;
+    let after = wait::until("responses from only the new release", async || {
         let mark = std::time::Instant::now();
-        load.more(60).await?;
+        load.wait_for_requests(60).await?;
         let recent = load.so_far().since(mark);
-        ensure!(app::answers_of(&recent, "one") == 0, "{recent}");
+        ensure!(app::responses_from(&recent, "one") == 0, "{recent}");
         Ok(recent)
     })
     .await?;
     ensure!(after.failed() == 0, "{after}");
     ensure!(
         ingress.is_alive(),
-        "the ingress of the killed leader ended too"
+        "the ingress of the killed leader exited too"
     );
-    faults::replaced(&cluster.nodes[leader], &killed).await?;
+    faults::wait_for_replacement(&cluster.nodes[leader], &killed).await?;
     cluster.ready().await?;
-    cluster.agreed_state(3).await?;
+    cluster.wait_for_equal_states(3).await?;
     load.stop_without_failures().await?;
     cluster.end()
 }
@@ -52,19 +51,22 @@ async fn the_activation_completes() -> Result<()> {
 /// The followers detect the closed connections of the leader and do not wait for an election
 /// timeout. The timeouts here are longer than the test's deadline.
 #[tokio::test(flavor = "multi_thread")]
-async fn its_death_is_noticed_at_once() -> Result<()> {
-    let shortest = 4 * wait::GENEROUS;
-    let minutes = format!(
+async fn followers_detect_the_exit_without_a_timeout() -> Result<()> {
+    let shortest = 4 * wait::DEFAULT_DEADLINE;
+    let settings = format!(
         "[raft]\nelection_min_ms = {}\nelection_max_ms = {}\n",
         shortest.as_millis(),
         2 * shortest.as_millis()
     );
-    let mut cluster = Cluster::start_configured(3, &minutes).await?;
+    let mut cluster = Cluster::start_configured(3, &settings).await?;
     let leader = cluster.leader().await?;
     let killed = std::time::Instant::now();
     cluster.lose(leader)?;
     cluster.cli.ok(&["apps", "create", "after"]).await?;
     eprintln!("written {:?} after the leader was killed", killed.elapsed());
-    ensure!(killed.elapsed() < shortest, "a timer was needed");
+    ensure!(
+        killed.elapsed() < shortest,
+        "the failover took as long as an election timeout"
+    );
     cluster.end()
 }

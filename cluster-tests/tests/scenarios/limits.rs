@@ -11,7 +11,7 @@ use fleet_cluster_tests::long_run;
 use fleet_cluster_tests::netns::Lan;
 use fleet_cluster_tests::process::Role;
 use fleet_cluster_tests::repository::Repository;
-use fleet_cluster_tests::{census, faults, programs, wait, workload};
+use fleet_cluster_tests::{faults, programs, wait, workload};
 use fleet_proto::v1::ProcessStatus;
 
 const APP: &str = "limits";
@@ -105,11 +105,11 @@ async fn failures_that_exceed_a_log_entry_are_recorded() -> Result<()> {
     // The next agent reports all failures in its first message.
     let node = &mut cluster.nodes[0];
     faults::kill(node, Role::Agent).await?;
-    let holder = node.process(Role::Holder)?;
+    let supervisor = node.process(Role::Supervisor)?;
     for frontend in node.frontends() {
-        if frontend.parent == holder.pid {
+        if frontend.parent == supervisor.pid {
             frontend.kill()?;
-            faults::gone(&frontend).await?;
+            faults::wait_for_exit(&frontend).await?;
         }
     }
     let began = Instant::now();
@@ -146,7 +146,7 @@ async fn a_thousand_frontends_run_on_one_node() -> Result<()> {
         return Ok(());
     }
     // In its own network namespace, the node can use any port.
-    let mut cluster = Cluster::start_apart(1).await?;
+    let mut cluster = Cluster::start_in_namespaces(1).await?;
     let node = &mut cluster.nodes[0];
     node.frontend_ports = 2000..=3999;
     node.frontend_uids = 1_900_002_000..=1_900_003_999;
@@ -168,17 +168,17 @@ async fn a_thousand_frontends_run_on_one_node() -> Result<()> {
 
     // A new supervisor and a new agent adopt all of them.
     let mut before = cluster.frontends();
-    let holder = cluster.nodes[0].process(Role::Holder)?;
-    before.retain(|process| process.parent == holder.pid);
+    let supervisor = cluster.nodes[0].process(Role::Supervisor)?;
+    before.retain(|process| process.parent == supervisor.pid);
     ensure!(before.len() == COUNT, "{} processes", before.len());
     faults::kill(&cluster.nodes[0], Role::Agent).await?;
-    faults::kill(&cluster.nodes[0], Role::Holder).await?;
+    faults::kill(&cluster.nodes[0], Role::Supervisor).await?;
     cluster.nodes[0].start().await?;
     cluster.ready().await?;
     let host = format!("web.prod.{APP}.{DOMAIN}");
     for _ in 0..COUNT {
-        let answer = workload::get(cluster.nodes[0].http(), &host, "/").await;
-        ensure!(answer.body() == Some("hello"), "{:?}", answer.outcome);
+        let response = workload::get(cluster.nodes[0].http(), &host, "/").await;
+        ensure!(response.body() == Some("hello"), "{:?}", response.outcome);
     }
     ensure!(healthy(&cluster, COUNT, &none).await? == ids);
     ensure!(before.iter().all(|process| process.is_alive()));

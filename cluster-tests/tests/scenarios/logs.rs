@@ -70,7 +70,7 @@ fn signal(cluster: &Cluster, node: usize, signal: Signal) -> Result<()> {
 async fn read_until(stream: &mut (impl AsyncRead + Unpin), end: &str) -> Result<String> {
     let mut data = Vec::new();
     while !data.ends_with(end.as_bytes()) {
-        let byte = timeout(wait::GENEROUS, stream.read_u8())
+        let byte = timeout(wait::DEFAULT_DEADLINE, stream.read_u8())
             .await
             .ok()
             .and_then(Result::ok);
@@ -114,7 +114,7 @@ async fn a_traceback_survives_a_reboot_and_is_read_through_another_node() -> Res
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn following_continues_when_agent_control_or_holder_is_killed() -> Result<()> {
+async fn following_continues_when_agent_control_or_supervisor_is_killed() -> Result<()> {
     let mut cluster = Cluster::start(3).await?;
     deploy(&cluster).await?;
     let cli = cluster.cli_to(&[1]);
@@ -125,7 +125,7 @@ async fn following_continues_when_agent_control_or_holder_is_killed() -> Result<
     let victims = [
         None,
         Some(Role::Control),
-        Some(Role::Holder),
+        Some(Role::Supervisor),
         Some(Role::Agent),
         None,
     ];
@@ -211,7 +211,7 @@ async fn forward(cluster: &mut Cluster) -> Result<()> {
     let syslog = TcpListener::bind("127.0.0.1:0").await?;
     let otlp = TcpListener::bind("127.0.0.1:0").await?;
     let receive = async |listener: &TcpListener, end: &str| {
-        let (mut stream, _) = timeout(wait::GENEROUS, listener.accept()).await??;
+        let (mut stream, _) = timeout(wait::DEFAULT_DEADLINE, listener.accept()).await??;
         read_until(&mut stream, end).await
     };
     let (tcp, http) = (syslog.local_addr()?, otlp.local_addr()?);

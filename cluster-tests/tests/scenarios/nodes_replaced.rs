@@ -9,20 +9,20 @@ use anyhow::{Context as _, Result, ensure};
 use fleet_cluster_tests::app::{self, Shop};
 use fleet_cluster_tests::cluster::Cluster;
 use fleet_cluster_tests::wait;
-use fleet_cluster_tests::workload::{Load, Running};
+use fleet_cluster_tests::workload::RunningLoad;
 use fleet_proto::v1;
 
 /// Requests per second, through all used ingresses together.
 const RATE: u32 = 200;
 
 /// Long enough to drain a node when three nodes share two busy cores.
-const PATIENT: Duration = Duration::from_secs(120);
+const DRAIN_DEADLINE: Duration = Duration::from_secs(120);
 
 #[tokio::test(flavor = "multi_thread")]
 async fn one_by_one_under_load() -> Result<()> {
     let mut cluster = Cluster::start(3).await?;
     Shop::deploy(&cluster, "one").await?;
-    alone(&cluster).await?;
+    scale_to_one(&cluster).await?;
     let old: Vec<String> = cluster.nodes.iter().map(|node| node.name.clone()).collect();
     let mut failed = Vec::new();
     for name in &old {
@@ -32,22 +32,25 @@ async fn one_by_one_under_load() -> Result<()> {
     }
     ensure!(failed.is_empty(), "{}", failed.join("\n"));
     let now: Vec<&str> = cluster.nodes.iter().map(|n| n.name.as_str()).collect();
-    ensure!(now == ["node4", "node5", "node6"], "{now:?} are left");
+    ensure!(
+        now == ["node4", "node5", "node6"],
+        "the remaining nodes are {now:?}"
+    );
     let leader = cluster.ready().await?;
-    cluster.agreed_state(3).await?;
+    cluster.wait_for_equal_states(3).await?;
     let events = cluster.api(leader)?.events().await?;
     for name in &old {
         for what in ["is drained", "left"] {
-            let sentence = format!("node {name} {what}");
-            let said = events.iter().any(|e| e.text.starts_with(&sentence));
-            ensure!(said, "no event says {sentence:?}");
+            let text = format!("node {name} {what}");
+            let found = events.iter().any(|e| e.text.starts_with(&text));
+            ensure!(found, "no event starts with {text:?}");
         }
     }
     cluster.end()
 }
 
 /// Scales `www` to exactly one frontend.
-async fn alone(cluster: &Cluster) -> Result<()> {
+async fn scale_to_one(cluster: &Cluster) -> Result<()> {
     let one = ["scale", "www", "--count", "1", "--min", "1", "--max", "1"];
     cluster
         .cli
@@ -65,11 +68,11 @@ async fn alone(cluster: &Cluster) -> Result<()> {
 async fn replace(cluster: &mut Cluster, name: &str, failed: &mut Vec<String>) -> Result<()> {
     let index = cluster.index_of(name)?;
     // The test must show that the frontend and the leadership move, so both start on this node.
-    gather(cluster, index).await?;
-    lead(cluster, index).await?;
+    move_frontend_to(cluster, index).await?;
+    make_leader(cluster, index).await?;
 
     let everywhere = load(cluster.ingresses());
-    everywhere.more(200).await?;
+    everywhere.wait_for_requests(200).await?;
     let drained = cluster
         .cli
         .ok(&["node", "drain", name, "--wait", "--timeout", "120s"])
@@ -77,19 +80,19 @@ async fn replace(cluster: &mut Cluster, name: &str, failed: &mut Vec<String>) ->
     ensure!(drained.stdout.contains("OK"), "{}", drained.stdout);
     let left = position_of_www(cluster).await?;
     ensure!(left != index, "the frontend is still on {name}");
-    wait::until_within("another leader", PATIENT, async || {
+    wait::until_within("another leader", DRAIN_DEADLINE, async || {
         let leader = cluster.leader().await?;
         ensure!(leader != index, "{name} leads");
         Ok(())
     })
     .await?;
-    everywhere.more(200).await?;
+    everywhere.wait_for_requests(200).await?;
 
     // In production, the load balancer would have stopped using this ingress by now.
     let mut others = cluster.ingresses();
     others.remove(index);
     let elsewhere = load(others);
-    elsewhere.more(100).await?;
+    elsewhere.wait_for_requests(100).await?;
     check(everywhere, &format!("while {name} was drained"), failed).await?;
     let node = &cluster.nodes[index];
     cluster
@@ -97,25 +100,29 @@ async fn replace(cluster: &mut Cluster, name: &str, failed: &mut Vec<String>) ->
         .ok(&["node", "leave", "--no-confirm"])
         .await
         .with_context(|| cluster.logs())?;
-    elsewhere.more(200).await?;
+    elsewhere.wait_for_requests(200).await?;
     check(elsewhere, &format!("while {name} left"), failed).await?;
     cluster.retire(index).await?;
     cluster.ready().await.map(drop)
 }
 
 /// Moves the frontend to a node by temporarily draining all other nodes.
-async fn gather(cluster: &Cluster, index: usize) -> Result<()> {
+async fn move_frontend_to(cluster: &Cluster, index: usize) -> Result<()> {
     let others = cluster.nodes.iter().enumerate();
     let others = others.filter(|(other, _)| *other != index);
     let others: Vec<&str> = others.map(|(_, node)| node.name.as_str()).collect();
     for other in &others {
         cluster.cli.ok(&["node", "drain", other]).await?;
     }
-    wait::until_within("the frontend to come to the node", PATIENT, async || {
-        let host = position_of_www(cluster).await?;
-        ensure!(host == index, "it is on {}", cluster.nodes[host].name);
-        Ok(())
-    })
+    wait::until_within(
+        "the frontend to move to the node",
+        DRAIN_DEADLINE,
+        async || {
+            let host = position_of_www(cluster).await?;
+            ensure!(host == index, "it is on {}", cluster.nodes[host].name);
+            Ok(())
+        },
+    )
     .await
     .with_context(|| cluster.logs())?;
     for other in &others {
@@ -124,11 +131,11 @@ async fn gather(cluster: &Cluster, index: usize) -> Result<()> {
     Ok(())
 }
 
-fn load(ingresses: Vec<SocketAddr>) -> Running {
+fn load(ingresses: Vec<SocketAddr>) -> RunningLoad {
     app::traffic(ingresses, RATE).start()
 }
 
-async fn check(load: Running, when: &str, failed: &mut Vec<String>) -> Result<()> {
+async fn check(load: RunningLoad, when: &str, failed: &mut Vec<String>) -> Result<()> {
     let history = load.stop().await?;
     if history.failed() > 0 {
         failed.push(format!("{when}: {history}"));
@@ -138,15 +145,15 @@ async fn check(load: Running, when: &str, failed: &mut Vec<String>) -> Result<()
 
 /// Makes a node the leader. Demoting the current leader transfers the leadership, and is then
 /// undone.
-async fn lead(cluster: &Cluster, index: usize) -> Result<()> {
-    wait::until_within("the node to lead", PATIENT, async || {
+async fn make_leader(cluster: &Cluster, index: usize) -> Result<()> {
+    wait::until_within("the node to lead", DRAIN_DEADLINE, async || {
         let leader = cluster.leader().await?;
         if leader == index {
             return Ok(());
         }
         let name = &cluster.nodes[leader].name;
         cluster.cli.ok(&["node", "demote", name]).await?;
-        wait::until("another to lead", async || {
+        wait::until("another leader", async || {
             ensure!(cluster.leader().await? != leader, "{name} leads");
             Ok(())
         })
@@ -154,7 +161,10 @@ async fn lead(cluster: &Cluster, index: usize) -> Result<()> {
         let undo = ["node", "demote", name, "--undo"];
         cluster.cli.ok(&undo).await?;
         cluster.ready().await?;
-        ensure!(cluster.leader().await? == index, "another leads");
+        ensure!(
+            cluster.leader().await? == index,
+            "another node is the leader"
+        );
         Ok(())
     })
     .await

@@ -4,10 +4,7 @@ use anyhow::{Context as _, Result, ensure};
 use fleet_cluster_tests::app::{self, Shop};
 use fleet_cluster_tests::cli::Cli;
 use fleet_cluster_tests::cluster::Cluster;
-use fleet_cluster_tests::process::Role;
-use fleet_cluster_tests::workload::Load;
-use fleet_cluster_tests::{census, wait};
-use serde_json::Value;
+use fleet_cluster_tests::wait;
 
 const USER: &str = "deploy@ci";
 

@@ -7,7 +7,6 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use fleet_cluster_tests::app::{self, APP, Shop};
-use fleet_cluster_tests::cli::UNREACHABLE;
 use fleet_cluster_tests::cluster::Cluster;
 use fleet_cluster_tests::long_run;
 use fleet_cluster_tests::netns::{Fault, Lan};
@@ -29,9 +28,9 @@ enum Shape {
     /// Two followers are separated from the leader and the other two.
     LeaderInMajority,
     /// The packets from the leader are dropped.
-    LeaderUnheard,
+    LeaderCannotSend,
     /// The packets to the leader are dropped.
-    LeaderDeaf,
+    LeaderCannotReceive,
     /// Each node reaches only its two neighbours.
     Ring,
 }
@@ -39,43 +38,43 @@ enum Shape {
 const SHAPES: [Shape; 5] = [
     Shape::LeaderInMinority,
     Shape::LeaderInMajority,
-    Shape::LeaderUnheard,
-    Shape::LeaderDeaf,
+    Shape::LeaderCannotSend,
+    Shape::LeaderCannotReceive,
     Shape::Ring,
 ];
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_was_acknowledged_survives_every_partition() -> Result<()> {
+async fn acknowledged_writes_survive_every_partition() -> Result<()> {
     if !Lan::possible() {
         return Ok(());
     }
-    let cluster = Cluster::start_apart(NODES).await?;
+    let cluster = Cluster::start_in_namespaces(NODES).await?;
     let mut sources = Shop::deploy(&cluster, "one").await?;
     let rounds = if long_run() { 6 } else { 1 };
-    let mut story = Story::default();
+    let mut writer = Writer::default();
     for round in 0..rounds {
         for shape in SHAPES {
             let what = format!("{shape:?} of round {round}");
-            story.live(&cluster, shape).await.context(what)?;
+            writer.run_partition(&cluster, shape).await.context(what)?;
         }
     }
-    story.all_is_there(&cluster).await?;
-    cluster.agreed_state(NODES).await?;
+    writer.check_acknowledged(&cluster).await?;
+    cluster.wait_for_equal_states(NODES).await?;
     // The cluster still works.
     app::go_live(&cluster.cli, &mut sources, "two").await?;
     cluster.end()
 }
 
 #[derive(Debug, Default)]
-struct Story {
+struct Writer {
     acknowledged: BTreeMap<String, String>,
     refused: usize,
 }
 
-impl Story {
-    #[allow(clippy::print_stderr, reason = "how fast it was is worth reading")]
-    async fn live(&mut self, cluster: &Cluster, shape: Shape) -> Result<()> {
-        let leader = agreed(cluster, wait::GENEROUS).await?;
+impl Writer {
+    #[allow(clippy::print_stderr, reason = "part of a test's output")]
+    async fn run_partition(&mut self, cluster: &Cluster, shape: Shape) -> Result<()> {
+        let leader = wait_for_common_leader(cluster, wait::DEFAULT_DEADLINE).await?;
         let (lan, nodes) = (cluster.lan()?, &cluster.nodes);
         let next = |step: usize| (leader + step) % NODES;
         let others: Vec<usize> = (1..NODES).map(next).collect();
@@ -90,14 +89,14 @@ impl Story {
                 let fault = Fault::partition(lan, nodes, [&few, &many])?;
                 (fault, few, many)
             }
-            Shape::LeaderUnheard => {
+            Shape::LeaderCannotSend => {
                 let pairs = others.iter().map(|other| (leader, *other));
-                let fault = Fault::strike(lan, nodes, "the leader is unheard", pairs)?;
+                let fault = Fault::cut(lan, nodes, "packets from the leader are dropped", pairs)?;
                 (fault, Vec::new(), others)
             }
-            Shape::LeaderDeaf => {
+            Shape::LeaderCannotReceive => {
                 let pairs = others.iter().map(|other| (*other, leader));
-                let fault = Fault::strike(lan, nodes, "the leader is deaf", pairs)?;
+                let fault = Fault::cut(lan, nodes, "packets to the leader are dropped", pairs)?;
                 (fault, Vec::new(), others)
             }
             Shape::Ring => (Fault::ring(lan, nodes)?, Vec::new(), (0..NODES).collect()),
@@ -113,9 +112,9 @@ impl Story {
         let within = if long_run() {
             AGREED_WITHIN
         } else {
-            wait::GENEROUS
+            wait::DEFAULT_DEADLINE
         };
-        let now = agreed(cluster, within).await?;
+        let now = wait_for_common_leader(cluster, within).await?;
         eprintln!(
             "{shape:?} ({what}): node{} led, {lost} packets lost, node{} leads {:.1?} after healing",
             leader + 1,
@@ -123,7 +122,7 @@ impl Story {
             healed.elapsed()
         );
         // This includes the writes during the partition.
-        self.all_is_there(cluster).await
+        self.check_acknowledged(cluster).await
     }
 
     /// Sets three variables through nodes that have a quorum, and retries each until it is
@@ -153,13 +152,13 @@ impl Story {
         Ok(())
     }
 
-    async fn all_is_there(&self, cluster: &Cluster) -> Result<()> {
+    async fn check_acknowledged(&self, cluster: &Cluster) -> Result<()> {
         let variables = app::variables(&cluster.cli).await?;
         for (name, value) in &self.acknowledged {
             let found = variables.get(name);
             ensure!(
                 found == Some(value),
-                "{name}={value} was acknowledged, {found:?} is there"
+                "{name}={value} was acknowledged, but the value is {found:?}"
             );
         }
         Ok(())
@@ -167,25 +166,28 @@ impl Story {
 }
 
 /// Waits until all nodes report the same leader and term. Returns the index of the leader.
-async fn agreed(cluster: &Cluster, within: Duration) -> Result<usize> {
+async fn wait_for_common_leader(cluster: &Cluster, within: Duration) -> Result<usize> {
     let what = "all nodes to agree on one leader";
     wait::until_within(what, within, async || {
-        let asked = (0..NODES).map(async |index| cluster.api(index)?.status().await);
-        let mut named = Vec::new();
-        for (index, status) in futures::future::join_all(asked)
+        let calls = (0..NODES).map(async |index| cluster.api(index)?.status().await);
+        let mut reported = Vec::new();
+        for (index, status) in futures::future::join_all(calls)
             .await
             .into_iter()
             .enumerate()
         {
-            let status = status.with_context(|| format!("node{} is silent", index + 1))?;
-            named.push((status.term, status.leader_id, status.node_id));
+            let status = status.with_context(|| format!("node{} does not respond", index + 1))?;
+            reported.push((status.term, status.leader_id, status.node_id));
         }
-        let (term, leader, _) = named[0];
+        let (term, leader, _) = reported[0];
         let same = |(other, id, _): &(u64, u64, u64)| (*other, *id) == (term, leader);
-        ensure!(leader != 0 && named.iter().all(same), "they name {named:?}");
-        match named.iter().position(|(_, _, own)| *own == leader) {
+        ensure!(
+            leader != 0 && reported.iter().all(same),
+            "the nodes report {reported:?}"
+        );
+        match reported.iter().position(|(_, _, own)| *own == leader) {
             Some(index) => Ok(index),
-            None => bail!("the leader {leader} is none of ours"),
+            None => bail!("the leader {leader} is not a node of this cluster"),
         }
     })
     .await

@@ -5,11 +5,11 @@ use anyhow::{Result, ensure};
 use fleet_cluster_tests::cluster::Cluster;
 use fleet_cluster_tests::process::Role;
 use fleet_cluster_tests::version_app;
-use fleet_cluster_tests::{census, faults, wait, workload};
+use fleet_cluster_tests::{faults, process_tracker, wait, workload};
 use tokio::net::TcpStream;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_ingress_moves_with_them() -> Result<()> {
+async fn the_ingress_moves_to_the_new_ports() -> Result<()> {
     let mut cluster = Cluster::start(1).await?;
     version_app::deploy(&cluster, &["one"]).await?;
     let node = &mut cluster.nodes[0];
@@ -27,11 +27,11 @@ async fn the_ingress_moves_with_them() -> Result<()> {
     for address in before {
         wait::until("the old ports to close", async || {
             let connected = TcpStream::connect(address).await;
-            ensure!(connected.is_err(), "{address} takes connections");
+            ensure!(connected.is_err(), "{address} accepts connections");
             Ok(())
         })
         .await?;
     }
-    census::unchanged(&frontends, &cluster.frontends())?;
+    process_tracker::ensure_unchanged(&frontends, &cluster.frontends())?;
     cluster.end()
 }

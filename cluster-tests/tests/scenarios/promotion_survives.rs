@@ -6,11 +6,10 @@ use anyhow::{Context as _, Result, ensure};
 use fleet_cluster_tests::app::{self, Shop};
 use fleet_cluster_tests::cli::Cli;
 use fleet_cluster_tests::cluster::Cluster;
+use fleet_cluster_tests::live_output::LiveOutput;
 use fleet_cluster_tests::long_run;
 use fleet_cluster_tests::process::Role;
 use fleet_cluster_tests::sampler::Sampler;
-use fleet_cluster_tests::told::Told;
-use fleet_cluster_tests::workload::Load;
 use fleet_cluster_tests::{faults, wait};
 use tokio::process::Child;
 
@@ -35,7 +34,7 @@ enum Victim {
 const VICTIMS: [Victim; 3] = [Victim::Leader, Victim::Agent, Victim::CommandLine];
 
 #[tokio::test(flavor = "multi_thread")]
-async fn whoever_dies_in_it() -> Result<()> {
+async fn a_promotion_survives_the_kill_of_any_process() -> Result<()> {
     let mut cluster = Cluster::start(3).await?;
     let sources = Shop::deploy(&cluster, "one").await?;
     let cli = cluster.cli.in_dir(&sources.repository.dir);
@@ -54,21 +53,21 @@ async fn whoever_dies_in_it() -> Result<()> {
         let some = [VICTIMS[number % VICTIMS.len()]];
         let victims = if all { &VICTIMS[..] } else { &some[..] };
         for victim in victims {
-            survive(&mut cluster, &cli, *victim, point)
+            promote_and_kill(&mut cluster, &cli, *victim, point)
                 .await
                 .with_context(|| format!("{victim:?} killed after {point:?}"))?;
         }
     }
 
     load.stop_without_failures().await?;
-    cluster.agreed_state(3).await?;
+    cluster.wait_for_equal_states(3).await?;
     cluster.end()
 }
 
 /// A node loses power during a promotion. Its frontends start elsewhere, and the promotion
 /// completes.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_machine_dies_in_it() -> Result<()> {
+async fn a_promotion_survives_the_loss_of_a_node() -> Result<()> {
     let cluster = Cluster::start(3).await?;
     let sources = Shop::deploy(&cluster, "one").await?;
     let cli = cluster.cli.in_dir(&sources.repository.dir);
@@ -76,38 +75,43 @@ async fn a_machine_dies_in_it() -> Result<()> {
         .await?;
     cli.ok(&["env", "set", "TURN=machine", "-a", app::APP])
         .await?;
-    let mut story = Story::begin(&cli)?;
-    story.told.until(" Started").await?;
+    let mut promotion = Promotion::begin(&cli)?;
+    promotion.output.wait_for(" Started").await?;
     let leader = cluster.leader().await?;
     faults::power_off(&cluster.nodes[(leader + 1) % 3]).await?;
-    story.ends_well().await?;
+    promotion.expect_success().await?;
     app::wait_for_healthy_www(&cluster.api(leader)?, 2).await?;
     cluster.end()
 }
 
-async fn survive(cluster: &mut Cluster, cli: &Cli, victim: Victim, point: &str) -> Result<()> {
-    let salt = format!("TURN={victim:?}-{}", point.trim().replace(' ', "-"));
-    cli.ok(&["env", "set", &salt, "-a", app::APP]).await?;
+async fn promote_and_kill(
+    cluster: &mut Cluster,
+    cli: &Cli,
+    victim: Victim,
+    point: &str,
+) -> Result<()> {
+    let variable = format!("TURN={victim:?}-{}", point.trim().replace(' ', "-"));
+    cli.ok(&["env", "set", &variable, "-a", app::APP]).await?;
 
     let sampler = Sampler::start(cluster.apis()?, app::APP, "www");
-    let mut story = Story::begin(cli)?;
-    story.told.until(point).await?;
+    let mut promotion = Promotion::begin(cli)?;
+    promotion.output.wait_for(point).await?;
     match victim {
         Victim::Leader => {
             let node = &cluster.nodes[cluster.leader().await?];
             let killed = faults::kill(node, Role::Control).await?;
-            story.ends_well().await?;
-            faults::replaced(node, &killed).await?;
+            promotion.expect_success().await?;
+            faults::wait_for_replacement(node, &killed).await?;
         }
         Victim::Agent => {
             // This node has the frontends of the first slots, so its agent has the most to report.
             let index = (cluster.leader().await? + 1) % 3;
             faults::kill(&cluster.nodes[index], Role::Agent).await?;
             cluster.nodes[index].start().await?;
-            story.ends_well().await?;
+            promotion.expect_success().await?;
         }
         Victim::CommandLine => {
-            story.command.kill().await?;
+            promotion.command.kill().await?;
             let rest = cli
                 .ok(&["releases", "promote", "-a", app::APP, "--wait"])
                 .await?;
@@ -118,7 +122,9 @@ async fn survive(cluster: &mut Cluster, cli: &Cli, victim: Victim, point: &str) 
     let samples = sampler.stop().await?;
     let healthy = samples.iter().map(|sample| sample.healthy).min();
     let total = samples.iter().map(|sample| sample.total).max();
-    let (healthy, total) = healthy.zip(total).context("nobody answered a sampler")?;
+    let (healthy, total) = healthy
+        .zip(total)
+        .context("no node responded to the sampler")?;
     // The default deployment bounds are 50 % and 200 %.
     ensure!(
         healthy >= COUNT / 2,
@@ -130,7 +136,7 @@ async fn survive(cluster: &mut Cluster, cli: &Cli, victim: Victim, point: &str) 
 
 async fn only_one_release_is_left(cluster: &Cluster) -> Result<()> {
     let api = cluster.api(0)?;
-    wait::until("the end of the old release", async || {
+    wait::until("the old release to be unloaded", async || {
         let releases = api.environment(app::APP, "prod").await?.releases;
         let names: Vec<&str> = releases.iter().map(|r| r.name.as_str()).collect();
         ensure!(releases.len() == 1, "{names:?} are loaded");
@@ -141,25 +147,25 @@ async fn only_one_release_is_left(cluster: &Cluster) -> Result<()> {
 }
 
 /// A running `fleet releases promote`.
-struct Story {
+struct Promotion {
     command: Child,
-    told: Told,
+    output: LiveOutput,
 }
 
-impl Story {
-    fn begin(cli: &Cli) -> Result<Story> {
+impl Promotion {
+    fn begin(cli: &Cli) -> Result<Promotion> {
         let mut command = cli.spawn(&["releases", "promote", "-a", app::APP])?;
-        let told = Told::by(&mut command)?;
-        Ok(Story { command, told })
+        let output = LiveOutput::capture(&mut command)?;
+        Ok(Promotion { command, output })
     }
 
-    async fn ends_well(&mut self) -> Result<()> {
-        let story = self.told.to_the_end().await?;
+    async fn expect_success(&mut self) -> Result<()> {
+        let stdout = self.output.wait_for_end().await?;
         let status = self.command.wait().await?;
         ensure!(
-            status.success() && story.ends_with("\nOK\n"),
+            status.success() && stdout.ends_with("\nOK\n"),
             "it ended with {status}:\n{}",
-            self.told.so_far()
+            self.output.so_far()
         );
         Ok(())
     }

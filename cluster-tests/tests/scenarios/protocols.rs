@@ -9,32 +9,34 @@ use anyhow::{Context as _, Result, ensure};
 use fleet_cluster_tests::binaries::source_root;
 use fleet_cluster_tests::cluster::{Cluster, DOMAIN};
 use fleet_cluster_tests::python::{Environment, GRPC, WEBSOCKETS};
-use fleet_cluster_tests::{wait, workload};
+use fleet_cluster_tests::workload;
 use tokio::process::Command;
 
 const APP: &str = "orchard";
 
 #[tokio::test(flavor = "multi_thread")]
-async fn strangers_programs_find_their_protocols() -> Result<()> {
+async fn third_party_clients_work_through_the_ingress() -> Result<()> {
     let grpc = GRPC.python().await?;
     let cluster = Cluster::start(2).await?;
-    live(&cluster, &grpc).await?;
+    deploy(&cluster, &grpc).await?;
     let ingress = cluster.nodes[1].http();
 
     let authority = host("api");
-    let unknown = format!("nobody.{DOMAIN}");
+    let unknown = format!("unknown.{DOMAIN}");
     let script = fixture("grpc_client.py");
-    done(Command::new(&grpc).args([&script, &ingress.to_string(), &authority, &unknown])).await?;
+    run_client(Command::new(&grpc).args([&script, &ingress.to_string(), &authority, &unknown]))
+        .await?;
     match WEBSOCKETS.python().await {
         Ok(python) => {
             let script = fixture("websocket_client.py");
-            done(Command::new(python).args([&script, &ingress.to_string(), &host("web")])).await?;
+            run_client(Command::new(python).args([&script, &ingress.to_string(), &host("web")]))
+                .await?;
         }
-        Err(error) => eprintln!("no WebSocket client of Python's: {error:#}"),
+        Err(error) => eprintln!("SKIPPED: Python's WebSocket client is not available: {error:#}"),
     }
     curl(ingress, &host("web")).await?;
     if !h2load(ingress, &host("web")).await? {
-        eprintln!("h2load is not installed (package nghttp2-client): nothing is loaded with it");
+        eprintln!("SKIPPED: h2load is not installed (package nghttp2-client)");
     }
 
     domains(&cluster).await?;
@@ -42,7 +44,7 @@ async fn strangers_programs_find_their_protocols() -> Result<()> {
 }
 
 /// Deploys the app, which has a gRPC and an HTTP health check.
-async fn live(cluster: &Cluster, grpc: &Path) -> Result<()> {
+async fn deploy(cluster: &Cluster, grpc: &Path) -> Result<()> {
     let sources = cluster.path().join(APP);
     copy(
         &source_root().join("cluster-tests/fixtures/protocols"),
@@ -90,7 +92,7 @@ async fn curl(ingress: SocketAddr, host: &str) -> Result<()> {
     let file = big_file()?;
     let upload = format!("@{}", file.path().display());
     for version in ["--http1.1", "--http2-prior-knowledge", "--http1.0"] {
-        let asked = async |what: &[&str]| {
+        let fetch = async |what: &[&str]| {
             let common = [
                 "--silent",
                 "--show-error",
@@ -112,16 +114,16 @@ async fn curl(ingress: SocketAddr, host: &str) -> Result<()> {
             ensure!(output.status.success(), "curl {version} {what:?}: {errors}");
             anyhow::Ok(String::from_utf8_lossy(&output.stdout).into_owned())
         };
-        let events = asked(&["--no-buffer", &format!("{page}/events")]).await?;
+        let events = fetch(&["--no-buffer", &format!("{page}/events")]).await?;
         ensure!(events == "data: 0\n\ndata: 1\n\ndata: 2\n\n", "{events:?}");
-        let sent = asked(&["--data-binary", &upload, &format!("{page}/upload")]).await?;
+        let sent = fetch(&["--data-binary", &upload, &format!("{page}/upload")]).await?;
         ensure!(sent == UPLOAD.to_string(), "{version}: {sent}");
         // A cookie pins the client to one frontend.
         let jar = tempfile::NamedTempFile::new()?;
         let jar = jar.path().to_string_lossy().into_owned();
         let mut frontends = std::collections::BTreeSet::new();
         for _ in 0..6 {
-            frontends.insert(asked(&["-b", &jar, "-c", &jar, &format!("{page}/")]).await?);
+            frontends.insert(fetch(&["-b", &jar, "-c", &jar, &format!("{page}/")]).await?);
         }
         ensure!(frontends.len() == 1, "{version}: {frontends:?}");
     }
@@ -157,21 +159,21 @@ async fn h2load(ingress: SocketAddr, host: &str) -> Result<bool> {
     let Ok(output) = output else {
         return Ok(false);
     };
-    let told = String::from_utf8_lossy(&output.stdout);
+    let stdout = String::from_utf8_lossy(&output.stdout);
     ensure!(
-        told.contains("2000 succeeded, 0 failed, 0 errored"),
-        "{told}"
+        stdout.contains("2000 succeeded, 0 failed, 0 errored"),
+        "{stdout}"
     );
-    ensure!(told.contains("2000 2xx, 0 3xx, 0 4xx, 0 5xx"), "{told}");
+    ensure!(stdout.contains("2000 2xx, 0 3xx, 0 4xx, 0 5xx"), "{stdout}");
     Ok(true)
 }
 
-async fn done(command: &mut Command) -> Result<()> {
+async fn run_client(command: &mut Command) -> Result<()> {
     let output = command.stdin(Stdio::null()).output().await?;
-    let told = String::from_utf8_lossy(&output.stdout);
+    let stdout = String::from_utf8_lossy(&output.stdout);
     let errors = String::from_utf8_lossy(&output.stderr);
-    ensure!(output.status.success(), "{command:?}: {told}\n{errors}");
-    ensure!(told.trim() == "done", "{told}");
+    ensure!(output.status.success(), "{command:?}: {stdout}\n{errors}");
+    ensure!(stdout.trim() == "done", "{stdout}");
     Ok(())
 }
 
@@ -190,7 +192,10 @@ fn fixture(name: &str) -> String {
 fn packages(python: &Path) -> Result<PathBuf> {
     let root = python.parent().and_then(Path::parent).context("no root")?;
     let lib = std::fs::read_dir(root.join("lib"))?;
-    let version = lib.into_iter().next().context("no version of Python")??;
+    let version = lib
+        .into_iter()
+        .next()
+        .context("the virtual environment has no Python directory")??;
     Ok(version.path().join("site-packages"))
 }
 

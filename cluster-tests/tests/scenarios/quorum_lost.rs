@@ -3,15 +3,13 @@
 //! and vote. The command is refused while a quorum exists. A lost node that returns is not a
 //! member.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use fleet_cluster_tests::app::{self, Shop};
-use fleet_cluster_tests::cli::{REFUSED, UNREACHABLE};
+use fleet_cluster_tests::cli::REFUSED;
 use fleet_cluster_tests::cluster::Cluster;
 use fleet_cluster_tests::process::Role;
-use fleet_cluster_tests::workload::Load;
 use fleet_cluster_tests::{faults, wait};
 
 const RECOVER: [&str; 7] = [
@@ -25,7 +23,7 @@ const RECOVER: [&str; 7] = [
 ];
 
 #[tokio::test(flavor = "multi_thread")]
-async fn one_command_on_the_survivor() -> Result<()> {
+async fn one_command_recovers_the_cluster() -> Result<()> {
     let mut cluster = Cluster::start(3).await?;
     Shop::deploy(&cluster, "one").await?;
     for turn in 0..20 {
@@ -39,7 +37,7 @@ async fn one_command_on_the_survivor() -> Result<()> {
     ensure!(refused.stderr.contains("3 of 3 voters"), "{refused}");
 
     let load = app::traffic(vec![cluster.nodes[survivor].http()], 20).start();
-    load.more(20).await?;
+    load.wait_for_requests(20).await?;
     let frontends = cluster.nodes[survivor].frontends();
     for lost in (0..3).filter(|index| *index != survivor) {
         faults::power_off(&cluster.nodes[lost]).await?;
@@ -48,26 +46,29 @@ async fn one_command_on_the_survivor() -> Result<()> {
     let powered_off = std::time::Instant::now();
     let before = cluster.api(survivor)?.status().await?;
 
-    let said = cluster.local(&cluster.nodes[survivor]).ok(&RECOVER).await?;
-    let said = said.json()?;
+    let report = cluster.local(&cluster.nodes[survivor]).ok(&RECOVER).await?;
+    let report = report.json()?;
     // Recovery also applies entries that were not known to be committed. Here there are rarely any.
-    let (last, applied) = (said["last_index"].as_u64(), before.applied_index);
-    ensure!(last >= Some(applied), "{said}, applied before: {before:?}");
+    let (last, applied) = (report["last_index"].as_u64(), before.applied_index);
     ensure!(
-        last > Some(applied) || said["state_hash"] == before.state_hash,
-        "{said}, before: {before:?}"
+        last >= Some(applied),
+        "{report}, applied before: {before:?}"
     );
-    ensure!(said["generation"] == 1, "{said}");
     ensure!(
-        said["removed"]
+        last > Some(applied) || report["state_hash"] == before.state_hash,
+        "{report}, before: {before:?}"
+    );
+    ensure!(report["generation"] == 1, "{report}");
+    ensure!(
+        report["removed"]
             .as_array()
             .is_some_and(|removed| removed.len() == 2),
-        "{said}"
+        "{report}"
     );
 
     // One of the lost nodes returns with its data.
-    let back = (survivor + 1) % 3;
-    cluster.nodes[back].start().await?;
+    let returned = (survivor + 1) % 3;
+    cluster.nodes[returned].start().await?;
     let survivor_api = cluster.api(survivor)?;
     wait::until("the survivor to lead", async || {
         let status = survivor_api.status().await?;
@@ -86,7 +87,7 @@ async fn one_command_on_the_survivor() -> Result<()> {
     }
     let status = survivor_api.status().await?;
     ensure!(status.members.len() == 1, "{status:?}");
-    strangers(&cluster, back, survivor).await?;
+    check_separation(&cluster, returned, survivor).await?;
 
     // The lost nodes are removed, and two new nodes join and vote.
     let mut lost: Vec<usize> = (0..3).filter(|index| *index != survivor).collect();
@@ -104,7 +105,7 @@ async fn one_command_on_the_survivor() -> Result<()> {
         );
     }
     set(&cluster, 20).await?;
-    cluster.agreed_state(3).await?;
+    cluster.wait_for_equal_states(3).await?;
     let history = load.stop().await?.since(powered_off);
     ensure!(history.failed() == 0, "{history}");
     // The three nodes tolerate the loss of the leader again.
@@ -118,27 +119,31 @@ async fn one_command_on_the_survivor() -> Result<()> {
 
 /// The returned node and the recovered cluster do not affect each other, and the returned node
 /// refuses commands.
-async fn strangers(cluster: &Cluster, back: usize, survivor: usize) -> Result<()> {
-    let old = cluster.api(back)?;
-    let applied = wait::until("the returned node to answer", async || {
+async fn check_separation(cluster: &Cluster, returned: usize, survivor: usize) -> Result<()> {
+    let old = cluster.api(returned)?;
+    let applied = wait::until("the returned node to respond", async || {
         Ok(old.status().await?.applied_index)
     })
     .await?;
     let term = cluster.api(survivor)?.status().await?.term;
     set(cluster, 19)
         .await
-        .context("the survivor takes no commands")?;
-    wait::holds_for("two clusters apart", Duration::from_secs(5), async || {
-        let (old, new) = (old.status().await?, cluster.api(survivor)?.status().await?);
-        ensure!(
-            old.applied_index == applied && old.generation == 0,
-            "{old:?}"
-        );
-        ensure!(new.leader_id == new.node_id && new.term == term, "{new:?}");
-        Ok(())
-    })
+        .context("the survivor refuses commands")?;
+    wait::holds_for(
+        "the separation of the two clusters",
+        Duration::from_secs(5),
+        async || {
+            let (old, new) = (old.status().await?, cluster.api(survivor)?.status().await?);
+            ensure!(
+                old.applied_index == applied && old.generation == 0,
+                "{old:?}"
+            );
+            ensure!(new.leader_id == new.node_id && new.term == term, "{new:?}");
+            Ok(())
+        },
+    )
     .await?;
-    let cli = cluster.cli_to(&[back]);
+    let cli = cluster.cli_to(&[returned]);
     let set = ["env", "set", "LATE=1", "-a", app::APP];
     cli.wait_until_unreachable(&set).await.map(drop)
 }

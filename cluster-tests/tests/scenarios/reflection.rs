@@ -7,12 +7,11 @@ use anyhow::{Result, ensure};
 use fleet_cluster_tests::app::{self, Shop};
 use fleet_cluster_tests::cluster::Cluster;
 use fleet_cluster_tests::python::GRPC;
-use fleet_cluster_tests::workload;
 use serde_json::Value;
 use tokio::process::Command;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_stranger_needs_no_files_of_ours() -> Result<()> {
+async fn a_client_needs_no_proto_files() -> Result<()> {
     let python = GRPC.python().await?;
     let cluster = Cluster::start(1).await?;
     let mut sources = Shop::deploy(&cluster, "one").await?;
@@ -34,11 +33,11 @@ async fn a_stranger_needs_no_files_of_ours() -> Result<()> {
         .stdin(Stdio::null())
         .output()
         .await?;
-    let told = String::from_utf8_lossy(&output.stdout);
+    let stdout = String::from_utf8_lossy(&output.stdout);
     let errors = String::from_utf8_lossy(&output.stderr);
-    ensure!(output.status.success(), "{told}\n{errors}");
-    ensure!(told.contains("environment prod"), "{told}");
-    ensure!(told.contains("done"), "{told}");
+    ensure!(output.status.success(), "{stdout}\n{errors}");
+    ensure!(stdout.contains("environment prod"), "{stdout}");
+    ensure!(stdout.contains("done"), "{stdout}");
     app::expect_version(cluster.nodes[0].http(), "two").await?;
     events_name_their_app(&cluster).await?;
     cluster.end()

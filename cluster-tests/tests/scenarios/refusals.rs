@@ -6,7 +6,7 @@ use fleet_cluster_tests::cli::{NOT_FOUND, REFUSED, USAGE};
 use fleet_cluster_tests::cluster::Cluster;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_no_explains_itself() -> Result<()> {
+async fn every_refusal_gives_advice() -> Result<()> {
     let cluster = Cluster::start(1).await?;
     let mut sources = Shop::create(cluster.path())?;
     let active = app::go_live(&cluster.cli, &mut sources, "one").await?;
@@ -67,7 +67,7 @@ async fn every_no_explains_itself() -> Result<()> {
     app::activate(&shop, &second).await?;
 
     // A prefix that matches two builds: the error lists both.
-    let (one, two, prefix) = two_alike(&mut sources)?;
+    let (one, two, prefix) = commits_with_common_prefix(&mut sources)?;
     app::create_release(&shop, &one).await?;
     app::create_release(&shop, &two).await?;
     shop.refused(REFUSED, &[&one, &two], &["env", "prod", "load", &prefix])
@@ -79,17 +79,17 @@ async fn every_no_explains_itself() -> Result<()> {
 }
 
 /// Commits until two hashes start with the same two digits. Returns both and their common prefix.
-fn two_alike(sources: &mut Shop) -> Result<(String, String, String)> {
+fn commits_with_common_prefix(sources: &mut Shop) -> Result<(String, String, String)> {
     let mut seen: Vec<String> = Vec::new();
     loop {
         let name = sources.version(&format!("try{}", seen.len()))?;
-        if let Some(twin) = seen.iter().find(|other| other[..2] == name[..2]) {
-            let alike = name
+        if let Some(similar) = seen.iter().find(|other| other[..2] == name[..2]) {
+            let length = name
                 .bytes()
-                .zip(twin.bytes())
+                .zip(similar.bytes())
                 .take_while(|(a, b)| a == b)
                 .count();
-            return Ok((twin.clone(), name.clone(), name[..alike].to_owned()));
+            return Ok((similar.clone(), name.clone(), name[..length].to_owned()));
         }
         seen.push(name);
     }

@@ -25,33 +25,33 @@ async fn it_takes_effect_once() -> Result<()> {
     ensure!(!first.repeated_request && !first.unchanged, "{first:?}");
 
     // Another client changes the value meanwhile. The repeated request must not undo that.
-    app::limit(&cluster.cli, 2, 9).await?;
+    app::set_limits(&cluster.cli, 2, 9).await?;
     let second = set_limits(&cluster, 1, &request).await?;
     ensure!(second.repeated_request, "{second:?}");
     ensure!(second.log_index == first.log_index, "{first:?} {second:?}");
 
     let leader = cluster.leader().await?;
     let killed = faults::kill(&cluster.nodes[leader], Role::Control).await?;
-    faults::replaced(&cluster.nodes[leader], &killed).await?;
+    faults::wait_for_replacement(&cluster.nodes[leader], &killed).await?;
     cluster.ready().await?;
     let third = set_limits(&cluster, 2, &request).await?;
     ensure!(third.log_index == first.log_index, "{first:?} {third:?}");
     let description = cluster.api(0)?.environment(app::APP, "prod").await?;
     ensure!(
         description.autoscaling_max == 9,
-        "the repetition took effect"
+        "the repeated request took effect"
     );
 
     let different = v1::SetAutoscalingLimitsRequest { max: 8, ..request };
     let mut environments = cluster.api(1)?.environments();
-    reused(environments.set_autoscaling_limits(different).await)?;
+    expect_reused_id(environments.set_autoscaling_limits(different).await)?;
     the_method_is_part_of_the_request(&cluster).await?;
     a_retry_may_build_another_command(&cluster).await?;
     cluster.end()
 }
 
-fn reused<T: std::fmt::Debug>(answer: Result<T, Status>) -> Result<()> {
-    let status = answer.err().context("a reused id was accepted")?;
+fn expect_reused_id<T: std::fmt::Debug>(response: Result<T, Status>) -> Result<()> {
+    let status = response.err().context("a reused id was accepted")?;
     let reason = v1::ErrorDetail::decode(status.details())?.reason;
     ensure!(
         status.code() == Code::InvalidArgument && reason == "REQUEST_ID_REUSED",
@@ -68,7 +68,7 @@ async fn the_method_is_part_of_the_request(cluster: &Cluster) -> Result<()> {
         undo: false,
     };
     nodes.promote(request.clone()).await?;
-    reused(nodes.demote(request).await)
+    expect_reused_id(nodes.demote(request).await)
 }
 
 /// Each attempt generates another token.
@@ -91,9 +91,6 @@ async fn set_limits(
     request: &v1::SetAutoscalingLimitsRequest,
 ) -> Result<v1::Receipt> {
     let mut environments = cluster.api(through)?.environments();
-    let answer = environments.set_autoscaling_limits(request.clone()).await?;
-    answer
-        .into_inner()
-        .receipt
-        .context("every mutation has a receipt")
+    let response = environments.set_autoscaling_limits(request.clone()).await?;
+    response.into_inner().receipt.context("no receipt")
 }

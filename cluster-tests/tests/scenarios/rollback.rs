@@ -3,11 +3,9 @@
 
 use anyhow::{Result, ensure};
 use fleet_cluster_tests::app::{self, Shop};
-use fleet_cluster_tests::census::{self, Census};
 use fleet_cluster_tests::cluster::Cluster;
-use fleet_cluster_tests::process::Role;
+use fleet_cluster_tests::process_tracker::ProcessTracker;
 use fleet_cluster_tests::wait;
-use fleet_cluster_tests::workload::Load;
 use fleet_proto::v1;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -17,47 +15,47 @@ async fn it_starts_nothing_and_commits_one_switch() -> Result<()> {
     let first = app::go_live(&cluster.cli, &mut sources, "one").await?;
     let second = app::go_live(&cluster.cli, &mut sources, "two").await?;
     let load = app::traffic(cluster.ingresses(), 100).start();
-    load.more(100).await?;
+    load.wait_for_requests(100).await?;
 
-    let mut census = Census::default();
+    let mut tracker = ProcessTracker::default();
     let frontends = || cluster.frontends();
-    census.take(&frontends());
+    tracker.record(&frontends());
     let (mut wanted, mut other) = (first.clone(), second);
-    wait::undisturbed(async || {
-        let outcome = one_switch(&cluster, &wanted).await;
+    wait::retry_if_paused(async || {
+        let outcome = activate_and_check(&cluster, &wanted).await;
         // A retry switches back to the other release.
         std::mem::swap(&mut wanted, &mut other);
         outcome
     })
     .await?;
-    census.take(&frontends());
-    let started = census.started();
+    tracker.record(&frontends());
+    let started = tracker.started();
     ensure!(started.is_empty(), "a rollback started {started:?}");
 
     let mark = std::time::Instant::now();
-    load.more(100).await?;
-    census.take(&frontends());
+    load.wait_for_requests(100).await?;
+    tracker.record(&frontends());
     ensure!(
-        census.started().is_empty(),
+        tracker.started().is_empty(),
         "started afterwards: {:?}",
-        census.started()
+        tracker.started()
     );
     let history = load.stop_without_failures().await?;
     // Each attempt swaps the names, so `other` is now the active release.
     let before = if other == first { "two" } else { "one" };
     ensure!(
-        app::answers_of(&history.since(mark), before) == 0,
-        "the release before answered"
+        app::responses_from(&history.since(mark), before) == 0,
+        "the previous release served requests"
     );
     cluster.end()
 }
 
 /// Activates a loaded release and checks the number of route tables and log entries.
-async fn one_switch(cluster: &Cluster, release: &str) -> Result<()> {
+async fn activate_and_check(cluster: &Cluster, release: &str) -> Result<()> {
     let api = cluster.api(0)?;
     let leader = cluster.api(cluster.leader().await?)?;
     let before = leader.status().await?;
-    let answer = api
+    let response = api
         .environments()
         .activate(v1::ActivateRequest {
             request_id: format!("rollback to {release} after {}", before.committed_index),
@@ -68,14 +66,11 @@ async fn one_switch(cluster: &Cluster, release: &str) -> Result<()> {
         })
         .await?
         .into_inner();
-    let goal = answer.receipt.and_then(|receipt| receipt.wait);
+    let goal = response.receipt.and_then(|receipt| receipt.wait);
     api.wait(goal).await?;
     let after = leader.status().await?;
-    let generations = after.route_generation - before.route_generation;
-    ensure!(
-        generations == 1,
-        "{generations} route tables for one switch"
-    );
+    let versions = after.route_generation - before.route_generation;
+    ensure!(versions == 1, "{versions} route tables for one switch");
     // The command, the switch, and the entries that end the rollout (confirmed, drained).
     let entries = after.committed_index - before.committed_index;
     ensure!(

@@ -30,8 +30,8 @@ async fn hosts_lead_to_services_and_releases() -> Result<()> {
         .await?;
     wait::until("503 from every ingress", async || {
         for ingress in cluster.ingresses() {
-            let answer = app::get_version(ingress).await;
-            ensure!(status(&answer.outcome) == Some(503), "{answer:?}");
+            let response = app::get_version(ingress).await;
+            ensure!(status(&response.outcome) == Some(503), "{response:?}");
         }
         Ok(())
     })
@@ -40,20 +40,20 @@ async fn hosts_lead_to_services_and_releases() -> Result<()> {
 }
 
 async fn expect(ingress: SocketAddr, host: &str, version: &str) -> Result<()> {
-    let answer = workload::get(ingress, host, app::VERSION_PAGE).await;
-    let body = answer
+    let response = workload::get(ingress, host, app::VERSION_PAGE).await;
+    let body = response
         .body()
-        .with_context(|| format!("{host}: {:?}", answer.outcome))?;
+        .with_context(|| format!("{host}: {:?}", response.outcome))?;
     ensure!(
         app::version_in(body) == version,
-        "{host} is answered by {body}"
+        "{host} responded with {body}"
     );
     Ok(())
 }
 
 fn status(outcome: &Outcome) -> Option<u16> {
     match outcome {
-        Outcome::Answered { status, .. } => Some(*status),
-        Outcome::Broken(_) => None,
+        Outcome::Response { status, .. } => Some(*status),
+        Outcome::Error(_) => None,
     }
 }

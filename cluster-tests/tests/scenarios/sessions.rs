@@ -21,10 +21,10 @@ async fn exec_cp_and_proxy() -> Result<()> {
     let (cluster, admin) = start(1).await?;
     let cli = &cluster.cli;
     // Commands count as load of their frontend.
-    app::limit(cli, 2, 2).await?;
+    app::set_limits(cli, 2, 2).await?;
     commands::forms_and_events(&cluster, &admin.id).await?;
     commands::errors(cli).await?;
-    wait::undisturbed(async || commands::signals(cli).await).await?;
+    wait::retry_if_paused(async || commands::signals(cli).await).await?;
     terminal::shell(cli, &admin.id).await?;
     terminal::vi_and_top(cli).await?;
     copy::both_directions(&cluster, &admin.id).await?;
@@ -54,7 +54,7 @@ async fn events_with(cluster: &Cluster, text: &str) -> Result<Vec<Event>> {
 async fn line(pipe: &mut Option<impl AsyncRead + Unpin>) -> Result<String> {
     let (pipe, mut line) = (pipe.as_mut().context("no pipe")?, String::new());
     loop {
-        match timeout(wait::GENEROUS, pipe.read_u8()).await?? {
+        match timeout(wait::DEFAULT_DEADLINE, pipe.read_u8()).await?? {
             b'\n' => return Ok(line),
             byte => line.push(byte.into()),
         }
@@ -62,7 +62,7 @@ async fn line(pipe: &mut Option<impl AsyncRead + Unpin>) -> Result<String> {
 }
 
 async fn exits_with(child: Child, code: i32) -> Result<()> {
-    let output = timeout(wait::GENEROUS, child.wait_with_output()).await??;
+    let output = timeout(wait::DEFAULT_DEADLINE, child.wait_with_output()).await??;
     anyhow::ensure!(
         output.status.code() == Some(code),
         "expected {code}: {output:?}"

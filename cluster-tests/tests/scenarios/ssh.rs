@@ -98,7 +98,7 @@ async fn join_ingress(cluster: &mut Cluster) -> Result<()> {
 async fn commands(alice: &SshClient) -> Result<()> {
     for node in 0..3 {
         let script = format!("ssh prod.shop@node{node} 'echo $WHO'");
-        let service = alice.retry(&script).await?;
+        let service = wait::until("SSH", async || alice.ok(&script).await).await?;
         assert_eq!(service, "admin\n");
     }
     let shell = "echo 'echo $WHO $LANG $A' | ssh -o 'SetEnv LANG=POSIX A=1' aaa.prod.shop@node1";
@@ -146,7 +146,7 @@ async fn port_forwarding(cluster: &Cluster, alice: &SshClient) -> Result<()> {
     for server_first in [false, true] {
         let connect = async || Ok(TcpStream::connect(local).await?);
         let mut sender = wait::until("the local port", connect).await?;
-        let (mut receiver, _) = timeout(wait::GENEROUS, listener.accept()).await??;
+        let (mut receiver, _) = timeout(wait::DEFAULT_DEADLINE, listener.accept()).await??;
         if server_first {
             std::mem::swap(&mut sender, &mut receiver);
         }
@@ -154,7 +154,11 @@ async fn port_forwarding(cluster: &Cluster, alice: &SshClient) -> Result<()> {
             sender.write_all(message.as_bytes()).await?;
             sender.shutdown().await?;
             let mut received = String::new();
-            timeout(wait::GENEROUS, receiver.read_to_string(&mut received)).await??;
+            timeout(
+                wait::DEFAULT_DEADLINE,
+                receiver.read_to_string(&mut received),
+            )
+            .await??;
             assert_eq!(received, message);
             std::mem::swap(&mut sender, &mut receiver);
         }
@@ -198,10 +202,10 @@ async fn keys(cluster: &Cluster) -> Result<()> {
 
 /// Revoking access ends an open session and hangs up its command.
 async fn revocation(alice: &SshClient) -> Result<()> {
-    alice.cli.ok(&["whitelist", "create", "nobody"]).await?;
+    alice.cli.ok(&["whitelist", "create", "empty"]).await?;
     for (change, error) in [
         (
-            &["env", "whitelist", "prod", "nobody"][..],
+            &["env", "whitelist", "prod", "empty"][..],
             "does not allow 127.0.0.1",
         ),
         (&["key", "remove", "alice"], "Permission denied"),
@@ -213,14 +217,14 @@ async fn revocation(alice: &SshClient) -> Result<()> {
         let script = "exec ssh -F config prod.shop@node2 'echo $$; exec sleep 3600'";
         let mut ssh = alice.script(script).stderr(Stdio::inherit()).spawn()?;
         let mut lines = BufReader::new(ssh.stdout.take().context("no pipe")?).lines();
-        let pid = timeout(wait::GENEROUS, lines.next_line())
+        let pid = timeout(wait::DEFAULT_DEADLINE, lines.next_line())
             .await??
             .context("no pid")?;
         let running = || std::fs::read_link(format!("/proc/{pid}/exe")).is_ok();
         ensure!(running());
         alice.cli.ok(change).await?;
         assert_eq!(
-            timeout(wait::GENEROUS, ssh.wait()).await??.code(),
+            timeout(wait::DEFAULT_DEADLINE, ssh.wait()).await??.code(),
             Some(255)
         );
         wait::until_true("the command to end", async || !running()).await?;

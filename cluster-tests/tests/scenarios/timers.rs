@@ -89,7 +89,7 @@ async fn timers_run_once_when_the_leader_is_killed_at_the_scheduled_time() -> Re
     cli.ok(&["timers", "run", "alone"]).await?;
     cli.refused(3, &["Forbid"], &["timers", "run", "alone"])
         .await?;
-    cluster.agreed_state(3).await?;
+    cluster.wait_for_equal_states(3).await?;
     cluster.end()
 }
 

@@ -7,7 +7,7 @@ use fleet_cluster_tests::app::{self, Shop};
 use fleet_cluster_tests::cluster::Cluster;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn releasing_and_going_back_read_as_they_always_did() -> Result<()> {
+async fn release_and_rollback_print_the_classic_output() -> Result<()> {
     let cluster = Cluster::start(1).await?;
     let mut sources = Shop::create(cluster.path())?;
     let shop = cluster.cli.in_dir(&sources.repository.dir);
@@ -20,18 +20,18 @@ async fn releasing_and_going_back_read_as_they_always_did() -> Result<()> {
     // Name first, as in `fleet env prod load`.
     for name in [&old, &new] {
         // Results go to standard output, and the progress of `--wait` goes to standard error.
-        let said = shop
+        let stdout = shop
             .ok(&["env", "prod", "load", name, "--wait"])
             .await?
             .stdout;
         let line = format!("Release {name} is now being loaded into environment prod");
-        ensure!(said.trim() == line, "{said}");
-        let said = shop
+        ensure!(stdout.trim() == line, "{stdout}");
+        let stdout = shop
             .ok(&["env", "prod", "activate", name, "--wait"])
             .await?
             .stdout;
         let line = format!("Release {name} is now being activated for environment prod");
-        ensure!(said.trim() == line, "{said}");
+        ensure!(stdout.trim() == line, "{stdout}");
     }
 
     // Verb first, as in `fleet env describe prod`, prints the same table.
@@ -52,12 +52,12 @@ async fn releasing_and_going_back_read_as_they_always_did() -> Result<()> {
     );
 
     // A rollback, verb first.
-    let said = shop
+    let stdout = shop
         .ok(&["env", "activate", "prod", &old, "--wait"])
         .await?
         .stdout;
     let line = format!("Release {old} is now being activated for environment prod");
-    ensure!(said.trim() == line, "{said}");
+    ensure!(stdout.trim() == line, "{stdout}");
     let table = describe(
         &shop.ok(&["env", "describe", "prod"]).await?.stdout,
         &old,

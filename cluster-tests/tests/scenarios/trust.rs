@@ -14,10 +14,10 @@ use fleet_cluster_tests::wait;
 use fleet_trust::JoinToken;
 
 /// The error for every rejected token, regardless of the cause.
-const NO: &str = "the join token is wrong, expired, revoked or used up";
+const INVALID_TOKEN: &str = "the join token is wrong, expired, revoked or used up";
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_token_lets_one_machine_in_and_a_certificate_is_of_one_node() -> Result<()> {
+async fn a_token_admits_one_machine_and_a_certificate_identifies_one_node() -> Result<()> {
     let mut cluster = Cluster::start(1).await?;
     for name in ["one", "two"] {
         let machine = cluster.machine(name).await?;
@@ -26,7 +26,7 @@ async fn a_token_lets_one_machine_in_and_a_certificate_is_of_one_node() -> Resul
     let machines = [1, 2].map(|index| cluster.local(&cluster.nodes[index]));
     let address = cluster.nodes[0].api().to_string();
 
-    damaged_tokens_are_noticed(&cluster, &machines[0], &address).await?;
+    damaged_tokens_are_detected(&cluster, &machines[0], &address).await?;
     wrong_and_unknown_tokens_are_refused_alike(&cluster, &machines[0], &address).await?;
     an_expired_token_is_refused(&cluster, &machines[0], &address).await?;
     let token = cluster.token(&["--role", "worker"]).await?;
@@ -39,12 +39,12 @@ async fn a_token_lets_one_machine_in_and_a_certificate_is_of_one_node() -> Resul
     let node = two_machines_at_once(&machines, &address, &token).await?;
     ensure!(
         cluster.api(0)?.nodes().await?.len() == 2,
-        "somebody else was let in too"
+        "more than one machine joined"
     );
 
     let worker = 1 + node;
-    callers::only_those_who_are_who_they_say(&cluster, worker).await?;
-    callers::a_removed_node_is_nobody(&cluster, worker).await?;
+    callers::all_ports_require_authentication(&cluster, worker).await?;
+    callers::a_removed_node_is_refused(&cluster, worker).await?;
     cluster.end()
 }
 
@@ -54,7 +54,11 @@ async fn join(machine: &Cli, address: &str, token: &str, more: &[&str]) -> Resul
 }
 
 /// A flipped bit breaks the checksum of the token, so the client sends nothing.
-async fn damaged_tokens_are_noticed(cluster: &Cluster, machine: &Cli, address: &str) -> Result<()> {
+async fn damaged_tokens_are_detected(
+    cluster: &Cluster,
+    machine: &Cli,
+    address: &str,
+) -> Result<()> {
     let token = cluster.token(&[]).await?;
     // Positions in the roles, the fingerprint, the id, the secret and the checksum.
     let places = [
@@ -77,8 +81,8 @@ async fn damaged_tokens_are_noticed(cluster: &Cluster, machine: &Cli, address: &
     }
     // A valid token with another fingerprint belongs to another cluster.
     let mut elsewhere: JoinToken = token.parse()?;
-    let stranger = fleet_trust::Authority::found("c1", std::time::SystemTime::now())?;
-    elsewhere.authority = stranger.fingerprint();
+    let other_authority = fleet_trust::Authority::found("c1", std::time::SystemTime::now())?;
+    elsewhere.authority = other_authority.fingerprint();
     let refusal = join(machine, address, &elsewhere.reveal(), &[]).await?;
     ensure!(refusal.stderr.contains("certificate"), "{refusal}");
     Ok(())
@@ -93,26 +97,26 @@ async fn wrong_and_unknown_tokens_are_refused_alike(
     let unknown = JoinToken::generate(real.roles.clone(), real.authority);
     let mut wrong = JoinToken::generate(real.roles.clone(), real.authority);
     wrong.id.clone_from(&real.id);
-    let mut said = Vec::new();
+    let mut errors = Vec::new();
     for token in [wrong, unknown] {
         let refusal = join(machine, address, &token.reveal(), &[]).await?;
         ensure!(
-            refusal.code == REFUSED && refusal.stderr.contains(NO),
+            refusal.code == REFUSED && refusal.stderr.contains(INVALID_TOKEN),
             "{refusal}"
         );
-        said.push(refusal.stderr);
+        errors.push(refusal.stderr);
     }
-    said.dedup();
+    errors.dedup();
     ensure!(
-        said.len() == 1,
-        "wrong and unknown can be told apart: {said:?}"
+        errors.len() == 1,
+        "wrong and unknown tokens have different errors: {errors:?}"
     );
     cluster
         .cli
         .ok(&["node", "token", "revoke", &real.id])
         .await?;
     let refusal = join(machine, address, &real.reveal(), &[]).await?;
-    ensure!(refusal.stderr == said[0], "revoked: {refusal}");
+    ensure!(refusal.stderr == errors[0], "revoked: {refusal}");
     Ok(())
 }
 
@@ -123,16 +127,20 @@ async fn an_expired_token_is_refused(
     machine: &Cli,
     address: &str,
 ) -> Result<()> {
-    let short = created(cluster, &["--ttl", "500ms"]).await?;
+    let short = create_token(cluster, &["--ttl", "500ms"]).await?;
     wait::until("the token to expire", async || {
-        let later = created(cluster, &["--ttl", "500ms"]).await?;
-        ensure!(later.made > short.expires, "it is {}", later.made);
+        let later = create_token(cluster, &["--ttl", "500ms"]).await?;
+        ensure!(
+            later.made > short.expires,
+            "the time of the log is {}",
+            later.made
+        );
         Ok(())
     })
     .await?;
     let refusal = join(machine, address, &short.token, &[]).await?;
     ensure!(
-        refusal.code == REFUSED && refusal.stderr.contains(NO),
+        refusal.code == REFUSED && refusal.stderr.contains(INVALID_TOKEN),
         "{refusal}"
     );
     Ok(())
@@ -150,7 +158,7 @@ async fn two_machines_at_once(machines: &[Cli; 2], address: &str, token: &str) -
         (REFUSED, 0) => (1, one),
         _ => anyhow::bail!("exactly one success was expected: {one}\n{two}"),
     };
-    ensure!(refusal.stderr.contains(NO), "{refusal}");
+    ensure!(refusal.stderr.contains(INVALID_TOKEN), "{refusal}");
     // The token is also refused without a race, because it is used up.
     let replayed = join(&machines[1 - winner], address, token, &role).await?;
     ensure!(replayed.code == REFUSED, "{replayed}");
@@ -158,20 +166,20 @@ async fn two_machines_at_once(machines: &[Cli; 2], address: &str, token: &str) -
     Ok(winner)
 }
 
-struct Created {
+struct CreatedToken {
     token: String,
     made: String,
     expires: String,
 }
 
-async fn created(cluster: &Cluster, options: &[&str]) -> Result<Created> {
+async fn create_token(cluster: &Cluster, options: &[&str]) -> Result<CreatedToken> {
     let command = [&["node", "token", "create", "-o", "json"], options].concat();
-    let answer = cluster.cli.ok(&command).await?.json()?;
+    let response = cluster.cli.ok(&command).await?.json()?;
     let field = |name: &str| {
-        let text = answer[name].as_str().map(str::to_owned);
-        text.with_context(|| format!("no {name} in {answer}"))
+        let text = response[name].as_str().map(str::to_owned);
+        text.with_context(|| format!("no {name} in {response}"))
     };
-    Ok(Created {
+    Ok(CreatedToken {
         token: field("token")?,
         made: field("made")?,
         expires: field("expires")?,
@@ -187,7 +195,7 @@ async fn the_authority_is_replaced_while_everything_runs() -> Result<()> {
     let begun = cluster.cli.json(&["cluster", "ca", "rotate"]).await?;
     let new = begun["ca_fingerprint"].as_str().context("no fingerprint")?;
     let old = cluster.keys.ca_fingerprint.clone();
-    ensure!(new != old, "it is the same");
+    ensure!(new != old, "the CA did not change");
     cluster
         .cli
         .refused(REFUSED, &["being replaced"], &["cluster", "ca", "rotate"])
@@ -199,10 +207,10 @@ async fn the_authority_is_replaced_while_everything_runs() -> Result<()> {
     let within = Duration::from_secs(120);
     wait::until_within("the old authority to be dropped", within, async || {
         let status = both.json(&["cluster", "status"]).await?;
-        let believed = &status["ca_fingerprints"];
+        let trusted = &status["ca_fingerprints"];
         ensure!(
-            *believed == serde_json::json!([new]),
-            "{believed} {}",
+            *trusted == serde_json::json!([new]),
+            "{trusted} {}",
             status["rotation"]
         );
         Ok(())
@@ -217,7 +225,7 @@ async fn the_authority_is_replaced_while_everything_runs() -> Result<()> {
         "a node kept its certificate"
     );
     let only_new = cluster.cli.with("FLEET_CA_FINGERPRINT", new);
-    wait::until("every node to show its new certificate", async || {
+    wait::until("every node to present its new certificate", async || {
         for node in &cluster.nodes {
             let one = only_new.with("FLEET_ADDRESSES", &node.api().to_string());
             one.ok(&["node", "list"]).await?;

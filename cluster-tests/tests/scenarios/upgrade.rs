@@ -15,13 +15,12 @@ use fleet_cluster_tests::cluster::Cluster;
 use fleet_cluster_tests::faults::print_recovery;
 use fleet_cluster_tests::node::Node;
 use fleet_cluster_tests::process::Role;
-use fleet_cluster_tests::workload::{Load, Running};
 use fleet_cluster_tests::writes::Writes;
-use fleet_cluster_tests::{census, faults, wait};
+use fleet_cluster_tests::{faults, process_tracker, wait};
 use rustix::process::Signal;
 use tempfile::TempDir;
 
-const DAEMONS: [Role; 3] = [Role::Holder, Role::Control, Role::Ingress];
+const DAEMONS: [Role; 3] = [Role::Supervisor, Role::Control, Role::Ingress];
 
 /// A command of format level 2. It only stores the name.
 const ADD_REGISTRY: [&str; 4] = ["registries", "add", "localhost:5000", "--insecure"];
@@ -42,7 +41,7 @@ async fn three_nodes_are_upgraded_and_downgraded_under_load() -> Result<()> {
     // The supervisor of the newer version stays after a downgrade.
     for (direction, replaced) in [("upgrade", &DAEMONS[..]), ("downgrade", &DAEMONS[1..])] {
         for index in 0..3 {
-            load.more(100).await?;
+            load.wait_for_requests(100).await?;
             let (cli, began) = (cluster.cli.clone(), Instant::now());
             let restart = async {
                 restart_agent(&mut cluster.nodes[index]).await?;
@@ -63,7 +62,7 @@ async fn three_nodes_are_upgraded_and_downgraded_under_load() -> Result<()> {
                 is_refused(&cli, &ADD_REGISTRY, "supports only level 1").await?;
                 is_refused(&cli, &["cluster", "upgrade"], "supports only level 1").await?;
             }
-            cluster.agreed_state(3).await?;
+            cluster.wait_for_equal_states(3).await?;
         }
         if direction == "upgrade" {
             earlier_output_is_kept(&cluster.cli, frontends.len()).await?;
@@ -71,7 +70,7 @@ async fn three_nodes_are_upgraded_and_downgraded_under_load() -> Result<()> {
         }
     }
 
-    census::unchanged(&frontends, &cluster.frontends())?;
+    process_tracker::ensure_unchanged(&frontends, &cluster.frontends())?;
     app::go_live(&cluster.cli, &mut shop, "two").await?;
     load.stop_without_failures().await?;
     writes.check(&cluster.cli).await?;
@@ -131,7 +130,7 @@ async fn the_released_version_is_kept_out_once_level_2_is_in_use() -> Result<()>
     .await?;
     installed.replace(&binaries()?.fleetd)?;
     restart_agent(&mut cluster.nodes[1]).await?;
-    cluster.agreed_state(2).await?;
+    cluster.wait_for_equal_states(2).await?;
     cluster.end()
 }
 
@@ -143,7 +142,7 @@ async fn another_build_with_the_same_version_is_an_upgrade() -> Result<()> {
     Shop::deploy(&cluster, "one").await?;
     let frontends = cluster.frontends();
     let load = app::traffic(cluster.ingresses(), 200).start();
-    load.more(100).await?;
+    load.wait_for_requests(100).await?;
     installed.replace(&fleetd)?;
     File::options()
         .append(true)
@@ -152,17 +151,17 @@ async fn another_build_with_the_same_version_is_an_upgrade() -> Result<()> {
 
     // A new supervisor would kill a process that has no record, so the old supervisor stays.
     let node = &mut cluster.nodes[0];
-    let holder = node.process(Role::Holder)?;
+    let supervisor = node.process(Role::Supervisor)?;
     fs::remove_file(node.dir.join("run/processes/control"))?;
     restart_agent(node).await?;
     installed.is_run_by(node, &DAEMONS[1..]).await?;
-    ensure!(holder.is_alive(), "the holder was replaced");
+    ensure!(supervisor.is_alive(), "the supervisor was replaced");
 
     restart_agent(node).await?;
     installed.is_run_by(node, &DAEMONS).await?;
     cluster.ready().await?;
-    load.more(100).await?;
-    census::unchanged(&frontends, &cluster.frontends())?;
+    load.wait_for_requests(100).await?;
+    process_tracker::ensure_unchanged(&frontends, &cluster.frontends())?;
     load.stop_without_failures().await?;
     cluster.end()
 }
@@ -251,7 +250,10 @@ impl Installed {
         // Without root, the kernel may not allow a new supervisor to take over the sockets.
         let root = rustix::process::geteuid().is_root();
         wait::until("the installed build to run", async || {
-            for role in roles.iter().filter(|role| root || **role != Role::Holder) {
+            for role in roles
+                .iter()
+                .filter(|role| root || **role != Role::Supervisor)
+            {
                 let running = fs::metadata(format!("/proc/{}/exe", node.process(*role)?.pid))?;
                 ensure!(
                     running.ino() == inode,
@@ -269,7 +271,7 @@ impl Installed {
 async fn restart_agent(node: &mut Node) -> Result<()> {
     let agent = wait::until("one agent", async || node.process(Role::Agent)).await?;
     agent.signal(Signal::TERM)?;
-    faults::gone(&agent).await?;
+    faults::wait_for_exit(&agent).await?;
     node.start().await
 }
 

@@ -5,9 +5,8 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Result, ensure};
 use fleet_cluster_tests::app::{self, Shop};
-use fleet_cluster_tests::census;
 use fleet_cluster_tests::cli::Cli;
 use fleet_cluster_tests::cluster::Cluster;
 use fleet_cluster_tests::process::Role;
@@ -27,7 +26,7 @@ async fn nothing_acknowledged_is_lost() -> Result<()> {
     };
     let killer = async {
         // Some writes are acknowledged, and some are in flight.
-        let seen = acknowledged_reach(&cluster, 12).await;
+        let seen = wait_for_variables(&cluster, 12).await;
         let killed = kill_all(&cluster);
         stop.store(true, Ordering::Relaxed);
         seen.and(killed)
@@ -46,7 +45,7 @@ async fn nothing_acknowledged_is_lost() -> Result<()> {
             "{name}={value} was acknowledged and is lost"
         );
     }
-    cluster.agreed_state(3).await?;
+    cluster.wait_for_equal_states(3).await?;
     let now = cluster.frontends();
     ensure!(
         now == frontends,
@@ -74,7 +73,7 @@ async fn write(cli: Cli, writer: usize, stop: &AtomicBool) -> BTreeMap<String, S
     acknowledged
 }
 
-async fn acknowledged_reach(cluster: &Cluster, count: usize) -> Result<()> {
+async fn wait_for_variables(cluster: &Cluster, count: usize) -> Result<()> {
     wait::until("variables to be set", async || {
         let now = app::variables(&cluster.cli).await?.len();
         ensure!(now >= count, "{now} are set");
@@ -85,7 +84,7 @@ async fn acknowledged_reach(cluster: &Cluster, count: usize) -> Result<()> {
 
 /// Kills the agents first, because they would restart the other processes. Frontends keep running.
 fn kill_all(cluster: &Cluster) -> Result<()> {
-    for role in [Role::Agent, Role::Holder, Role::Control, Role::Ingress] {
+    for role in [Role::Agent, Role::Supervisor, Role::Control, Role::Ingress] {
         for node in &cluster.nodes {
             node.process(role)?.kill()?;
         }

@@ -5,10 +5,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 use fleet_cluster_tests::app::{self, Shop};
-use fleet_cluster_tests::cli::UNREACHABLE;
 use fleet_cluster_tests::cluster::Cluster;
 use fleet_cluster_tests::process::Role;
-use fleet_cluster_tests::workload::Load;
 use fleet_cluster_tests::{faults, wait};
 use fleet_proto::v1;
 
@@ -16,34 +14,34 @@ use fleet_proto::v1;
 const REFUSAL: Duration = Duration::from_secs(2);
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_data_plane_goes_on() -> Result<()> {
+async fn the_data_plane_keeps_serving() -> Result<()> {
     let cluster = Cluster::start(3).await?;
     Shop::deploy(&cluster, "one").await?;
     let load = app::traffic(cluster.ingresses(), 100).start();
-    load.more(100).await?;
+    load.wait_for_requests(100).await?;
 
     // The leader and one follower are frozen. Commands go to the third node.
     let leader = cluster.leader().await?;
-    let (second, alone) = ((leader + 1) % 3, (leader + 2) % 3);
+    let (second, remaining) = ((leader + 1) % 3, (leader + 2) % 3);
     let first_frozen = faults::freeze(&cluster.nodes[leader], Role::Control)?;
     let second_frozen = faults::freeze(&cluster.nodes[second], Role::Control)?;
 
-    let api = cluster.api(alone)?;
-    wait::until("a refusal as unavailable", async || {
-        let asked = Instant::now();
+    let api = cluster.api(remaining)?;
+    wait::until("the status Unavailable", async || {
+        let sent = Instant::now();
         let mut environments = api.environments();
-        let answer = environments.set_protected(protect("without-quorum")).await;
-        let code = answer.err().map(|status| status.code());
-        let took = asked.elapsed();
+        let response = environments.set_protected(protect("without-quorum")).await;
+        let code = response.err().map(|status| status.code());
+        let took = sent.elapsed();
         ensure!(code == Some(tonic::Code::Unavailable), "{code:?}");
         ensure!(took <= REFUSAL, "refused only after {took:?}");
         Ok(())
     })
     .await?;
-    let cli = cluster.cli_to(&[alone]);
+    let cli = cluster.cli_to(&[remaining]);
     let protect = ["env", "prod", "protected", "ON", "-a", app::APP];
     cli.wait_until_unreachable(&protect).await?;
-    load.more(500).await?;
+    load.wait_for_requests(500).await?;
 
     // A stale read still works.
     cli.ok(&["env", "describe", "prod", "-a", app::APP, "--stale"])
@@ -54,7 +52,7 @@ async fn the_data_plane_goes_on() -> Result<()> {
         .await?;
     second_frozen.thaw();
     cluster.ready().await?;
-    cluster.agreed_state(3).await?;
+    cluster.wait_for_equal_states(3).await?;
     load.stop_without_failures().await?;
     cluster.end()
 }

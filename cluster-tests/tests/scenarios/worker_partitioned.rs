@@ -8,11 +8,10 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result, ensure};
 use fleet_cluster_tests::app::{self, Shop};
 use fleet_cluster_tests::cluster::Cluster;
-use fleet_cluster_tests::lives::{self, Lives};
+use fleet_cluster_tests::lifetimes::{self, LifetimeWatcher};
 use fleet_cluster_tests::long_run;
 use fleet_cluster_tests::netns::{Fault, Lan};
 use fleet_cluster_tests::process::{self, Process};
-use fleet_cluster_tests::workload::Load;
 use fleet_cluster_tests::{faults, wait};
 use fleet_proto::v1;
 
@@ -35,22 +34,22 @@ services:
 const LOST: Duration = Duration::from_secs(15);
 
 #[tokio::test(flavor = "multi_thread")]
-async fn its_singleton_never_lives_twice() -> Result<()> {
+async fn a_singleton_never_runs_twice() -> Result<()> {
     if !Lan::possible() {
         return Ok(());
     }
-    let cluster = Cluster::start_apart(3).await?;
+    let cluster = Cluster::start_in_namespaces(3).await?;
     Shop::deploy_with_manifest(&cluster, MANIFEST, "one").await?;
-    app::limit(&cluster.cli, 3, 10).await?;
-    count_of(&cluster, "www", 3, wait::GENEROUS).await?;
+    app::set_limits(&cluster.cli, 3, 10).await?;
+    wait_for_healthy(&cluster, "www", 3, wait::DEFAULT_DEADLINE).await?;
 
-    let lives = Lives::watch(cluster.dirs(), "clock");
-    let clock = count_of(&cluster, "clock", 1, wait::GENEROUS)
+    let lifetimes = LifetimeWatcher::watch(cluster.dirs(), "clock");
+    let clock = wait_for_healthy(&cluster, "clock", 1, wait::DEFAULT_DEADLINE)
         .await?
         .remove(0);
     let victim = cluster.index_of(&clock.node)?;
     let others: Vec<usize> = (0..3).filter(|index| *index != victim).collect();
-    let kept = service_on(&cluster, victim, "www");
+    let kept = processes_on(&cluster, victim, "www");
     ensure!(!kept.is_empty(), "www does not run on node{}", victim + 1);
     let load = |ingresses: &[usize]| {
         app::traffic(
@@ -59,78 +58,83 @@ async fn its_singleton_never_lives_twice() -> Result<()> {
         )
     };
     let (outside, inside) = (load(&others).start(), load(&[victim]).start());
-    outside.more(100).await?;
-    inside.more(100).await?;
+    outside.wait_for_requests(100).await?;
+    inside.wait_for_requests(100).await?;
 
     let lan = cluster.lan()?;
     let fault = Fault::partition(lan, &cluster.nodes, [&[victim], &others])?;
     let seconds = if long_run() { 60 } else { 24 };
     let elsewhere = async {
-        let clock = replaced(&cluster, &others, "clock", 1, &clock.node).await?;
-        replaced(&cluster, &others, "www", 3, &clock).await
+        let clock = wait_until_moved(&cluster, &others, "clock", 1, &clock.node).await?;
+        wait_until_moved(&cluster, &others, "www", 3, &clock).await
     };
     // The partition lasts until both have finished.
-    let (moved, lasted) = tokio::join!(elsewhere, lasting(&outside, seconds * 50));
+    let (moved, lasted) = tokio::join!(elsewhere, wait_for_duration(&outside, seconds * 50));
     moved.and(lasted)?;
     ensure!(
         kept.iter().all(Process::is_alive),
-        "www was ended on the node that was cut off"
+        "www was stopped on the partitioned node"
     );
     // The partitioned node has served its clients from its own frontends.
-    let alone = inside.so_far();
+    let during_partition = inside.so_far();
     let lost = fault.heal(lan).await?;
     let healed = Instant::now();
 
     cluster.ready().await?;
     for process in &kept {
-        faults::gone(process).await?;
+        faults::wait_for_exit(process).await?;
     }
-    count_of(&cluster, "www", 3, wait::GENEROUS).await?;
-    count_of(&cluster, "clock", 1, wait::GENEROUS).await?;
-    outside.more(100).await?;
-    inside.more(100).await?;
+    wait_for_healthy(&cluster, "www", 3, wait::DEFAULT_DEADLINE).await?;
+    wait_for_healthy(&cluster, "clock", 1, wait::DEFAULT_DEADLINE).await?;
+    outside.wait_for_requests(100).await?;
+    inside.wait_for_requests(100).await?;
     let (outside, inside) = (outside.stop().await?, inside.stop().await?);
-    let lives = lives.stop()?;
-    let gap = lives::apart(&lives)?.context("the singleton was never replaced")?;
-    eprintln!("{lost} packets lost in {seconds} s; {lives:?}, {gap:?} apart");
-    eprintln!("through the others: {outside}\nthrough the one cut off: {alone}");
+    let lifetimes = lifetimes.stop()?;
+    let gap = lifetimes::shortest_gap(&lifetimes)?.context("the singleton was never replaced")?;
+    eprintln!("{lost} packets lost in {seconds} s; {lifetimes:?}, {gap:?} apart");
+    eprintln!("through the others: {outside}\nthrough the partitioned node: {during_partition}");
     ensure!(outside.failed() == 0, "through the others: {outside}");
     let after = inside.since(healed);
     ensure!(after.failed() == 0, "after the network was healed: {after}");
-    drained_not_shot(&cluster, kept.len()).await?;
+    check_drained(&cluster, kept.len()).await?;
     cluster.end()
 }
 
-async fn lasting(load: &fleet_cluster_tests::workload::Running, requests: usize) -> Result<()> {
-    let patience = Duration::from_secs(requests as u64 / 50) + wait::GENEROUS;
-    load.more_within(requests, patience).await
+async fn wait_for_duration(
+    load: &fleet_cluster_tests::workload::RunningLoad,
+    requests: usize,
+) -> Result<()> {
+    let deadline = Duration::from_secs(requests as u64 / 50) + wait::DEFAULT_DEADLINE;
+    load.wait_for_requests_within(requests, deadline).await
 }
 
-/// Waits until a service has `count` healthy frontends outside the node `not`, and returns that
+/// Waits until a service has `count` healthy frontends outside the node `excluded_node`, and returns that
 /// name.
-pub(crate) async fn replaced(
+pub(crate) async fn wait_until_moved(
     cluster: &Cluster,
-    asked: &[usize],
+    nodes: &[usize],
     service: &str,
     count: usize,
-    not: &str,
+    excluded_node: &str,
 ) -> Result<String> {
-    let what = format!("{service} away from {not}");
-    wait::until_within(&what, LOST + wait::GENEROUS, async || {
-        for index in asked {
+    let what = format!("{service} away from {excluded_node}");
+    wait::until_within(&what, LOST + wait::DEFAULT_DEADLINE, async || {
+        for index in nodes {
             let Ok(all) = cluster.api(*index)?.frontends(app::APP).await else {
                 continue;
             };
-            let there = running(&all, service).filter(|one| one.node != not).count();
-            ensure!(there == count, "{there} of {count}");
-            return Ok(not.to_owned());
+            let healthy = running(&all, service)
+                .filter(|frontend| frontend.node != excluded_node)
+                .count();
+            ensure!(healthy == count, "{healthy} of {count}");
+            return Ok(excluded_node.to_owned());
         }
-        anyhow::bail!("nobody answers")
+        anyhow::bail!("no node responds")
     })
     .await
 }
 
-pub(crate) async fn count_of(
+pub(crate) async fn wait_for_healthy(
     cluster: &Cluster,
     service: &str,
     count: usize,
@@ -139,9 +143,15 @@ pub(crate) async fn count_of(
     wait::until_within(&format!("{count} of {service}"), within, async || {
         let leader = cluster.leader().await?;
         let all = cluster.api(leader)?.frontends(app::APP).await?;
-        let mine: Vec<_> = all.iter().filter(|one| one.service == service).collect();
+        let of_service: Vec<_> = all
+            .iter()
+            .filter(|frontend| frontend.service == service)
+            .collect();
         let healthy: Vec<_> = running(&all, service).cloned().collect();
-        ensure!(healthy.len() == count && mine.len() == count, "{mine:?}");
+        ensure!(
+            healthy.len() == count && of_service.len() == count,
+            "{of_service:?}"
+        );
         Ok(healthy)
     })
     .await
@@ -150,32 +160,32 @@ pub(crate) async fn count_of(
 fn running<'a>(all: &'a [v1::Process], service: &'a str) -> impl Iterator<Item = &'a v1::Process> {
     let healthy = v1::ProcessStatus::Running;
     all.iter()
-        .filter(move |one| one.service == service && one.status() == healthy)
+        .filter(move |frontend| frontend.service == service && frontend.status() == healthy)
 }
 
-pub(crate) fn service_on(cluster: &Cluster, node: usize, service: &str) -> Vec<Process> {
+pub(crate) fn processes_on(cluster: &Cluster, node: usize, service: &str) -> Vec<Process> {
     let all = cluster.nodes[node].frontends();
-    let ours = |process: &Process| process.variable("SERVICE").as_deref() == Some(service);
+    let is_of_service = |process: &Process| process.variable("SERVICE").as_deref() == Some(service);
     process::with_role(&all, process::Role::Frontend)
         .into_iter()
-        .filter(ours)
+        .filter(is_of_service)
         .collect()
 }
 
 /// Each replaced frontend was first removed from routing, and stopped only when it had no requests
 /// left.
-async fn drained_not_shot(cluster: &Cluster, copies: usize) -> Result<()> {
+async fn check_drained(cluster: &Cluster, copies: usize) -> Result<()> {
     let leader = cluster.leader().await?;
     let events = cluster.api(leader)?.events().await?;
-    let said = |words: &str| {
+    let count_events = |words: &str| {
         let texts = events.iter().filter(|event| event.text.contains(words));
         texts.filter(|event| event.text.starts_with("www-")).count()
     };
-    let left = said("no longer gets requests (another has taken its slot)");
-    let stopped = said("is stopping (it has no requests left)");
+    let left = count_events("no longer gets requests (another has taken its slot)");
+    let stopped = count_events("is stopping (it has no requests left)");
     ensure!(
         left >= copies && stopped >= copies,
-        "{left} left routing and {stopped} were stopped of {copies} that came back"
+        "of {copies} replaced frontends, {left} left routing and {stopped} were stopped"
     );
     Ok(())
 }

@@ -8,9 +8,8 @@ use fleet_cluster_tests::clocks::{self, DAY, MINUTE};
 use fleet_cluster_tests::cluster::Cluster;
 use fleet_cluster_tests::faults::print_recovery;
 use fleet_cluster_tests::process::Role;
-use fleet_cluster_tests::workload::Load;
 use fleet_cluster_tests::writes::Writes;
-use fleet_cluster_tests::{census, faults, wait};
+use fleet_cluster_tests::{faults, wait};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn clock_steps_lose_no_write_and_no_request() -> Result<()> {
@@ -28,7 +27,7 @@ async fn clock_steps_lose_no_write_and_no_request() -> Result<()> {
         ("clocks differ by a day", [DAY, 50 * MINUTE, -20 * MINUTE]),
     ] {
         set_clocks(&cluster, &mut writes, &offsets).await?;
-        load.more(100).await?;
+        load.wait_for_requests(100).await?;
         let corrected = Instant::now();
         set_clocks(&cluster, &mut writes, &[0; 3]).await?;
         print_recovery(fault, corrected);
@@ -38,7 +37,7 @@ async fn clock_steps_lose_no_write_and_no_request() -> Result<()> {
     let leader = cluster.leader().await?;
     let frozen = faults::freeze(&cluster.nodes[leader], Role::Control)?;
     clocks::set(&cluster.nodes[leader], 480 * MINUTE)?;
-    load.more(400).await?;
+    load.wait_for_requests(400).await?;
     frozen.thaw();
     let resumed = Instant::now();
     set_clocks(&cluster, &mut writes, &[480 * MINUTE; 3]).await?;
@@ -56,10 +55,10 @@ async fn clock_steps_lose_no_write_and_no_request() -> Result<()> {
 
     cluster.ready().await?;
     app::go_live(&cluster.cli, &mut shop, "two").await?;
-    load.more(100).await?;
+    load.wait_for_requests(100).await?;
     load.stop_without_failures().await?;
     writes.check(&cluster.cli).await?;
-    cluster.agreed_state(3).await?;
+    cluster.wait_for_equal_states(3).await?;
     cluster.end()
 }
 

@@ -1,7 +1,7 @@
 //! The shape of each trace. The seed generates the noise and shifts the times of changes, so that
 //! no controller always sees them at a favourable point of its period.
 
-use super::{Lie, LyingTime, QUICK, SLOW, Trace};
+use super::{Fault, FaultPeriod, QUICK, SLOW, Trace};
 use crate::random::{Random, Stream};
 
 /// A daily wave with noise. The day lasts four hours, which makes every change six times as steep
@@ -16,8 +16,9 @@ pub(super) fn diurnal(seed: u64) -> Trace {
         })
         .collect();
     trace(
+        91_867_985_911,
         "diurnal",
-        "a day's wave with noise, in four hours",
+        "a daily wave with noise, compressed to four hours",
         seed,
         rate,
     )
@@ -42,6 +43,7 @@ pub(super) fn flash(seed: u64) -> Trace {
         })
         .collect();
     trace(
+        97_513_456,
         "flash",
         "a flash crowd: x15 within two minutes, then decay",
         seed,
@@ -60,8 +62,14 @@ pub(super) fn step(seed: u64) -> Trace {
         })
         .collect();
     Trace {
-        leaps: Some(begins),
-        ..trace("step", "x10 at once, for twenty minutes", seed, rate)
+        step_at: Some(begins),
+        ..trace(
+            3_540_684,
+            "step",
+            "x10 at once, for twenty minutes",
+            seed,
+            rate,
+        )
     }
 }
 
@@ -76,7 +84,13 @@ pub(super) fn ramp(seed: u64) -> Trace {
             noise.around(40.0 + 360.0 * (up - down))
         })
         .collect();
-    trace("ramp", "x10 in twenty minutes, and back", seed, rate)
+    trace(
+        3_492_882,
+        "ramp",
+        "x10 in twenty minutes, and back",
+        seed,
+        rate,
+    )
 }
 
 /// A square wave with periods of 30 s, 2 minutes and 10 minutes, for twenty minutes each. With the
@@ -96,6 +110,7 @@ pub(super) fn on_off(seed: u64) -> Trace {
         })
         .collect();
     trace(
+        3_280_873_601,
         "on-off",
         "on and off every 30 s, 2 min and 10 min",
         seed,
@@ -115,15 +130,15 @@ pub(super) fn slow_starters(seed: u64) -> Trace {
             noise.around(60.0 + 150.0 * up + 150.0 * more - 280.0 * down)
         })
         .collect();
-    let title = "steps of minutes; a frontend starts in a minute, is busy meanwhile and then cold";
+    let title = "steps; frontends start in a minute at full CPU, then run with cold caches";
     Trace {
         start: SLOW,
-        ..trace("slow-start", title, seed, rate)
+        ..trace(3_135_829_691_694_486, "slow-start", title, seed, rate)
     }
 }
 
 /// Waves of twenty minutes while samples are missing, repeated or invalid.
-pub(super) fn lying(seed: u64) -> Trace {
+pub(super) fn faulty_samples(seed: u64) -> Trace {
     let mut noise = Noise::new(seed, 7, 0.05);
     let shift = noise.offset(120);
     let rate = (0..4800)
@@ -132,41 +147,43 @@ pub(super) fn lying(seed: u64) -> Trace {
             noise.around(60.0 + 240.0 * hill(phase))
         })
         .collect();
-    let time = |from, until, percent, lie| LyingTime {
+    let time = |from, until, percent, fault| FaultPeriod {
         from,
         until,
         percent,
-        lie,
+        fault,
     };
-    let lies = vec![
+    let faults = vec![
         // Half of the samples are missing for a whole wave. Then all are missing at the peak of a
         // wave, and stale for two minutes of a rise.
-        time(1200, 2400, 50, Lie::Missing),
-        time(2900, 3200, 100, Lie::Missing),
-        time(3360, 3480, 100, Lie::Stale),
-        time(3600, 4200, 40, Lie::Stale),
-        time(4200, 4800, 30, Lie::Nonsense),
+        time(1200, 2400, 50, Fault::Missing),
+        time(2900, 3200, 100, Fault::Missing),
+        time(3360, 3480, 100, Fault::Stale),
+        time(3600, 4200, 40, Fault::Stale),
+        time(4200, 4800, 30, Fault::Invalid),
     ];
     Trace {
-        lies,
+        faults,
         ..trace(
-            "lying",
-            "waves while samples are missing, stale or nonsense",
+            103_449_397,
+            "faulty",
+            "waves while samples are missing, stale or invalid",
             seed,
             rate,
         )
     }
 }
 
-fn trace(name: &'static str, title: &'static str, seed: u64, rate: Vec<f64>) -> Trace {
+fn trace(id: u64, name: &'static str, title: &'static str, seed: u64, rate: Vec<f64>) -> Trace {
     Trace {
         name,
         title,
+        id,
         seed,
         rate,
         start: QUICK,
-        lies: Vec::new(),
-        leaps: None,
+        faults: Vec::new(),
+        step_at: None,
     }
 }
 

@@ -34,11 +34,10 @@ pub fn worse_in_both(campaign: &Campaign, one: Contender, other: Contender) -> V
 
 /// Returns a list of the goals with their status.
 pub(super) fn text(campaign: &Campaign) -> String {
-    let mut text =
-        String::from("Goals, with `target` against the others at the common set point:\n\n");
-    let ours = Contender::TARGET;
+    let mut text = String::from("Goals for `target`, at the common set point:\n\n");
+    let target = Contender::TARGET;
     for (name, peer) in [("the HPA", Contender::HPA), ("the KPA", Contender::KPA)] {
-        let worse = worse_in_both(campaign, ours, peer);
+        let worse = worse_in_both(campaign, target, peer);
         let verdict = match worse.as_slice() {
             [] => "on no trace: reached".to_owned(),
             some => format!("on {}: not reached", some.join(", ")),
@@ -48,7 +47,7 @@ pub(super) fn text(campaign: &Campaign) -> String {
             "- worse than {name} in both minutes and hours {verdict};"
         );
     }
-    let against = ratio(campaign, ours, Contender::HPA);
+    let against = ratio(campaign, target, Contender::HPA);
     let reached = |yes: bool| if yes { "reached" } else { "not reached" };
     let _ = writeln!(
         text,
@@ -59,17 +58,17 @@ pub(super) fn text(campaign: &Campaign) -> String {
         against.hours,
         reached(against.hours <= HOURS),
     );
-    let against = ratio(campaign, ours, Contender::KPA);
+    let against = ratio(campaign, target, Contender::KPA);
     let _ = writeln!(
         text,
         "- {:.2} times the KPA's missed minutes at {:.2} times its hours (no goal);",
         against.missed, against.hours,
     );
-    let reaction = campaign.reaction(ours);
-    let told = reaction.map_or("never".to_owned(), |seconds| format!("{seconds} s"));
+    let reaction = campaign.reaction(target);
+    let formatted = reaction.map_or("never".to_owned(), |seconds| format!("{seconds} s"));
     let _ = writeln!(
         text,
-        "- from a leap to ten times the load until more frontends are ordered {told} at most (goal\n  \
+        "- from a tenfold step in the load to the first scale-up: at most {formatted} (goal\n  \
          {REACTION} s: {}); HPA {}, KPA {}.",
         reached(reaction.is_some_and(|seconds| seconds <= REACTION)),
         seconds(campaign.reaction(Contender::HPA)),
@@ -107,7 +106,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_geometric_mean() {
+    fn the_geometric_mean_matches_known_values() {
         for (values, expected) in [
             (&[2.0, 8.0][..], 4.0),
             (&[1.0, 1.0, 1.0], 1.0),

@@ -4,7 +4,7 @@
 
 use std::fmt::Write as _;
 
-use crate::campaign::{Campaign, Result};
+use crate::campaign::{Campaign, RunResult};
 use crate::contender::Contender;
 use crate::load::{self, Trace};
 use crate::world::{self, CORES, SAFE, WORK};
@@ -21,7 +21,7 @@ const STEP: usize = 20;
 
 /// The plotted autoscalers. Most colour-blind people can distinguish these colours (M. Okabe, K.
 /// Ito, "Color universal design", 2008).
-const DRAWN: [(Contender, &str, &str); 4] = [
+const PLOTTED: [(Contender, &str, &str); 4] = [
     (Contender::HPA, "#e69f00", "HPA"),
     (Contender::KPA, "#009e73", "KPA"),
     (Contender::STEP, "#cc79a7", "step"),
@@ -40,7 +40,7 @@ pub fn plots(campaign: &Campaign) -> Vec<(String, String)> {
 }
 
 fn plot(campaign: &Campaign, trace: &Trace) -> String {
-    let drawn: Vec<(&Result, &str, &str)> = DRAWN
+    let drawn: Vec<(&RunResult, &str, &str)> = PLOTTED
         .iter()
         .filter_map(|(contender, colour, name)| {
             let mut results = campaign.results.iter();
@@ -85,7 +85,7 @@ struct Scale {
 }
 
 impl Scale {
-    fn of(trace: &Trace, drawn: &[(&Result, &str, &str)]) -> Scale {
+    fn of(trace: &Trace, drawn: &[(&RunResult, &str, &str)]) -> Scale {
         let each = SAFE * CORES / WORK;
         let changes = drawn.iter().flat_map(|(result, _, _)| &result.run.changes);
         let most = changes
@@ -148,7 +148,7 @@ fn load_area(svg: &mut String, trace: &Trace, scale: Scale) {
     );
 }
 
-fn count_line(svg: &mut String, trace: &Trace, result: &Result, colour: &str, scale: Scale) {
+fn count_line(svg: &mut String, trace: &Trace, result: &RunResult, colour: &str, scale: Scale) {
     let first: f64 = trace.rate.iter().take(60).sum::<f64>() / 60.0;
     let mut path = format!("M{LEFT:.1} {:.1}", scale.y(f64::from(world::needed(first))));
     for change in &result.run.changes {
@@ -163,7 +163,13 @@ fn count_line(svg: &mut String, trace: &Trace, result: &Result, colour: &str, sc
 }
 
 /// Draws a line for one autoscaler, with a mark for every missed minute.
-fn strip(svg: &mut String, trace: &Trace, result: &Result, (colour, name): (&str, &str), top: f64) {
+fn strip(
+    svg: &mut String,
+    trace: &Trace,
+    result: &RunResult,
+    (colour, name): (&str, &str),
+    top: f64,
+) {
     let score = result.run.score();
     let _ = writeln!(
         svg,

@@ -21,8 +21,9 @@ use fleet_model::scaling::{
 };
 use fleet_model::{State, Time};
 
-use super::{Autoscaler, Seen, View};
-use crate::world::{CORES, INGRESSES, MAX, MIN, Sample, Traffic};
+use super::{Autoscaler, FrontendState, View};
+use crate::metrics::{Sample, Traffic};
+use crate::world::{CORES, INGRESSES, MAX, MIN};
 
 /// The start of the trace: 2025-01-01.
 const BEGIN: u64 = 1_735_689_600_000;
@@ -39,7 +40,7 @@ pub struct Fleet {
     signals: Signals,
     past: Past,
     /// The signals before the first sample arrives.
-    silence: ServiceSignals,
+    no_signals: ServiceSignals,
 }
 
 impl Fleet {
@@ -55,12 +56,12 @@ impl Fleet {
         let service = ServiceName::parse("www")?;
         Ok(Fleet {
             policy,
-            state: stage(&loaded, &service),
+            state: initial_state(&loaded, &service),
             loaded,
             service,
             signals: Signals::new(Time(BEGIN)),
             past: Past::default(),
-            silence: ServiceSignals::default(),
+            no_signals: ServiceSignals::default(),
         })
     }
 
@@ -70,44 +71,44 @@ impl Fleet {
         let here = |id: &FrontendId| {
             view.frontends
                 .iter()
-                .any(|seen| frontend_id(seen.id) == *id)
+                .any(|simulated| frontend_id(simulated.id) == *id)
         };
         let gone = self.state.frontends.keys().copied().filter(|id| !here(id));
         for id in gone.collect::<Vec<_>>() {
             self.state.frontends.remove(&id);
         }
-        for seen in view.frontends {
-            let frontend = self.frontend(seen);
+        for simulated in view.frontends {
+            let frontend = self.frontend(simulated);
             self.state.frontends.insert(frontend.id, frontend);
         }
     }
 
-    fn frontend(&self, seen: &Seen) -> Frontend {
-        let ordered = time(seen.ordered);
-        let mut observed = Observed::assigned(seen.ready.map_or(ordered, time));
-        if seen.ready.is_some() {
+    fn frontend(&self, simulated: &FrontendState) -> Frontend {
+        let created = time(simulated.created);
+        let mut observed = Observed::assigned(simulated.ready.map_or(created, time));
+        if simulated.ready.is_some() {
             observed.phase = Phase::Healthy;
             observed.served = true;
         }
         Frontend {
-            id: frontend_id(seen.id),
+            id: frontend_id(simulated.id),
             loaded: self.loaded.clone(),
             service: self.service.clone(),
-            slot: seen.id + 1,
+            slot: simulated.id + 1,
             incarnation: 1,
             node: NODE,
-            placed: ordered,
+            placed: created,
             desired: Desired::Run,
-            desired_since: ordered,
+            desired_since: created,
             observed,
             revision: 1,
         }
     }
 
-    fn heard(&self, view: &View<'_>, signals: &ServiceSignals) -> Heard {
+    fn frontend_coverage(&self, view: &View<'_>, signals: &ServiceSignals) -> Heard {
         let now = time(view.now);
-        let fresh = view.ready().filter(|seen| {
-            let id = frontend_id(seen.id);
+        let fresh = view.ready().filter(|simulated| {
+            let id = frontend_id(simulated.id);
             self.signals.is_fresh(id, now)
         });
         let since = signals.usage_since();
@@ -119,7 +120,7 @@ impl Fleet {
         }
     }
 
-    fn heard_ingresses(&self, now: Time) -> Heard {
+    fn ingress_coverage(&self, now: Time) -> Heard {
         let nodes = (1..=INGRESSES as u64).map(NodeId);
         let fresh = nodes.filter(|node| self.signals.is_ingress_fresh(*node, now));
         let since = self.signals.traffic_since();
@@ -144,7 +145,7 @@ impl Autoscaler for Fleet {
             self.signals.traffic(&self.state, node, 1, now, &traffic);
         }
         let signals = self.signals.of(&self.loaded, &self.service);
-        let signals = signals.unwrap_or(&self.silence);
+        let signals = signals.unwrap_or(&self.no_signals);
         let decision = decide(&Question {
             policy: self.policy,
             bounds: Limits { min: MIN, max: MAX },
@@ -156,8 +157,8 @@ impl Autoscaler for Fleet {
             ready: count(view.ready().count()),
             past: &self.past,
             signals,
-            frontends: self.heard(view, signals),
-            ingresses: self.heard_ingresses(now),
+            frontends: self.frontend_coverage(view, signals),
+            ingresses: self.ingress_coverage(now),
             gates: Gates::default(),
             now,
         });
@@ -170,7 +171,7 @@ impl Autoscaler for Fleet {
 }
 
 /// Returns a state with one active release and one service that scales between `MIN` and `MAX`.
-fn stage(key: &LoadedKey, service: &ServiceName) -> State {
+fn initial_state(key: &LoadedKey, service: &ServiceName) -> State {
     let mut state = State::default();
     let limits = Limits { min: MIN, max: MAX };
     let environment = Environment {

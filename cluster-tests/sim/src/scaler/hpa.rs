@@ -12,8 +12,9 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use super::{Autoscaler, Seen, View};
-use crate::world::{CORES, MAX, MIN, Sample};
+use super::{Autoscaler, FrontendState, View};
+use crate::metrics::Sample;
+use crate::world::{CORES, MAX, MIN};
 
 /// The sync period of the controller, in seconds.
 const SYNC: u32 = 15;
@@ -63,18 +64,18 @@ impl Hpa {
 
     fn scrape(&mut self, view: &View<'_>) {
         let mut scraped = BTreeMap::new();
-        for seen in view.frontends {
-            let Some(now) = self.newest.get(&seen.id).copied() else {
+        for frontend in view.frontends {
+            let Some(now) = self.newest.get(&frontend.id).copied() else {
                 continue;
             };
-            let before = self.scraped.get(&seen.id).map(|scraped| scraped.last);
+            let before = self.scraped.get(&frontend.id).map(|scraped| scraped.last);
             let usage = before
                 .filter(|before| before.taken < now.taken)
                 .map(|before| {
                     let seconds = f64::from(now.taken - before.taken);
                     ((now.used - before.used) / seconds / CORES, before.taken)
                 });
-            scraped.insert(seen.id, Scraped { last: now, usage });
+            scraped.insert(frontend.id, Scraped { last: now, usage });
         }
         self.scraped = scraped;
         self.newest.clear();
@@ -84,12 +85,17 @@ impl Hpa {
     /// Returns `None` without metrics.
     fn recommended(&self, view: &View<'_>) -> Option<u32> {
         let (mut sum, mut measured, mut missing, mut unready) = (0.0, 0_u32, 0_u32, 0_u32);
-        for seen in view.frontends {
-            let usage = self.scraped.get(&seen.id).and_then(|scraped| scraped.usage);
+        for frontend in view.frontends {
+            let usage = self
+                .scraped
+                .get(&frontend.id)
+                .and_then(|scraped| scraped.usage);
             match usage {
                 // A pod that is not ready is set aside whether or not it has metrics.
-                _ if seen.ready.is_none() => unready += 1,
-                Some((_, since)) if measured_while_starting(seen, since, view.now) => unready += 1,
+                _ if frontend.ready.is_none() => unready += 1,
+                Some((_, since)) if measured_while_starting(frontend, since, view.now) => {
+                    unready += 1
+                }
                 None => missing += 1,
                 Some((usage, _)) => {
                     sum += usage;
@@ -163,7 +169,7 @@ impl Hpa {
 
 impl Autoscaler for Hpa {
     fn wanted(&mut self, view: &View<'_>) -> u32 {
-        for sample in view.samples.iter().filter(|sample| sample.is_sane()) {
+        for sample in view.samples.iter().filter(|sample| sample.is_valid()) {
             self.newest.insert(sample.frontend, *sample);
         }
         if view.now % SCRAPE == SCRAPE - 1 {
@@ -192,9 +198,9 @@ fn is_tolerable(ratio: f64) -> bool {
     (ratio - 1.0).abs() <= TOLERANCE
 }
 
-fn measured_while_starting(seen: &Seen, since: u32, now: u32) -> bool {
-    let young = now - seen.ordered < CPU_INITIALISATION;
-    young && seen.ready.is_none_or(|ready| since < ready)
+fn measured_while_starting(frontend: &FrontendState, since: u32, now: u32) -> bool {
+    let young = now - frontend.created < CPU_INITIALISATION;
+    young && frontend.ready.is_none_or(|ready| since < ready)
 }
 
 #[cfg(test)]
@@ -203,14 +209,14 @@ mod tests {
 
     /// Runs `syncs` sync periods with ready pods that use `percent` of their request. Returns the
     /// desired count after each.
-    fn counts(hpa: &mut Hpa, from: u32, looks: u32, start: u32, percent: f64) -> Vec<u32> {
+    fn counts(hpa: &mut Hpa, from: u32, syncs: u32, start: u32, percent: f64) -> Vec<u32> {
         let mut desired = start;
         let mut counts = Vec::new();
-        for now in from..from + looks * SYNC {
-            let frontends: Vec<Seen> = (0..desired)
-                .map(|id| Seen {
+        for now in from..from + syncs * SYNC {
+            let frontends: Vec<FrontendState> = (0..desired)
+                .map(|id| FrontendState {
                     id,
-                    ordered: 0,
+                    created: 0,
                     ready: Some(0),
                 })
                 .collect();
@@ -219,7 +225,7 @@ mod tests {
                     frontend,
                     taken: now,
                     used: f64::from(now) * CORES * percent / 100.0,
-                    occupied: 0.0,
+                    request_seconds: 0.0,
                 })
                 .collect();
             desired = hpa.wanted(&View {
@@ -239,7 +245,7 @@ mod tests {
     /// The examples from the documentation: twice the target doubles the count, half of it halves
     /// the count, and a deviation within 10 % changes nothing. A pod counts after two scrapes.
     #[test]
-    fn the_examples_of_its_description() {
+    fn it_matches_the_documented_examples() {
         let last = |percent| {
             *counts(&mut Hpa::new(50), 1000, 30, 8, percent)
                 .last()
@@ -253,13 +259,13 @@ mod tests {
 
     /// The count grows by at most four pods or 100 % in 15 s, whichever is larger.
     #[test]
-    fn growth_keeps_to_its_policies() {
+    fn scale_ups_follow_the_default_policies() {
         let grown = counts(&mut Hpa::new(10), 1000, 4, 3, 100.0);
         assert_eq!(&grown[..3], [3, 7, 14]);
     }
 
     #[test]
-    fn the_highest_recommendation_of_five_minutes_holds_a_count_up() {
+    fn scale_downs_are_stabilised_for_five_minutes() {
         let mut hpa = Hpa::new(50);
         counts(&mut hpa, 1000, 10, 8, 50.0);
         let after = counts(&mut hpa, 1150, 30, 8, 25.0);

@@ -15,7 +15,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use super::{Autoscaler, View};
-use crate::world::Sample;
+use crate::metrics::Sample;
 
 const STABLE: u32 = 60;
 const PANIC: u32 = 6;
@@ -56,20 +56,20 @@ impl Kpa {
 
     fn record(&mut self, view: &View<'_>) {
         let (mut sum, mut answered) = (0.0, 0_u32);
-        for sample in view.samples.iter().filter(|sample| sample.is_sane()) {
-            let ready = view.ready().any(|seen| seen.id == sample.frontend);
+        for sample in view.samples.iter().filter(|sample| sample.is_valid()) {
+            let ready = view.ready().any(|frontend| frontend.id == sample.frontend);
             let before = self.last.insert(sample.frontend, *sample);
             let Some(before) = before.filter(|_| ready) else {
                 continue;
             };
             if before.taken < sample.taken {
                 let seconds = f64::from(sample.taken - before.taken);
-                sum += (sample.occupied - before.occupied) / seconds;
+                sum += (sample.request_seconds - before.request_seconds) / seconds;
                 answered += 1;
             }
         }
         self.last
-            .retain(|id, _| view.frontends.iter().any(|seen| seen.id == *id));
+            .retain(|id, _| view.frontends.iter().any(|frontend| frontend.id == *id));
         if answered > 0 {
             let all = sum / f64::from(answered) * view.ready().count() as f64;
             self.seconds.push_back((view.now, all));
@@ -134,30 +134,30 @@ impl Autoscaler for Kpa {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::scaler::Seen;
+    use crate::scaler::FrontendState;
 
     /// Returns the desired count after each second, for ten ready pods with `in_flight` requests
     /// each.
     fn counts(in_flight: impl Fn(u32) -> f64, seconds: u32) -> Vec<u32> {
         let mut kpa = Kpa::new(700);
-        let mut occupied = 0.0;
-        let frontends: Vec<Seen> = (0..10)
-            .map(|id| Seen {
+        let mut request_seconds = 0.0;
+        let frontends: Vec<FrontendState> = (0..10)
+            .map(|id| FrontendState {
                 id,
-                ordered: 0,
+                created: 0,
                 ready: Some(0),
             })
             .collect();
         let mut desired = 10;
         (0..seconds)
             .map(|now| {
-                occupied += in_flight(now);
+                request_seconds += in_flight(now);
                 let samples: Vec<Sample> = (0..10)
                     .map(|frontend| Sample {
                         frontend,
                         taken: now,
                         used: 0.0,
-                        occupied,
+                        request_seconds,
                     })
                     .collect();
                 desired = kpa.wanted(&View {
@@ -174,12 +174,12 @@ mod tests {
 
     /// 100 requests in flight, a limit of 10 and 70 % utilisation give ceil(100 / 7) = 15.
     #[test]
-    fn the_example_of_its_description() {
+    fn it_matches_the_documented_example() {
         assert_eq!(counts(|_| 10.0, 70).last(), Some(&15));
     }
 
     #[test]
-    fn it_panics_at_twice_the_capacity_and_goes_no_lower_for_a_minute() {
+    fn panic_mode_starts_at_twice_the_capacity_and_lasts_a_minute() {
         let burst = |now| if (71..77).contains(&now) { 28.0 } else { 7.0 };
         let counts = counts(burst, 180);
         assert_eq!(counts[68], 10);

@@ -10,7 +10,7 @@ use crate::load::Trace;
 use crate::world;
 
 /// The number of seconds over which the load is averaged.
-const SMOOTHED: usize = 10;
+const SMOOTHING_WINDOW: usize = 10;
 
 #[derive(Debug)]
 pub struct Oracle(Vec<u32>);
@@ -19,9 +19,9 @@ impl Oracle {
     pub fn of(trace: &Trace) -> Oracle {
         let needed: Vec<u32> = (0..trace.rate.len())
             .map(|second| {
-                let from = second.saturating_sub(SMOOTHED / 2);
-                let window = trace.rate.iter().skip(from).take(SMOOTHED);
-                world::needed(window.sum::<f64>() / SMOOTHED as f64)
+                let from = second.saturating_sub(SMOOTHING_WINDOW / 2);
+                let window = trace.rate.iter().skip(from).take(SMOOTHING_WINDOW);
+                world::needed(window.sum::<f64>() / SMOOTHING_WINDOW as f64)
             })
             .collect();
         let ahead = (trace.start.to + trace.start.cold) as usize + 2;

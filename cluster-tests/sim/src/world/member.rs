@@ -1,14 +1,14 @@
 //! A frontend from its creation until its last request has completed.
 
-use super::{BACKLOG, CORES, INGRESSES, book};
+use super::{BACKLOG, CORES, INGRESSES, record_completion};
 use crate::frontend::Queue;
 use crate::load::Start;
-use crate::scaler::Seen;
+use crate::scaler::FrontendState;
 use crate::score::Run;
 
 pub(super) struct Member {
     pub(super) id: u32,
-    pub(super) ordered: u32,
+    pub(super) created: u32,
     pub(super) phase: Phase,
     pub(super) queue: Queue,
     /// The counters of each ingress.
@@ -35,18 +35,18 @@ pub(super) enum Phase {
         warm: u32,
     },
     /// Accepts no new requests and completes the current ones.
-    Leaving,
+    Stopping,
 }
 
 impl Member {
-    pub(super) fn new(id: u32, ordered: u32, takes: f64) -> Member {
+    pub(super) fn new(id: u32, created: u32, takes: f64) -> Member {
         Member {
             id,
-            ordered,
+            created,
             phase: Phase::Starting {
-                until: f64::from(ordered) + takes,
+                until: f64::from(created) + takes,
             },
-            queue: Queue::new(CORES, BACKLOG, f64::from(ordered)),
+            queue: Queue::new(CORES, BACKLOG, f64::from(created)),
             sent: [Sent::default(); INGRESSES],
         }
     }
@@ -55,16 +55,16 @@ impl Member {
         matches!(self.phase, Phase::Ready { .. })
     }
 
-    pub(super) fn is_leaving(&self) -> bool {
-        self.phase == Phase::Leaving
+    pub(super) fn is_stopping(&self) -> bool {
+        self.phase == Phase::Stopping
     }
 
-    pub(super) fn is_gone(&self) -> bool {
-        self.is_leaving() && self.queue.in_flight() == 0
+    pub(super) fn has_stopped(&self) -> bool {
+        self.is_stopping() && self.queue.in_flight() == 0
     }
 
-    pub(super) fn leave(&mut self) {
-        self.phase = Phase::Leaving;
+    pub(super) fn stop(&mut self) {
+        self.phase = Phase::Stopping;
     }
 
     pub(super) fn begin_second(&mut self, second: u32, start: Start) {
@@ -84,7 +84,7 @@ impl Member {
 
     pub(super) fn end_second(&mut self, now: u32, start: Start, run: &mut Run) {
         if start.busy && matches!(self.phase, Phase::Starting { .. }) {
-            self.queue.burn(CORES);
+            self.queue.use_cpu(CORES);
         }
         self.advance(f64::from(now), run);
     }
@@ -94,20 +94,20 @@ impl Member {
         self.queue.advance(until, |end| {
             let sent = &mut sent[usize::from(end.ingress)];
             sent.in_flight -= 1;
-            book(run, end);
+            record_completion(run, end);
         });
     }
 
     /// Returns the state that an autoscaler sees, or `None` for a stopping frontend.
-    pub(super) fn seen(&self) -> Option<Seen> {
+    pub(super) fn state(&self) -> Option<FrontendState> {
         let ready = match self.phase {
             Phase::Starting { .. } => None,
             Phase::Ready { since, .. } => Some(since),
-            Phase::Leaving => return None,
+            Phase::Stopping => return None,
         };
-        Some(Seen {
+        Some(FrontendState {
             id: self.id,
-            ordered: self.ordered,
+            created: self.created,
             ready,
         })
     }

@@ -4,37 +4,8 @@ use std::collections::BTreeMap;
 
 use super::INGRESSES;
 use super::member::Member;
-use crate::load::{Lie, Trace};
-
-/// The counters of one frontend.
-#[derive(Clone, Copy, Debug, PartialEq)]
-pub struct Sample {
-    pub frontend: u32,
-    /// The second at whose end it was taken.
-    pub taken: u32,
-    /// The core-seconds since the frontend started. NaN in an invalid sample.
-    pub used: f64,
-    /// The integral of its requests in flight over time, in request-seconds. NaN in an invalid
-    /// sample.
-    pub occupied: f64,
-}
-
-/// The report of one ingress about the frontends that it has used.
-#[derive(Clone, Debug, PartialEq)]
-pub struct Report {
-    pub ingress: u8,
-    pub traffic: Vec<Traffic>,
-}
-
-/// The traffic to one frontend since the last report.
-#[derive(Clone, Copy, Debug, PartialEq)]
-pub struct Traffic {
-    pub frontend: u32,
-    /// The number of sent requests, whether or not they have completed.
-    pub requests: u64,
-    pub refused: u64,
-    pub in_flight: u64,
-}
+use crate::load::{Fault, Trace};
+use crate::metrics::{Report, Sample, Traffic};
 
 /// Returns a report of every ingress. During a total outage there are none, and the next reports
 /// include the requests of the outage.
@@ -62,12 +33,6 @@ pub(super) fn reports(trace: &Trace, now: u32, members: &mut [Member]) -> Vec<Re
     (0..INGRESSES).map(&mut report).collect()
 }
 
-impl Sample {
-    pub fn is_sane(&self) -> bool {
-        self.used.is_finite() && self.occupied.is_finite()
-    }
-}
-
 /// Keeps the last correct sample of each frontend, to repeat it as a stale one.
 #[derive(Default)]
 pub(super) struct Sampler(BTreeMap<u32, Sample>);
@@ -75,32 +40,32 @@ pub(super) struct Sampler(BTreeMap<u32, Sample>);
 impl Sampler {
     pub(super) fn take(&mut self, trace: &Trace, now: u32, members: &[Member]) -> Vec<Sample> {
         self.0.retain(|id, _| members.iter().any(|m| m.id == *id));
-        let present = members.iter().filter(|member| !member.is_leaving());
+        let present = members.iter().filter(|member| !member.is_stopping());
         present
             .filter_map(|member| {
-                let honest = Sample {
+                let correct = Sample {
                     frontend: member.id,
                     taken: now,
                     used: member.queue.used(),
-                    occupied: member.queue.occupied(),
+                    request_seconds: member.queue.request_seconds(),
                 };
-                self.told(trace, honest)
+                self.apply_fault(trace, correct)
             })
             .collect()
     }
 
-    fn told(&mut self, trace: &Trace, honest: Sample) -> Option<Sample> {
-        match trace.lie(honest.taken, honest.frontend) {
+    fn apply_fault(&mut self, trace: &Trace, correct: Sample) -> Option<Sample> {
+        match trace.fault(correct.taken, correct.frontend) {
             None => {
-                self.0.insert(honest.frontend, honest);
-                Some(honest)
+                self.0.insert(correct.frontend, correct);
+                Some(correct)
             }
-            Some(Lie::Missing) => None,
-            Some(Lie::Stale) => self.0.get(&honest.frontend).copied(),
-            Some(Lie::Nonsense) => Some(Sample {
+            Some(Fault::Missing) => None,
+            Some(Fault::Stale) => self.0.get(&correct.frontend).copied(),
+            Some(Fault::Invalid) => Some(Sample {
                 used: f64::NAN,
-                occupied: f64::NAN,
-                ..honest
+                request_seconds: f64::NAN,
+                ..correct
             }),
         }
     }

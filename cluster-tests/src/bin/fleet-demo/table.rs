@@ -10,7 +10,7 @@ pub(super) struct Table {
 
 impl Table {
     pub(super) fn start() -> Table {
-        println!("{:<42} {:>8}  seen", "step", "took");
+        println!("{:<42} {:>8}  result", "step", "time");
         println!("{} {}  {}", "-".repeat(42), "-".repeat(8), "-".repeat(60));
         Table {
             began: Instant::now(),
@@ -18,9 +18,9 @@ impl Table {
         }
     }
 
-    pub(super) fn row(&mut self, step: &str, seen: &str) {
+    pub(super) fn row(&mut self, step: &str, result: &str) {
         println!(
-            "{step:<42} {:>6.1} s  {seen}",
+            "{step:<42} {:>6.1} s  {result}",
             self.last.elapsed().as_secs_f64()
         );
         self.last = Instant::now();
@@ -30,7 +30,7 @@ impl Table {
         println!("{} {}  {}", "-".repeat(42), "-".repeat(8), "-".repeat(60));
         println!(
             "{:<42} {:>6.1} s\n",
-            "all of it",
+            "total",
             self.began.elapsed().as_secs_f64()
         );
     }

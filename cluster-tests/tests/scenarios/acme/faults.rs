@@ -5,10 +5,10 @@ use fleet_cluster_tests::cluster::Cluster;
 use fleet_cluster_tests::wait;
 
 use super::pebble::{self, Pebble};
-use super::{DOMAIN, given, look};
+use super::{DOMAIN, show, wait_until_issued};
 
 /// Without renewal information, the renewal would begin after 100 s, later than the test waits.
-const LIFE: u32 = 150;
+const LIFETIME: u32 = 150;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn steps_are_retried_and_renewal_information_is_followed() -> Result<()> {
@@ -18,7 +18,7 @@ async fn steps_are_retried_and_renewal_information_is_followed() -> Result<()> {
     }
     let cluster = Cluster::start(1).await?;
     let node = &cluster.nodes[0];
-    let mut pebble = Pebble::start(cluster.path(), node.http(), node.https(), LIFE).await?;
+    let mut pebble = Pebble::start(cluster.path(), node.http(), node.https(), LIFETIME).await?;
     let directory = pebble.start_proxy().await?;
     let checked = order_and_renew(&cluster, &pebble, &directory).await;
     checked.with_context(|| pebble.log())?;
@@ -31,7 +31,7 @@ async fn order_and_renew(cluster: &Cluster, pebble: &Pebble, directory: &str) ->
     let add = ["cert", "add", "shop", "--acme", "--domain", DOMAIN];
     let from = ["--directory", directory, "--directory-ca", &ca];
     cluster.cli.ok(&[&add[..], &from].concat()).await?;
-    given(cluster, "shop").await?;
+    wait_until_issued(cluster, "shop").await?;
     let log = pebble.log();
     ensure!(log.matches("proxy: injected").count() == 6);
     ensure!(log.matches("proxy: finalized").count() == 1);
@@ -44,8 +44,8 @@ async fn order_and_renew(cluster: &Cluster, pebble: &Pebble, directory: &str) ->
         Ok(())
     })
     .await?;
-    let seen = look(cluster, "shop").await?;
-    ensure!(seen["acme"]["state"] == "due", "{seen}");
+    let certificate = show(cluster, "shop").await?;
+    ensure!(certificate["acme"]["state"] == "due", "{certificate}");
     let log = pebble.log();
     ensure!(log.matches("proxy: finalized").count() == 2);
     ensure!(log.contains("proxy: an order replaces the first certificate"));

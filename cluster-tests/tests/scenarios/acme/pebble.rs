@@ -3,7 +3,7 @@
 use std::fs::File;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 
 use anyhow::{Context as _, Result, ensure};
 use fleet_cluster_tests::ports::Block;
@@ -21,7 +21,7 @@ use crate::certificates::client::Client;
 pub(super) const BLOCKED: &str = "blocked.example.org";
 
 /// The lifetime of certificates in seconds. They are renewed after two thirds of it.
-pub(super) const LIFE: u32 = 45;
+pub(super) const LIFETIME: u32 = 45;
 
 const PROGRAMS: [&str; 2] = ["pebble", "pebble-challtestsrv"];
 
@@ -46,12 +46,12 @@ pub(super) fn missing() -> Option<&'static str> {
 
 impl Pebble {
     /// Starts pebble. It validates challenges at `http` and `https` for every host, and issues
-    /// certificates that last `life` seconds.
+    /// certificates that last `lifetime` seconds.
     pub(super) async fn start(
         dir: &Path,
         http: SocketAddr,
         https: SocketAddr,
-        life: u32,
+        lifetime: u32,
     ) -> Result<Self> {
         let dir = dir.join("pebble");
         std::fs::create_dir_all(&dir)?;
@@ -73,7 +73,7 @@ impl Pebble {
             "ocspResponderURL": "",
             "externalAccountBindingRequired": false,
             "domainBlocklist": [BLOCKED],
-            "certificateValidityPeriod": life,
+            "certificateValidityPeriod": lifetime,
         }});
         let config = write("config.json", &config.to_string())?;
         let mut pebble = Self {
@@ -83,13 +83,13 @@ impl Pebble {
             dir,
             ports,
         };
-        let names = pebble.ports.spare().to_string();
+        let dns = pebble.ports.spare().to_string();
         let unused = ["-http01", "-https01", "-tlsalpn01", "-management"];
         pebble.run(
             Command::new(PROGRAMS[1])
                 .args([
                     "-dns01",
-                    &names,
+                    &dns,
                     "-defaultIPv4",
                     "127.0.0.1",
                     "-defaultIPv6",
@@ -101,14 +101,14 @@ impl Pebble {
             Command::new(PROGRAMS[0])
                 .arg("-config")
                 .arg(config)
-                .args(["-dnsserver", &names])
+                .args(["-dnsserver", &dns])
                 // Validates without delay, rejects 15 % of the nonces, and never reuses an
                 // authorization.
                 .env("PEBBLE_VA_NOSLEEP", "1")
                 .env("PEBBLE_WFE_NONCEREJECT", "15")
                 .env("PEBBLE_AUTHZREUSE", "0"),
         )?;
-        wait::until("pebble to answer", async || pebble.root().await.map(drop))
+        wait::until("pebble to respond", async || pebble.root().await.map(drop))
             .await
             .with_context(|| pebble.log())?;
         Ok(pebble)
@@ -152,8 +152,8 @@ impl Pebble {
 
     /// Returns the root of the issued certificates as PEM. It is new after each start.
     pub(super) async fn root(&self) -> Result<String> {
-        let answer = self.client.get(self.ports.http(), "localhost", "/roots/0");
-        let (status, pem) = answer.await?;
+        let response = self.client.get(self.ports.http(), "localhost", "/roots/0");
+        let (status, pem) = response.await?;
         ensure!(status == 200, "{status}: {pem}");
         Ok(pem)
     }
@@ -172,12 +172,12 @@ fn server() -> Result<(String, String, String)> {
         params.distinguished_name.push(DnType::CommonName, name);
         Ok(params)
     };
-    let mut ca = named("authority of the test", Vec::new())?;
+    let mut ca = named("test CA", Vec::new())?;
     ca.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     ca.key_usages = vec![KeyUsagePurpose::KeyCertSign];
     let (ca_key, key) = (KeyPair::generate()?, KeyPair::generate()?);
     let hosts = vec!["localhost".to_owned(), "127.0.0.1".to_owned()];
-    let server = named("server of the test", hosts)?;
+    let server = named("test server", hosts)?;
     let server = server.signed_by(&key, &Issuer::from_params(&ca, &ca_key))?;
     let ca = ca.self_signed(&ca_key)?;
     let key = fleet_trust::NodeKey::from_pkcs8(&key.serialize_der())?;

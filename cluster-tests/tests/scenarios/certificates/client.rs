@@ -19,7 +19,7 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
 /// The timeout of one handshake or response, long enough for a busy machine.
-const WITHIN: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Clone)]
 pub(crate) struct Client(ClientConfig);
@@ -42,23 +42,23 @@ impl Client {
     }
 
     /// Enables session resumption. Clones share the session cache.
-    pub(crate) fn remembering(mut self) -> Self {
+    pub(crate) fn with_resumption(mut self) -> Self {
         self.0.resumption = Resumption::in_memory_sessions(32);
         self
     }
 
-    async fn shake(&self, address: SocketAddr, host: &str) -> Result<TlsStream<TcpStream>> {
+    async fn handshake(&self, address: SocketAddr, host: &str) -> Result<TlsStream<TcpStream>> {
         let connector = TlsConnector::from(Arc::new(self.0.clone()));
         let host = ServerName::try_from(host.to_owned())?;
-        let shaken = async {
+        let connecting = async {
             connector
                 .connect(host, TcpStream::connect(address).await?)
                 .await
         };
-        tokio::time::timeout(WITHIN, shaken)
+        tokio::time::timeout(TIMEOUT, connecting)
             .await
-            .context("no end of a handshake")?
-            .context("no handshake")
+            .context("the handshake timed out")?
+            .context("the handshake failed")
     }
 
     /// Sends a GET on a new connection, and returns the status and the body.
@@ -68,28 +68,28 @@ impl Client {
         host: &str,
         path: &str,
     ) -> Result<(u16, String)> {
-        let stream = self.shake(address, host).await?;
+        let stream = self.handshake(address, host).await?;
         let (mut sender, connection) =
             hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
-        let driving = tokio::spawn(connection);
+        let driver = tokio::spawn(connection);
         let request = Request::get(path)
             .header("host", host)
             .body(Empty::<Bytes>::new())?;
-        let answer = tokio::time::timeout(WITHIN, async {
-            let answer = sender.send_request(request).await?;
-            let status = answer.status().as_u16();
-            let body = answer.into_body().collect().await?.to_bytes();
+        let response = tokio::time::timeout(TIMEOUT, async {
+            let response = sender.send_request(request).await?;
+            let status = response.status().as_u16();
+            let body = response.into_body().collect().await?.to_bytes();
             anyhow::Ok((status, String::from_utf8_lossy(&body).into_owned()))
         })
         .await
-        .context("no answer")?;
-        driving.abort();
-        answer
+        .context("no response")?;
+        driver.abort();
+        response
     }
 
     /// Returns whether the next handshake resumes an earlier session.
     pub(crate) async fn resumes(&self, address: SocketAddr, host: &str) -> Result<bool> {
-        let stream = self.shake(address, host).await?;
+        let stream = self.handshake(address, host).await?;
         Ok(stream.get_ref().1.handshake_kind() == Some(HandshakeKind::Resumed))
     }
 }
@@ -99,10 +99,10 @@ pub(crate) async fn plain_head(address: SocketAddr, host: &str, path: &str) -> R
     let mut stream = TcpStream::connect(address).await?;
     let request = format!("GET {path} HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n");
     stream.write_all(request.as_bytes()).await?;
-    let mut answer = Vec::new();
-    tokio::time::timeout(WITHIN, stream.read_to_end(&mut answer))
+    let mut response = Vec::new();
+    tokio::time::timeout(TIMEOUT, stream.read_to_end(&mut response))
         .await
-        .context("no answer")??;
-    let text = String::from_utf8_lossy(&answer);
+        .context("no response")??;
+    let text = String::from_utf8_lossy(&response);
     Ok(text.split("\r\n\r\n").next().unwrap_or_default().to_owned())
 }

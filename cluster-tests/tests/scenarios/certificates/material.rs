@@ -10,7 +10,7 @@ use rcgen::{
 };
 
 /// A certificate with its key.
-pub(super) struct Made {
+pub(super) struct KeyedCertificate {
     pub(super) pem: String,
     pub(super) key: String,
     /// The raw private key from the DER encoding. It must not be stored unencrypted.
@@ -19,13 +19,13 @@ pub(super) struct Made {
 
 /// A server certificate with an intermediate and a root CA.
 pub(super) struct Chained {
-    pub(super) server: Made,
-    pub(super) high: Made,
+    pub(super) server: KeyedCertificate,
+    pub(super) root: KeyedCertificate,
     /// The intermediate, then the root.
     pub(super) chain: [String; 2],
 }
 
-impl Made {
+impl KeyedCertificate {
     /// Returns a self-signed certificate.
     pub(super) fn server(hosts: &[&str]) -> Result<Self> {
         // A client tries only a limited number of roots with the same name.
@@ -41,18 +41,20 @@ impl Made {
     }
 
     pub(super) fn chained(hosts: &[&str]) -> Result<Chained> {
-        let (high, low) = (authority("high")?, authority("low")?);
-        let (high_key, low_key) = (KeyPair::generate()?, KeyPair::generate()?);
-        let high_pem = certificates_to_pem([high.self_signed(&high_key)?.der()]);
-        let high_issuer = Issuer::from_params(&high, &high_key);
-        let low_pem = certificates_to_pem([low.signed_by(&low_key, &high_issuer)?.der()]);
+        let (root, intermediate) = (authority("root")?, authority("intermediate")?);
+        let (root_key, intermediate_key) = (KeyPair::generate()?, KeyPair::generate()?);
+        let root_pem = certificates_to_pem([root.self_signed(&root_key)?.der()]);
+        let root_issuer = Issuer::from_params(&root, &root_key);
+        let intermediate_pem = certificates_to_pem([intermediate
+            .signed_by(&intermediate_key, &root_issuer)?
+            .der()]);
         let key = KeyPair::generate()?;
-        let signed =
-            named("server", hosts)?.signed_by(&key, &Issuer::from_params(&low, &low_key))?;
+        let signed = named("server", hosts)?
+            .signed_by(&key, &Issuer::from_params(&intermediate, &intermediate_key))?;
         Ok(Chained {
             server: Self::with(certificates_to_pem([signed.der()]), &key)?,
-            high: Self::with(high_pem.clone(), &high_key)?,
-            chain: [low_pem, high_pem],
+            root: Self::with(root_pem.clone(), &root_key)?,
+            chain: [intermediate_pem, root_pem],
         })
     }
 

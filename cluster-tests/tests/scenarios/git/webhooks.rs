@@ -35,7 +35,7 @@ async fn a_signed_webhook_deploys_the_current_commit() -> Result<()> {
     // The leader dies during the fetch.
     let gate = server.gate.write().await;
     hook.github(&first, 202).await?;
-    tokio::time::timeout(wait::GENEROUS, server.fetching.notified()).await?;
+    tokio::time::timeout(wait::DEFAULT_DEADLINE, server.fetching.notified()).await?;
     faults::kill(&cluster.nodes[cluster.leader().await?], Role::Control).await?;
     drop(gate);
     serves(&cluster, "one").await?;

@@ -35,7 +35,7 @@ async fn voters_move_under_load() -> Result<()> {
     for node in &mut cluster.nodes {
         node.start().await?;
     }
-    cluster.point_cli();
+    cluster.update_cli_addresses();
     let began = Instant::now();
     let [second, third] = [1, 2].map(|index| cluster.nodes[index].api().to_string());
     cluster
@@ -99,8 +99,8 @@ async fn relocate(cluster: &mut Cluster, nodes: &[usize], host: u8) -> Result<()
         .filter(|(index, _)| nodes.contains(index));
     futures::future::try_join_all(moved.map(|(_, node)| node.start())).await?;
     for control in &controls {
-        faults::gone(control).await?;
+        faults::wait_for_exit(control).await?;
     }
-    cluster.point_cli();
+    cluster.update_cli_addresses();
     Ok(())
 }

@@ -89,7 +89,7 @@ async fn only_a_registered_node_with_its_committed_key_renews() -> Result<()> {
 
     // One node lost power before it stored the response. Another has an old copy of its disk.
     let second: toml::Table = fs::read_to_string(&interrupted)?.parse()?;
-    let key = second["key"].as_str().context("the key")?;
+    let key = second["key"].as_str().context("node.toml has no key")?;
     fs::write(interrupted.with_file_name("renewal-key"), key)?;
     fs::write(&interrupted, &first[0])?;
     fs::write(&outdated, &first[1])?;

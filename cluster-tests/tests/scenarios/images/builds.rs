@@ -5,7 +5,7 @@ use std::process::Command;
 
 use anyhow::{Context as _, Result, ensure};
 use fleet_cluster_tests::cluster::Cluster;
-use fleet_cluster_tests::images::{self, DEADLINE, Project, Registry};
+use fleet_cluster_tests::images::{self, DEADLINE};
 use fleet_cluster_tests::programs::{installed, run};
 use fleet_cluster_tests::wait;
 

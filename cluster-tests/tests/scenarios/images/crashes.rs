@@ -2,7 +2,6 @@
 //! leaks, and a running container is not affected. `FLEET_LONG=1` tries all combinations.
 
 use anyhow::{Context as _, Result, bail, ensure};
-use fleet_cluster_tests::cluster::Cluster;
 use fleet_cluster_tests::faults::{self, Frozen};
 use fleet_cluster_tests::images::{Buildah, DEADLINE, Project, Registry};
 use fleet_cluster_tests::long_run;
@@ -26,7 +25,7 @@ enum Phase {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Victim {
     Agent,
-    Holder,
+    Supervisor,
     Control,
     /// The keeper of the starting container or, in other phases, of the container that will be
     /// replaced.
@@ -47,7 +46,7 @@ fn during_a_build() -> Result<()> {
 fn during_a_pull() -> Result<()> {
     isolated(
         BUSYBOX,
-        campaign(Phase::Pull, &[Victim::Holder, Victim::Control]),
+        campaign(Phase::Pull, &[Victim::Supervisor, Victim::Control]),
     )
 }
 
@@ -60,16 +59,16 @@ fn during_an_unpack() -> Result<()> {
 fn during_a_start() -> Result<()> {
     isolated(
         BUSYBOX,
-        campaign(Phase::Start, &[Victim::Keeper, Victim::Holder]),
+        campaign(Phase::Start, &[Victim::Keeper, Victim::Supervisor]),
     )
 }
 
 async fn campaign(phase: Phase, usual: &[Victim]) -> Result<()> {
-    use Victim::{Agent, Builder, Control, Holder, Keeper};
+    use Victim::{Agent, Builder, Control, Keeper, Supervisor};
     let victims = match (long_run(), phase) {
         (false, _) => usual,
-        (_, Phase::Build | Phase::Pull) => &[Agent, Holder, Control, Keeper, Builder],
-        (_, Phase::Unpack | Phase::Start) => &[Agent, Holder, Control, Keeper],
+        (_, Phase::Build | Phase::Pull) => &[Agent, Supervisor, Control, Keeper, Builder],
+        (_, Phase::Unpack | Phase::Start) => &[Agent, Supervisor, Control, Keeper],
     };
     let (mut cluster, registry, bystander) = start_with_hello(1).await?;
     bystander.append("fleet.yml", "    scale: 1\n")?;
@@ -228,13 +227,13 @@ async fn kill(node: &mut Node, victim: Victim) -> Result<()> {
     };
     let process = match victim {
         Victim::Agent => node.process(Role::Agent),
-        Victim::Holder => node.process(Role::Holder),
+        Victim::Supervisor => node.process(Role::Supervisor),
         Victim::Control => node.process(Role::Control),
         Victim::Keeper => newest("keep"),
         Victim::Builder => newest("build-image"),
     }?;
     process.kill()?;
-    faults::gone(&process).await?;
+    faults::wait_for_exit(&process).await?;
     if victim == Victim::Agent {
         node.start().await?;
     }

@@ -57,7 +57,7 @@ fn exercise(name: &str, base: &str, source: &str) -> Result<()> {
                 "{frontends:?}"
             );
         }
-        load.more(RATE as usize).await?;
+        load.wait_for_requests(RATE as usize).await?;
         app.scale(2).await?;
         expect_no_failures(load).await?;
         cluster.end()

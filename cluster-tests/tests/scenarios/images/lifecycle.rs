@@ -1,8 +1,7 @@
 //! Health checks, init containers, automatic rollback and draining with containers.
 
 use anyhow::{Result, ensure};
-use fleet_cluster_tests::cluster::Cluster;
-use fleet_cluster_tests::images::{DEADLINE, Project, Registry};
+use fleet_cluster_tests::images::DEADLINE;
 use fleet_cluster_tests::wait;
 use fleet_proto::v1::ProcessStatus;
 

@@ -4,8 +4,7 @@ use std::fs;
 
 use anyhow::{Context as _, Result, ensure};
 use fleet_cluster_tests::cli::Cli;
-use fleet_cluster_tests::cluster::Cluster;
-use fleet_cluster_tests::images::{DEADLINE, Project, Registry};
+use fleet_cluster_tests::images::DEADLINE;
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpStream;
 use tokio::time::timeout;

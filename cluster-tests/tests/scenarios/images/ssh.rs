@@ -1,8 +1,6 @@
 //! SSH into a container whose image has neither scp nor an SFTP server.
 
 use anyhow::Result;
-use fleet_cluster_tests::cluster::Cluster;
-use fleet_cluster_tests::images::{Project, Registry};
 use fleet_cluster_tests::ssh::SshClient;
 
 use super::{BUSYBOX, isolated, start_with_hello};

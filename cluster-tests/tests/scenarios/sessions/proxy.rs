@@ -39,7 +39,7 @@ pub(super) async fn forwards(cluster: &Cluster) -> Result<()> {
     // Each direction continues after the other has been closed.
     for client_closes_first in [true, false] {
         let mut first = TcpStream::connect(&open).await?;
-        let (mut second, _) = timeout(wait::GENEROUS, server.accept()).await??;
+        let (mut second, _) = timeout(wait::DEFAULT_DEADLINE, server.accept()).await??;
         if !client_closes_first {
             std::mem::swap(&mut first, &mut second);
         }
@@ -75,6 +75,6 @@ async fn get_version(address: &str) -> Result<()> {
 
 async fn read_all(socket: &mut TcpStream) -> Result<String> {
     let mut text = String::new();
-    timeout(wait::GENEROUS, socket.read_to_string(&mut text)).await??;
+    timeout(wait::DEFAULT_DEADLINE, socket.read_to_string(&mut text)).await??;
     Ok(text)
 }

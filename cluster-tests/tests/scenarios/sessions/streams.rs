@@ -15,7 +15,7 @@ use tokio::time::timeout;
 use super::{events_with, exits_with, start};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn exec_survives_the_death_of_control_agent_and_holder() -> Result<()> {
+async fn exec_survives_kills_of_control_agent_and_supervisor() -> Result<()> {
     let (mut cluster, admin) = start(3).await?;
     let host = cluster.index_of(&admin.node)?;
     let entry = (host + 1) % 3;
@@ -26,7 +26,7 @@ async fn exec_survives_the_death_of_control_agent_and_holder() -> Result<()> {
     let kills = [
         (entry, Role::Control),
         (host, Role::Agent),
-        (host, Role::Holder),
+        (host, Role::Supervisor),
         (host, Role::Control),
     ];
     for (first, (index, role)) in (0..).step_by(4).zip(kills) {
@@ -36,7 +36,7 @@ async fn exec_survives_the_death_of_control_agent_and_holder() -> Result<()> {
         if role == Role::Agent {
             node.start().await?;
         }
-        faults::replaced(node, &victim).await?;
+        faults::wait_for_replacement(node, &victim).await?;
     }
     read(&mut stdout, 16..24).await?;
     writer.await??;
@@ -87,7 +87,7 @@ async fn write(mut stdin: ChildStdin, blocks: Range<u32>) -> Result<()> {
 async fn read(stdout: &mut ChildStdout, blocks: Range<u32>) -> Result<()> {
     let mut received = block(0);
     for number in blocks {
-        let read = timeout(wait::GENEROUS, stdout.read_exact(&mut received)).await;
+        let read = timeout(wait::DEFAULT_DEADLINE, stdout.read_exact(&mut received)).await;
         read.with_context(|| format!("reading block {number}"))??;
         ensure!(received == block(number), "block {number} differs");
     }

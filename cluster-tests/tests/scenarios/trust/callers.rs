@@ -22,15 +22,15 @@ use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request, Status};
 
 /// Long enough for a daemon on a busy machine.
-const WITHIN: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Checks every listening port except the public ones (HTTP, HTTPS and SSH) and the metrics ports,
 /// which an operator enables explicitly and which have no authentication.
-pub(super) async fn only_those_who_are_who_they_say(
+pub(super) async fn all_ports_require_authentication(
     cluster: &Cluster,
     worker: usize,
 ) -> Result<()> {
-    let founder = &cluster.nodes[0];
+    let first_node = &cluster.nodes[0];
     let mut ports = BTreeSet::new();
     for node in &cluster.nodes {
         let mut of_node = super::ports::listening(node)?;
@@ -41,38 +41,38 @@ pub(super) async fn only_those_who_are_who_they_say(
         of_node.retain(|port| ![metrics, metrics + 1].contains(port));
         ports.extend(of_node);
     }
-    let expected: BTreeSet<u16> = [founder.api().port()].into();
+    let expected: BTreeSet<u16> = [first_node.api().port()].into();
     ensure!(
         ports == expected,
-        "listened on: {ports:?}, known here: {expected:?}"
+        "listening on {ports:?}, expected {expected:?}"
     );
     for port in ports {
         let address = SocketAddr::from(([127, 0, 0, 1], port));
-        plain_text_is_not_answered(address).await?;
-        strangers_are_refused(address, cluster).await?;
+        plain_text_is_refused(address).await?;
+        callers_without_a_certificate_are_refused(address, cluster).await?;
         other_authorities_are_refused(address).await?;
-        a_worker_is_nothing_else(address, &cluster.nodes[worker]).await?;
-        nobody_speaks_for_another(address, founder).await?;
+        a_worker_can_open_only_its_own_session(address, &cluster.nodes[worker]).await?;
+        a_node_cannot_claim_another_id(address, first_node).await?;
     }
     Ok(())
 }
 
 /// A plain-text request gets a TLS alert or no response, and the connection is closed.
-async fn plain_text_is_not_answered(address: SocketAddr) -> Result<()> {
+async fn plain_text_is_refused(address: SocketAddr) -> Result<()> {
     for hello in [
         &b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0"[..],
         b"GET / HTTP/1.1\r\n\r\n",
     ] {
         let mut stream = TcpStream::connect(address).await?;
         stream.write_all(hello).await?;
-        let mut answer = Vec::new();
+        let mut response = Vec::new();
         // A reset also counts as closed.
-        let read = tokio::time::timeout(WITHIN, stream.read_to_end(&mut answer)).await;
-        let _ = read.with_context(|| format!("{address} keeps a caller in plain text"))?;
+        let read = tokio::time::timeout(TIMEOUT, stream.read_to_end(&mut response)).await;
+        let _ = read.with_context(|| format!("{address} keeps a plain-text connection open"))?;
         const ALERT: u8 = 21;
         ensure!(
-            answer.first().is_none_or(|kind| *kind == ALERT),
-            "{address} answered plain text: {answer:?}"
+            response.first().is_none_or(|kind| *kind == ALERT),
+            "{address} responded in plain text: {response:?}"
         );
     }
     Ok(())
@@ -80,7 +80,10 @@ async fn plain_text_is_not_answered(address: SocketAddr) -> Result<()> {
 
 /// Calls over TLS without a client certificate: with no token, a wrong token, and the operator's
 /// token, which is valid only for the public API.
-async fn strangers_are_refused(address: SocketAddr, cluster: &Cluster) -> Result<()> {
+async fn callers_without_a_certificate_are_refused(
+    address: SocketAddr,
+    cluster: &Cluster,
+) -> Result<()> {
     let tls = pinned(&[cluster.keys.ca_fingerprint.parse()?])?;
     let connector = connector(ExpectedPeer::Control, move || tls.clone());
     let channel = endpoint(address)?.connect_with_connector(connector).await?;
@@ -93,10 +96,13 @@ async fn strangers_are_refused(address: SocketAddr, cluster: &Cluster) -> Result
     let operator = Some(cluster.keys.operator_token.clone());
     for token in [None, Some("0".repeat(64)), operator.clone()] {
         caller.token = token;
-        for (what, refusal) in caller.everything().await {
+        for (what, refusal) in caller.call_all_services().await {
             let admitted = caller.token == operator && what == "api";
             let expected = (!admitted).then_some(Code::Unauthenticated);
-            ensure!(refusal == expected, "{what} as a stranger: {refusal:?}");
+            ensure!(
+                refusal == expected,
+                "{what} without a certificate: {refusal:?}"
+            );
         }
     }
     Ok(())
@@ -114,18 +120,18 @@ async fn other_authorities_are_refused(address: SocketAddr) -> Result<()> {
     let connected = Caller::node(address, credentials).await;
     ensure!(
         connected.is_err(),
-        "{address} and a stranger believe each other"
+        "a node with another CA connected to {address}"
     );
     Ok(())
 }
 
 /// A worker's certificate is valid only for its own session.
-async fn a_worker_is_nothing_else(address: SocketAddr, node: &Node) -> Result<()> {
-    let mut caller = Caller::node(address, Shown::by(node)?.credentials()?).await?;
+async fn a_worker_can_open_only_its_own_session(address: SocketAddr, node: &Node) -> Result<()> {
+    let mut caller = Caller::node(address, NodeIdentity::of(node)?.credentials()?).await?;
     let id = caller.node;
     for claimed in [id, 1] {
         caller.node = claimed;
-        for (what, refusal) in caller.everything().await {
+        for (what, refusal) in caller.call_all_services().await {
             let own = what == "worker session" && claimed == id;
             // Its own session is accepted, or refused because one is already open.
             let expected = match own {
@@ -142,10 +148,10 @@ async fn a_worker_is_nothing_else(address: SocketAddr, node: &Node) -> Result<()
 }
 
 /// A control node's certificate is not valid for another node id.
-async fn nobody_speaks_for_another(address: SocketAddr, founder: &Node) -> Result<()> {
-    let mut caller = Caller::node(address, Shown::by(founder)?.credentials()?).await?;
+async fn a_node_cannot_claim_another_id(address: SocketAddr, first_node: &Node) -> Result<()> {
+    let mut caller = Caller::node(address, NodeIdentity::of(first_node)?.credentials()?).await?;
     caller.node = 1000;
-    for (what, refusal) in caller.everything().await {
+    for (what, refusal) in caller.call_all_services().await {
         // The API does not check a node id, because control nodes forward the calls of operators.
         let expected = (what != "api").then_some(Code::PermissionDenied);
         ensure!(
@@ -157,12 +163,12 @@ async fn nobody_speaks_for_another(address: SocketAddr, founder: &Node) -> Resul
 }
 
 /// The certificate of a removed node is refused although it has not expired.
-pub(super) async fn a_removed_node_is_nobody(cluster: &Cluster, worker: usize) -> Result<()> {
-    let credentials = Shown::by(&cluster.nodes[worker])?.credentials()?;
+pub(super) async fn a_removed_node_is_refused(cluster: &Cluster, worker: usize) -> Result<()> {
+    let credentials = NodeIdentity::of(&cluster.nodes[worker])?.credentials()?;
     let caller = Caller::node(cluster.nodes[0].api(), credentials).await?;
     cluster.api(0)?.remove_node(caller.node).await?;
-    wait::until("the node to be nobody", async || {
-        for (what, refusal) in caller.everything().await {
+    wait::until("the removed node to be refused", async || {
+        for (what, refusal) in caller.call_all_services().await {
             let expected = Some(Code::PermissionDenied);
             ensure!(refusal == expected, "{what} by a removed node: {refusal:?}");
         }
@@ -172,43 +178,49 @@ pub(super) async fn a_removed_node_is_nobody(cluster: &Cluster, worker: usize) -
 }
 
 /// Returns the current certificates of the nodes.
-pub(super) fn certificates(cluster: &Cluster) -> Result<Vec<Shown>> {
-    cluster.nodes.iter().map(Shown::by).collect()
+pub(super) fn certificates(cluster: &Cluster) -> Result<Vec<NodeIdentity>> {
+    cluster.nodes.iter().map(NodeIdentity::of).collect()
 }
 
 /// A caller that trusts the new CA but presents a certificate from the old one is refused.
 pub(super) async fn old_certificates_are_refused(
-    before: &Shown,
-    after: &Shown,
+    before: &NodeIdentity,
+    after: &NodeIdentity,
     address: SocketAddr,
 ) -> Result<()> {
-    let mut shown = before.clone();
-    shown.authorities.extend(after.authorities.iter().cloned());
-    let caller = Caller::node(address, shown.credentials()?).await?;
-    let status = caller.vote().await.err().context("it was let in")?;
+    let mut identity = before.clone();
+    identity
+        .authorities
+        .extend(after.authorities.iter().cloned());
+    let caller = Caller::node(address, identity.credentials()?).await?;
+    let status = caller
+        .vote()
+        .await
+        .err()
+        .context("the old certificate was accepted")?;
     // The TLS handshake fails, so there is no gRPC status from the server.
-    let words = [
+    let rpc_refusals = [
         Code::PermissionDenied,
         Code::Unauthenticated,
         Code::InvalidArgument,
     ];
     ensure!(
-        !words.contains(&status.code()),
-        "it was refused only later: {status}"
+        !rpc_refusals.contains(&status.code()),
+        "the old certificate passed the TLS handshake: {status}"
     );
     Ok(())
 }
 
 /// The certificate, the key and the trusted CAs of a node.
 #[derive(Clone, PartialEq, Eq)]
-pub(super) struct Shown {
+pub(super) struct NodeIdentity {
     certificate: CertificateDer<'static>,
     key: String,
     authorities: Vec<CertificateDer<'static>>,
 }
 
-impl Shown {
-    fn by(node: &Node) -> Result<Self> {
+impl NodeIdentity {
+    fn of(node: &Node) -> Result<Self> {
         let file = std::fs::read_to_string(node.dir.join("trust/node.toml"))?;
         let file: toml::Table = toml::from_str(&file)?;
         let field = |name: &str| {
@@ -228,12 +240,12 @@ impl Shown {
         let key = key_from_pem(&self.key).context("no key")?;
         let authorities = self.authorities.clone();
         let credentials = Credentials::new(&self.certificate, &key, authorities, SystemTime::now());
-        credentials.context("certificate, key and authorities do not fit")
+        credentials.context("certificate, key and authorities do not match")
     }
 }
 
 fn endpoint(address: SocketAddr) -> Result<Endpoint> {
-    Ok(Endpoint::from_shared(format!("https://{address}"))?.connect_timeout(WITHIN))
+    Ok(Endpoint::from_shared(format!("https://{address}"))?.connect_timeout(TIMEOUT))
 }
 
 /// A connection, and the identity that the caller claims on it.
@@ -259,22 +271,22 @@ impl Caller {
     }
 
     /// Calls each kind of service once, and returns the error codes.
-    async fn everything(&self) -> Vec<(&'static str, Option<Code>)> {
-        let code = |answer: Result<(), Status>| answer.err().map(|status| status.code());
+    async fn call_all_services(&self) -> Vec<(&'static str, Option<Code>)> {
+        let code = |response: Result<(), Status>| response.err().map(|status| status.code());
         vec![
             ("api", code(self.api().await)),
             ("consensus", code(self.vote().await)),
-            ("worker session", code(self.work().await)),
+            ("worker session", code(self.open_session().await)),
         ]
     }
 
     async fn api(&self) -> Result<(), Status> {
         let mut client = v1::nodes_client::NodesClient::new(self.channel.clone());
-        let question = v1::ListNodesRequest {
+        let request = v1::ListNodesRequest {
             stale: true,
             ..Default::default()
         };
-        client.list(self.request(question)?).await.map(drop)
+        client.list(self.request(request)?).await.map(drop)
     }
 
     async fn vote(&self) -> Result<(), Status> {
@@ -286,7 +298,7 @@ impl Caller {
         client.vote(request).await.map(drop)
     }
 
-    async fn work(&self) -> Result<(), Status> {
+    async fn open_session(&self) -> Result<(), Status> {
         let hello = wire::WorkerHello {
             cluster_id: self.cluster.clone(),
             node_id: self.node,
@@ -302,7 +314,7 @@ impl Caller {
 
     fn request<M>(&self, message: M) -> Result<Request<M>, Status> {
         let mut request = Request::new(message);
-        request.set_timeout(WITHIN);
+        request.set_timeout(TIMEOUT);
         if let Some(token) = &self.token {
             let bearer = format!("Bearer {token}").parse();
             let bearer = bearer.map_err(|_| Status::internal("a token is ASCII"))?;

@@ -20,7 +20,7 @@ pub(super) fn listening(node: &Node) -> Result<BTreeSet<u16>> {
                 continue;
             };
             if state == LISTEN {
-                let (_, port) = local.rsplit_once(':').context("an address has a port")?;
+                let (_, port) = local.rsplit_once(':').context("the address has no port")?;
                 ports.insert(inode.to_owned(), u16::from_str_radix(port, 16)?);
             }
         }

@@ -9,28 +9,27 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use fleet_cluster_tests::app::{self, Shop};
 use fleet_cluster_tests::cluster::Cluster;
-use fleet_cluster_tests::process::Role;
-use fleet_cluster_tests::workload::{self, Load};
-use fleet_cluster_tests::{census, faults, wait};
+use fleet_cluster_tests::workload::{self};
+use fleet_cluster_tests::{faults, process_tracker, wait};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn apps_come_up_before_control_does() -> Result<()> {
+async fn apps_start_without_the_control_plane() -> Result<()> {
     let mut cluster = Cluster::start(3).await?;
     let mut sources = Shop::deploy(&cluster, "one").await?;
-    app::limit(&cluster.cli, 3, 10).await?;
+    app::set_limits(&cluster.cli, 3, 10).await?;
     let wanted = 4;
     wait::until("all frontends", async || {
         let leader = cluster.leader().await?;
-        let there = cluster.api(leader)?.frontends(app::APP).await?;
-        let healthy = there
+        let frontends = cluster.api(leader)?.frontends(app::APP).await?;
+        let healthy = frontends
             .iter()
-            .filter(|one| one.status() == fleet_proto::v1::ProcessStatus::Running);
+            .filter(|frontend| frontend.status() == fleet_proto::v1::ProcessStatus::Running);
         let healthy = healthy.count();
         ensure!(healthy == wanted, "{healthy} of {wanted} are healthy");
         Ok(())
     })
     .await?;
-    let told = told_of_frontends(&cluster).await?;
+    let events_before = frontend_events(&cluster).await?;
     let before = cluster.frontends();
 
     for node in &cluster.nodes {
@@ -53,9 +52,9 @@ async fn apps_come_up_before_control_does() -> Result<()> {
             let host = app::host(service);
             let what = format!("{host} through {ingress}");
             wait::until(&what, async || {
-                let answer = workload::get(ingress, &host, app::VERSION_PAGE).await;
-                ensure!(answer.succeeded(), "{:?}", answer.failure());
-                let body = answer.body().unwrap_or_default();
+                let response = workload::get(ingress, &host, app::VERSION_PAGE).await;
+                ensure!(response.succeeded(), "{:?}", response.failure());
+                let body = response.body().unwrap_or_default();
                 ensure!(app::version_in(body) == "one", "{body}");
                 Ok(())
             })
@@ -69,20 +68,27 @@ async fn apps_come_up_before_control_does() -> Result<()> {
         Ok(up)
     })
     .await?;
-    ensure!(up.is_disjoint(&before), "a process outlived the power");
+    ensure!(up.is_disjoint(&before), "a process survived the power loss");
     let load = app::traffic(cluster.ingresses(), 100).start();
-    load.more(300).await?;
+    load.wait_for_requests(300).await?;
     let api = cluster.api(0)?;
-    ensure!(api.status().await.is_err(), "control was not held back");
+    ensure!(
+        api.status().await.is_err(),
+        "a control process started although its port was occupied"
+    );
 
     drop(taken);
     cluster.ready().await?;
-    cluster.agreed_state(3).await?;
-    load.more_within(300, Duration::from_secs(60)).await?;
-    census::unchanged(&up, &cluster.frontends())?;
-    let now = told_of_frontends(&cluster).await?;
-    let news: Vec<_> = now.difference(&told).collect();
-    ensure!(news.is_empty(), "control changed something: {news:?}");
+    cluster.wait_for_equal_states(3).await?;
+    load.wait_for_requests_within(300, Duration::from_secs(60))
+        .await?;
+    process_tracker::ensure_unchanged(&up, &cluster.frontends())?;
+    let now = frontend_events(&cluster).await?;
+    let new_events: Vec<_> = now.difference(&events_before).collect();
+    ensure!(
+        new_events.is_empty(),
+        "unexpected events about frontends: {new_events:?}"
+    );
     load.stop_without_failures().await?;
     // The cluster controls the frontends again.
     app::go_live(&cluster.cli, &mut sources, "two").await?;
@@ -90,13 +96,13 @@ async fn apps_come_up_before_control_does() -> Result<()> {
 }
 
 /// Returns the events about frontends.
-async fn told_of_frontends(cluster: &Cluster) -> Result<BTreeSet<(u64, u32, String)>> {
+async fn frontend_events(cluster: &Cluster) -> Result<BTreeSet<(u64, u32, String)>> {
     let leader = cluster.leader().await?;
     let events = cluster.api(leader)?.events().await?;
-    let ours = events
+    let relevant = events
         .into_iter()
         .filter(|event| event.text.starts_with("www-") || event.text.starts_with("admin-"));
-    Ok(ours
+    Ok(relevant
         .map(|event| (event.log_index, event.ordinal, event.text))
         .collect())
 }

@@ -5,47 +5,49 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
 use fleet_cluster_tests::api::Api;
-use fleet_cluster_tests::app::{self, Shop};
+use fleet_cluster_tests::app::Shop;
 use fleet_cluster_tests::cluster::Cluster;
 use fleet_cluster_tests::long_run;
 use fleet_cluster_tests::process::Role;
-use fleet_cluster_tests::scaling::{self, Counts, MANIFEST, MAX, MIN, RPS, described};
+use fleet_cluster_tests::scaling::{
+    self, CountSampler, MANIFEST, MAX, MIN, RPS, autoscaling_state,
+};
 use fleet_cluster_tests::{faults, wait};
 use fleet_proto::v1;
 
-const CALM: u32 = 20;
+const LOW_RATE: u32 = 20;
 /// Above the target of two frontends, but within their capacity.
-const MANY: u32 = 250;
-const CROWD: u32 = 400;
+const MEDIUM_RATE: u32 = 250;
+const HIGH_RATE: u32 = 400;
 
 /// The gap between two reports. It is longer than a report can cover (10 s), and shorter than the
 /// time after which a worker is lost and an ingress is ignored (15 s).
-const SILENCE: Duration = Duration::from_secs(12);
+const REPORT_GAP: Duration = Duration::from_secs(12);
 
 /// The length of the fast window. After the load drops, a scale-down is first possible when the
 /// slow window no longer contains a fast window with high load.
-const FAST: Duration = Duration::from_secs(6);
+const FAST_WINDOW: Duration = Duration::from_secs(6);
 
 /// The missing data of an ingress blocks a scale-down until it has left the window. So the count is
 /// still held this long after the high load has left the window, which would not happen without the
 /// gap.
-const PUT_OFF: Duration = Duration::from_secs(8);
+const EXTRA_HOLD: Duration = Duration::from_secs(8);
 
 /// Includes a margin for a busy machine.
-const BACK_WITHIN: Duration = Duration::from_secs(120);
+const SCALE_DOWN_DEADLINE: Duration = Duration::from_secs(120);
 
 /// The load drops while the agent and the ingress of one node are frozen.
 #[tokio::test(flavor = "multi_thread")]
-async fn silence_lowers_nothing() -> Result<()> {
+async fn missing_reports_never_lower_the_count() -> Result<()> {
     let cluster = Cluster::start(3).await?;
     Shop::deploy_with_manifest(&cluster, MANIFEST, "one").await?;
     let leader = cluster.leader().await?;
     let api = cluster.api(leader)?;
-    let mute = (leader + 1) % 3;
+    let victim = (leader + 1) % 3;
     // The ingress that will be frozen gets no requests. The leader cannot know that, and must
     // assume that it misses some.
-    let others: Vec<usize> = (0..3).filter(|index| *index != mute).collect();
-    let load = scaling::load(&cluster, &others, CALM);
+    let others: Vec<usize> = (0..3).filter(|index| *index != victim).collect();
+    let load = scaling::load(&cluster, &others, LOW_RATE);
     // The long run also freezes each process alone.
     let rounds: &[&[Role]] = match long_run() {
         false => &[&[Role::Agent, Role::Ingress]],
@@ -55,42 +57,58 @@ async fn silence_lowers_nothing() -> Result<()> {
             &[Role::Ingress],
         ],
     };
-    for silent in rounds {
-        let wanted = CROWD.div_ceil(RPS);
-        load.change_rate(CROWD);
-        let crowded = reached(&api, wanted - 1).await?;
-        load.change_rate(CALM);
-        let gone = Instant::now();
+    for frozen_roles in rounds {
+        let wanted = HIGH_RATE.div_ceil(RPS);
+        load.change_rate(HIGH_RATE);
+        let scaled_up = wait_until_ready(&api, wanted - 1).await?;
+        load.change_rate(LOW_RATE);
+        let load_dropped = Instant::now();
         // CPU time is a counter, so the next report of an agent covers the gap. The agent is
         // therefore frozen when the count would drop. The requests that an ingress reports late
         // cannot be assigned to a time.
-        let lossy = silent.contains(&Role::Ingress);
+        let lossy = frozen_roles.contains(&Role::Ingress);
         if !lossy {
-            let calm = window(&crowded)?.saturating_sub(FAST);
-            stays(&api, crowded.desired, calm.saturating_sub(gone.elapsed())).await?;
+            let until_scale_down = window(&scaled_up)?.saturating_sub(FAST_WINDOW);
+            count_stays_at_least(
+                &api,
+                scaled_up.desired,
+                until_scale_down.saturating_sub(load_dropped.elapsed()),
+            )
+            .await?;
         }
         let began = Instant::now();
-        let node = &cluster.nodes[mute];
-        let frozen: Vec<_> = silent
+        let node = &cluster.nodes[victim];
+        let frozen: Vec<_> = frozen_roles
             .iter()
             .map(|role| faults::freeze(node, *role))
             .collect::<Result<_>>()?;
-        let held = unheard(&api).await?;
-        let rest = SILENCE.saturating_sub(began.elapsed());
-        stays(&api, held.desired, rest).await?;
+        let held = wait_for_missing_reports(&api).await?;
+        let rest = REPORT_GAP.saturating_sub(began.elapsed());
+        count_stays_at_least(&api, held.desired, rest).await?;
         drop(frozen);
         if lossy {
-            let put_off = window(&held)? + PUT_OFF;
-            stays(&api, held.desired, put_off.saturating_sub(gone.elapsed())).await?;
-            let now = described(&api).await?;
-            eprintln!("{silent:?} silent: {}\nlater: {}", held.next, now.next);
+            let hold = window(&held)? + EXTRA_HOLD;
+            count_stays_at_least(
+                &api,
+                held.desired,
+                hold.saturating_sub(load_dropped.elapsed()),
+            )
+            .await?;
+            let now = autoscaling_state(&api).await?;
+            eprintln!(
+                "{frozen_roles:?} frozen: {}\nlater: {}",
+                held.next, now.next
+            );
             // If a stall caused an election, the new leader has not filled its windows yet.
             let why = ["missing in the window", "the windows are not filled yet"];
             ensure!(why.iter().any(|why| now.next.contains(why)), "{}", now.next);
         }
-        scaling::wanted(&api, "the count to come back", BACK_WITHIN, |count| {
-            count == MIN
-        })
+        scaling::wait_for_desired(
+            &api,
+            "the count to return to the minimum",
+            SCALE_DOWN_DEADLINE,
+            |count| count == MIN,
+        )
         .await?;
     }
     load.stop_without_failures().await?;
@@ -98,13 +116,13 @@ async fn silence_lowers_nothing() -> Result<()> {
 }
 
 /// Waits until the leader reports that data is missing.
-async fn unheard(api: &Api) -> Result<v1::ScaledService> {
-    wait::until("the silence to be noticed", async || {
-        let now = described(api).await?;
+async fn wait_for_missing_reports(api: &Api) -> Result<v1::ScaledService> {
+    wait::until("missing reports to be detected", async || {
+        let now = autoscaling_state(api).await?;
         let mut signals = now.signals.iter();
-        let deaf = signals.any(|signal| signal.heard < signal.expected);
+        let incomplete = signals.any(|signal| signal.heard < signal.expected);
         ensure!(
-            deaf && now.next.contains("heard of lately"),
+            incomplete && now.next.contains("heard of lately"),
             "{}: {:?}",
             now.next,
             now.signals
@@ -122,10 +140,10 @@ fn window(service: &v1::ScaledService) -> Result<Duration> {
     Ok(Duration::from_secs(window.into()))
 }
 
-async fn stays(api: &Api, count: u32, span: Duration) -> Result<()> {
-    wait::holds_for(&format!("{count} wanted"), span, async || {
+async fn count_stays_at_least(api: &Api, count: u32, span: Duration) -> Result<()> {
+    wait::holds_for(&format!("a desired count of {count}"), span, async || {
         // During an election there is no response, and no scale-down either.
-        let Ok(now) = described(api).await else {
+        let Ok(now) = autoscaling_state(api).await else {
             return Ok(());
         };
         ensure!(now.desired >= count, "{}: {}", now.desired, now.next);
@@ -137,51 +155,51 @@ async fn stays(api: &Api, count: u32, span: Duration) -> Result<()> {
 /// The leader is killed during a scale-up. The next leader starts without samples, and must neither
 /// repeat nor undo a step.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_new_leader_neither_repeats_nor_takes_back() -> Result<()> {
+async fn a_new_leader_neither_repeats_nor_undoes_a_step() -> Result<()> {
     // After a pause of the machine, the generator sends a burst that would cause another scale-up.
-    wait::undisturbed(another_leader).await
+    wait::retry_if_paused(kill_leader_during_scale_up).await
 }
 
-#[allow(clippy::print_stderr, reason = "the steps are worth reading")]
-async fn another_leader() -> Result<()> {
+#[allow(clippy::print_stderr, reason = "part of a test's output")]
+async fn kill_leader_during_scale_up() -> Result<()> {
     let cluster = Cluster::start(3).await?;
     Shop::deploy_with_manifest(&cluster, MANIFEST, "one").await?;
 
-    let counts = Counts::watch(cluster.apis()?);
-    let load = scaling::load(&cluster, &[0, 1, 2], CALM);
-    load.more(2 * CALM as usize).await?;
-    load.change_rate(MANY);
+    let counts = CountSampler::watch(cluster.apis()?);
+    let load = scaling::load(&cluster, &[0, 1, 2], LOW_RATE);
+    load.wait_for_requests(2 * LOW_RATE as usize).await?;
+    load.change_rate(MEDIUM_RATE);
     let leader = cluster.leader().await?;
     let api = cluster.api(leader)?;
-    scaling::wanted(
+    scaling::wait_for_desired(
         &api,
         "the count to begin to grow",
-        wait::GENEROUS,
+        wait::DEFAULT_DEADLINE,
         |count| count > MIN,
     )
     .await?;
     let killed = faults::kill(&cluster.nodes[leader], Role::Control).await?;
     let next = wait::until("another leader", async || {
         let next = cluster.leader().await?;
-        let moved = next != leader || faults_replaced(&cluster, leader, killed.pid);
-        ensure!(moved, "it is still the one that was killed");
+        let moved = next != leader || control_was_restarted(&cluster, leader, killed.pid);
+        ensure!(moved, "the killed process is still reported as leader");
         Ok(next)
     })
     .await?;
-    load.change_rate(CROWD);
+    load.change_rate(HIGH_RATE);
     let api = cluster.api(next)?;
-    let wanted = CROWD.div_ceil(RPS);
-    reached(&api, wanted - 1).await?;
-    faults::replaced(&cluster.nodes[leader], &killed).await?;
+    let wanted = HIGH_RATE.div_ceil(RPS);
+    wait_until_ready(&api, wanted - 1).await?;
+    faults::wait_for_replacement(&cluster.nodes[leader], &killed).await?;
     cluster.ready().await?;
 
-    let now = described(&api).await?;
+    let now = autoscaling_state(&api).await?;
     let history = load.stop().await?;
     let steps = scaling::steps(&counts.stop().await?);
     eprintln!("{steps:?}\n{}\n{history}", lines(&now));
     ensure!(history.failed() == 0, "{history}");
-    ensure!(steps.is_sorted(), "it went back: {steps:?}");
-    let top = steps.last().context("nobody saw a count")?;
+    ensure!(steps.is_sorted(), "the count decreased: {steps:?}");
+    let top = steps.last().context("there are no samples")?;
     // One extra frontend is within the tolerance. A repeated step would exceed it.
     ensure!(*top <= (wanted + 1).min(MAX), "{steps:?}");
     let mut changes: Vec<_> = now.decisions.iter().filter(|d| d.from != d.to).collect();
@@ -192,16 +210,16 @@ async fn another_leader() -> Result<()> {
     cluster.end()
 }
 
-async fn reached(api: &Api, count: u32) -> Result<v1::ScaledService> {
+async fn wait_until_ready(api: &Api, count: u32) -> Result<v1::ScaledService> {
     wait::until(&format!("{count} frontends"), async || {
-        let now = described(api).await?;
+        let now = autoscaling_state(api).await?;
         ensure!(now.ready >= count, "{} are ready: {}", now.ready, now.next);
         Ok(now)
     })
     .await
 }
 
-fn faults_replaced(cluster: &Cluster, node: usize, pid: i32) -> bool {
+fn control_was_restarted(cluster: &Cluster, node: usize, pid: i32) -> bool {
     let now = cluster.nodes[node].process(Role::Control);
     now.is_ok_and(|process| process.pid != pid)
 }

@@ -6,7 +6,7 @@ use std::process::Command;
 use anyhow::{Context as _, Result, ensure};
 
 /// Set in the environment of the process inside the namespace.
-const ALONE: &str = "FLEET_TEST_ALONE";
+const INSIDE_NAMESPACE: &str = "FLEET_TEST_ALONE";
 
 /// Every kernel has reno and allows it in every namespace; cubic is allowed only if it is the
 /// machine's default. Algorithms that pace their packets can mistake the loopback device of a busy
@@ -15,17 +15,17 @@ const CONGESTION_CONTROL: &str = "reno";
 
 /// Runs `test` of this binary again in a namespace that has only a loopback device. Returns `true`
 /// if the test passed there, and `false` if this process is already inside the namespace.
-pub fn alone(test: &str) -> Result<bool> {
-    rerun_alone(&["--exact", test, "--nocapture", "--test-threads=1"])
+pub fn run_test_isolated(test: &str) -> Result<bool> {
+    rerun_isolated(&["--exact", test, "--nocapture", "--test-threads=1"])
 }
 
-/// Like [`alone`], for any arguments of this program. Its mounts are not visible outside, but propagate
+/// Like [`run_test_isolated`], for any arguments of this program. Its mounts are not visible outside, but propagate
 /// between the processes it starts, as on a machine with systemd.
-pub fn rerun_alone(arguments: &[&str]) -> Result<bool> {
-    if std::env::var_os(ALONE).is_some() {
+pub fn rerun_isolated(arguments: &[&str]) -> Result<bool> {
+    if std::env::var_os(INSIDE_NAMESPACE).is_some() {
         return Ok(false);
     }
-    let program = std::env::current_exe().context("finding this test")?;
+    let program = std::env::current_exe().context("finding the running program")?;
     let prepare = format!(
         "ip link set lo up && echo {CONGESTION_CONTROL} >/proc/sys/net/ipv4/tcp_congestion_control \
          && mount --make-rshared / && exec \"$0\" \"$@\""
@@ -34,12 +34,12 @@ pub fn rerun_alone(arguments: &[&str]) -> Result<bool> {
         .args(["--net", "--mount", "sh", "-c", &prepare])
         .arg(program)
         .args(arguments)
-        .env(ALONE, "1")
+        .env(INSIDE_NAMESPACE, "1")
         .status()
         .context("starting unshare (util-linux)")?;
     ensure!(
         status.success(),
-        "{arguments:?} failed in a network of its own"
+        "{arguments:?} failed in its network namespace"
     );
     Ok(true)
 }

@@ -55,7 +55,7 @@ impl Certificate {
 
 /// How the client connects.
 #[derive(Clone)]
-pub(super) enum Entry {
+pub(super) enum Connector {
     Plain(SocketAddr),
     /// TLS 1.3, with the number of full handshakes so far.
     Tls(SocketAddr, TlsConnector, Arc<AtomicUsize>),
@@ -65,24 +65,24 @@ pub(super) trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
 
 impl<S: AsyncRead + AsyncWrite + Unpin + Send> Stream for S {}
 
-impl Entry {
+impl Connector {
     /// Uses a full handshake for every connection.
-    pub(super) fn whole(to: SocketAddr, shown: &Certificate) -> Result<Self> {
-        let client = shown.client(Resumption::disabled())?;
+    pub(super) fn full(to: SocketAddr, certificate: &Certificate) -> Result<Self> {
+        let client = certificate.client(Resumption::disabled())?;
         Ok(Self::Tls(to, client, Arc::default()))
     }
 
     /// Resumes a session whenever there is one.
-    pub(super) fn resumed(to: SocketAddr, shown: &Certificate) -> Result<Self> {
-        let client = shown.client(Resumption::in_memory_sessions(256))?;
+    pub(super) fn resumed(to: SocketAddr, certificate: &Certificate) -> Result<Self> {
+        let client = certificate.client(Resumption::in_memory_sessions(256))?;
         Ok(Self::Tls(to, client, Arc::default()))
     }
 
     /// Returns the number of handshakes that did not resume a session.
-    pub(super) fn whole_handshakes(&self) -> usize {
+    pub(super) fn full_handshakes(&self) -> usize {
         match self {
             Self::Plain(_) => 0,
-            Self::Tls(_, _, whole) => whole.load(Ordering::Relaxed),
+            Self::Tls(_, _, full) => full.load(Ordering::Relaxed),
         }
     }
 
@@ -90,18 +90,19 @@ impl Entry {
     /// because sockets in TIME_WAIT would use up the ports.
     pub(super) async fn open(&self, host: &str, linger: bool) -> Result<Box<dyn Stream>> {
         let (Self::Plain(to) | Self::Tls(to, ..)) = self;
-        let tcp = tokio::time::timeout(wait::GENEROUS, TcpStream::connect(to)).await??;
+        let tcp = tokio::time::timeout(wait::DEFAULT_DEADLINE, TcpStream::connect(to)).await??;
         tcp.set_nodelay(true)?;
         if !linger {
             tcp.set_zero_linger()?;
         }
-        let Self::Tls(_, client, whole) = self else {
+        let Self::Tls(_, client, full) = self else {
             return Ok(Box::new(tcp));
         };
         let name = ServerName::try_from(host.to_owned())?;
-        let stream = tokio::time::timeout(wait::GENEROUS, client.connect(name, tcp)).await??;
+        let stream =
+            tokio::time::timeout(wait::DEFAULT_DEADLINE, client.connect(name, tcp)).await??;
         if stream.get_ref().1.handshake_kind() != Some(HandshakeKind::Resumed) {
-            whole.fetch_add(1, Ordering::Relaxed);
+            full.fetch_add(1, Ordering::Relaxed);
         }
         Ok(Box::new(stream))
     }

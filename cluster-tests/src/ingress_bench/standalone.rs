@@ -7,15 +7,14 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result};
 use fleet_proto::internal as wire;
 use prost::Message as _;
 
-use super::entry::Certificate;
+use super::connector::Certificate;
 use super::load;
 use crate::binaries;
 use crate::cluster::Cluster;
-use crate::wait;
 use crate::workload;
 
 /// "FLIT" and the format version. The checksum of the rest follows.
@@ -63,7 +62,9 @@ fn rewrite(
     certificate: &Certificate,
 ) -> Result<()> {
     let bytes = std::fs::read(path).with_context(|| format!("reading {}", path.display()))?;
-    let body = bytes.get(MAGIC.len() + 4..).context("too short a table")?;
+    let body = bytes
+        .get(MAGIC.len() + 4..)
+        .context("the stored table is too short")?;
     let mut table = wire::DurableTable::decode(body)?;
     // Keeps the cluster's session ticket keys.
     let tls = table.table.take().and_then(|known| known.tls);

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use anyhow::{Result, ensure};
 use fleet_cluster_tests::app::{self, Shop};
 use fleet_cluster_tests::cluster::Cluster;
-use fleet_cluster_tests::{wait, workload};
+use fleet_cluster_tests::workload;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
@@ -19,31 +19,35 @@ async fn nothing_is_left_behind() -> Result<()> {
     let groups: Vec<PathBuf> = running
         .iter()
         .flat_map(|process| process.cgroups())
-        .filter(|group| group.components().any(|part| is_fleets(part.as_os_str())))
+        .filter(|group| {
+            group
+                .components()
+                .any(|part| is_fleet_group(part.as_os_str()))
+        })
         .collect();
 
     // Starts a streaming response and reads its first line.
-    let mut under_way = TcpStream::connect(ingress).await?;
+    let mut in_flight = TcpStream::connect(ingress).await?;
     let request = format!(
         "GET /stream?ms=1500 HTTP/1.1\r\nHost: {}\r\n\r\n",
         app::host("www")
     );
-    under_way.write_all(request.as_bytes()).await?;
-    let mut answer = Vec::new();
-    while !contains(&answer, "1 of 10") {
-        let read = under_way.read_buf(&mut answer).await?;
+    in_flight.write_all(request.as_bytes()).await?;
+    let mut response = Vec::new();
+    while !contains(&response, "1 of 10") {
+        let read = in_flight.read_buf(&mut response).await?;
         ensure!(
             read > 0,
             "ended early: {}",
-            String::from_utf8_lossy(&answer)
+            String::from_utf8_lossy(&response)
         );
     }
     cluster.nodes[0].stop().await?;
-    under_way.read_to_end(&mut answer).await?;
-    let text = String::from_utf8_lossy(&answer);
+    in_flight.read_to_end(&mut response).await?;
+    let text = String::from_utf8_lossy(&response);
     ensure!(
         text.contains("10 of 10"),
-        "a request under way was cut: {text}"
+        "a response in flight was truncated: {text}"
     );
     let left = cluster.nodes[0].processes();
     ensure!(left.is_empty(), "left behind: {left:?}");
@@ -63,6 +67,6 @@ fn contains(bytes: &[u8], text: &str) -> bool {
         .any(|window| window == text.as_bytes())
 }
 
-fn is_fleets(part: &std::ffi::OsStr) -> bool {
+fn is_fleet_group(part: &std::ffi::OsStr) -> bool {
     part.to_string_lossy().starts_with("fleet-")
 }

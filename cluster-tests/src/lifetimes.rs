@@ -16,99 +16,101 @@ use crate::process::{self, Role};
 use crate::wait;
 
 /// The sampling interval. It limits the precision, so it is much shorter than any grace period.
-const LOOK: Duration = Duration::from_millis(50);
+const INTERVAL: Duration = Duration::from_millis(50);
 
 /// The lifetime of one process, in milliseconds since boot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Life {
+pub struct Lifetime {
     pub pid: i32,
     pub began: u64,
     pub last_seen: u64,
 }
 
-/// Samples processes in a thread until [`Lives::stop`] is called.
+/// Samples processes in a thread until [`LifetimeWatcher::stop`] is called.
 #[derive(Debug)]
-pub struct Lives {
+pub struct LifetimeWatcher {
     stop: Arc<AtomicBool>,
-    looks: Arc<AtomicUsize>,
-    looking: JoinHandle<BTreeMap<(i32, u64), Life>>,
+    samples: Arc<AtomicUsize>,
+    thread: JoinHandle<BTreeMap<(i32, u64), Lifetime>>,
 }
 
-impl Lives {
+impl LifetimeWatcher {
     /// Watches all frontends of `service` below `dirs`.
-    pub fn watch(dirs: Vec<PathBuf>, service: &str) -> Lives {
+    pub fn watch(dirs: Vec<PathBuf>, service: &str) -> LifetimeWatcher {
         let stop = Arc::new(AtomicBool::new(false));
-        let looks = Arc::new(AtomicUsize::new(0));
-        let (stopped, looked) = (Arc::clone(&stop), Arc::clone(&looks));
+        let samples = Arc::new(AtomicUsize::new(0));
+        let (stopped, sampled) = (Arc::clone(&stop), Arc::clone(&samples));
         let service = service.to_owned();
-        let looking = std::thread::spawn(move || {
+        let thread = std::thread::spawn(move || {
             let mut seen = BTreeMap::new();
             loop {
-                look(&dirs, &service, &mut seen);
-                looked.fetch_add(1, Ordering::Relaxed);
-                if wait::blocking(LOOK, || stopped.load(Ordering::Relaxed)) {
+                sample(&dirs, &service, &mut seen);
+                sampled.fetch_add(1, Ordering::Relaxed);
+                if wait::blocking(INTERVAL, || stopped.load(Ordering::Relaxed)) {
                     return seen;
                 }
             }
         });
-        Lives {
+        LifetimeWatcher {
             stop,
-            looks,
-            looking,
+            samples,
+            thread,
         }
     }
 
     /// Returns the number of samples so far.
-    pub fn looks(&self) -> usize {
-        self.looks.load(Ordering::Relaxed)
+    pub fn samples(&self) -> usize {
+        self.samples.load(Ordering::Relaxed)
     }
 
     /// Returns all lifetimes, sorted by start time.
-    pub fn stop(self) -> Result<Vec<Life>> {
+    pub fn stop(self) -> Result<Vec<Lifetime>> {
         self.stop.store(true, Ordering::Relaxed);
         let seen = self
-            .looking
+            .thread
             .join()
-            .map_err(|_| anyhow!("the look-out panicked"))?;
-        let mut lives: Vec<Life> = seen.into_values().collect();
-        lives.sort_by_key(|life| life.began);
-        Ok(lives)
+            .map_err(|_| anyhow!("the sampling thread panicked"))?;
+        let mut lifetimes: Vec<Lifetime> = seen.into_values().collect();
+        lifetimes.sort_by_key(|lifetime| lifetime.began);
+        Ok(lifetimes)
     }
 }
 
 /// Returns the shortest gap between two lifetimes, or an error if two overlap.
-pub fn apart(lives: &[Life]) -> Result<Option<Duration>> {
+pub fn shortest_gap(lifetimes: &[Lifetime]) -> Result<Option<Duration>> {
     let mut shortest = None;
-    for (index, life) in lives.iter().enumerate() {
-        for other in &lives[index + 1..] {
+    for (index, lifetime) in lifetimes.iter().enumerate() {
+        for other in &lifetimes[index + 1..] {
             ensure!(
-                other.began > life.last_seen,
-                "two at once: {life:?} and {other:?}"
+                other.began > lifetime.last_seen,
+                "overlapping lifetimes: {lifetime:?} and {other:?}"
             );
-            let gap = Duration::from_millis(other.began - life.last_seen);
+            let gap = Duration::from_millis(other.began - lifetime.last_seen);
             shortest = Some(shortest.map_or(gap, |before: Duration| before.min(gap)));
         }
     }
     Ok(shortest)
 }
 
-fn look(dirs: &[PathBuf], service: &str, seen: &mut BTreeMap<(i32, u64), Life>) {
+fn sample(dirs: &[PathBuf], service: &str, seen: &mut BTreeMap<(i32, u64), Lifetime>) {
     for dir in dirs {
         let all = process::with_role(&process::of_node(dir), Role::Frontend);
-        let ours = all
+        let matching = all
             .iter()
             .filter(|process| process.variable("SERVICE").as_deref() == Some(service));
-        for process in ours {
+        for process in matching {
             // The clock is read first, so the process was certainly alive at this time.
             let now = since_boot();
             if process.is_alive() {
-                let life = Life {
+                let lifetime = Lifetime {
                     pid: process.pid,
                     // A kernel tick is 10 ms.
                     began: process.started * 10,
                     last_seen: now,
                 };
-                let known = seen.entry((process.pid, process.started)).or_insert(life);
+                let known = seen
+                    .entry((process.pid, process.started))
+                    .or_insert(lifetime);
                 known.last_seen = now;
             }
         }
@@ -125,8 +127,8 @@ fn since_boot() -> u64 {
 mod tests {
     use super::*;
 
-    fn life(pid: i32, began: u64, last_seen: u64) -> Life {
-        Life {
+    fn lifetime(pid: i32, began: u64, last_seen: u64) -> Lifetime {
+        Lifetime {
             pid,
             began,
             last_seen,
@@ -134,19 +136,30 @@ mod tests {
     }
 
     #[test]
-    fn an_overlap_is_found_wherever_it_is() {
-        let gap = apart(&[life(1, 0, 100), life(2, 150, 300), life(3, 320, 400)]);
+    fn overlapping_lifetimes_are_detected() {
+        let gap = shortest_gap(&[
+            lifetime(1, 0, 100),
+            lifetime(2, 150, 300),
+            lifetime(3, 320, 400),
+        ]);
         assert_eq!(gap.unwrap(), Some(Duration::from_millis(20)));
-        assert!(apart(&[life(1, 0, 100), life(2, 100, 300)]).is_err());
+        assert!(shortest_gap(&[lifetime(1, 0, 100), lifetime(2, 100, 300)]).is_err());
         // The overlap is between the second and the third.
-        assert!(apart(&[life(1, 0, 350), life(2, 400, 500), life(3, 450, 460)]).is_err());
-        assert_eq!(apart(&[life(1, 0, 100)]).unwrap(), None);
+        assert!(
+            shortest_gap(&[
+                lifetime(1, 0, 350),
+                lifetime(2, 400, 500),
+                lifetime(3, 450, 460)
+            ])
+            .is_err()
+        );
+        assert_eq!(shortest_gap(&[lifetime(1, 0, 100)]).unwrap(), None);
     }
 
     #[test]
-    fn a_process_is_seen_from_its_begin_to_its_end() {
+    fn the_lifetime_of_a_process_is_recorded() {
         let dir = tempfile::tempdir().unwrap();
-        let lives = Lives::watch(vec![dir.path().to_path_buf()], "clock");
+        let lifetimes = LifetimeWatcher::watch(vec![dir.path().to_path_buf()], "clock");
         let mut child = std::process::Command::new("sleep")
             .arg("600")
             .env("SERVICE", "clock")
@@ -154,11 +167,13 @@ mod tests {
             .spawn()
             .unwrap();
         // The first sample may have begun before the process started. The second has not.
-        let begun = lives.looks();
-        assert!(wait::blocking(wait::GENEROUS, || lives.looks() >= begun + 2));
+        let begun = lifetimes.samples();
+        assert!(wait::blocking(wait::DEFAULT_DEADLINE, || lifetimes
+            .samples()
+            >= begun + 2));
         child.kill().unwrap();
         child.wait().unwrap();
-        let seen = lives.stop().unwrap();
+        let seen = lifetimes.stop().unwrap();
         assert_eq!(seen.len(), 1, "{seen:?}");
         assert!(seen[0].last_seen >= seen[0].began, "{seen:?}");
     }

@@ -8,17 +8,17 @@ use crate::contender::Contender;
 use crate::load;
 
 /// The number of seeds in a normal campaign.
-const THREE: usize = 3;
+const GROUP_SIZE: usize = 3;
 
 /// `target`, the HPA and the KPA, all at the common set point.
-pub const FIELD: [Contender; 3] = [Contender::TARGET, Contender::HPA, Contender::KPA];
+pub const ALL: [Contender; 3] = [Contender::TARGET, Contender::HPA, Contender::KPA];
 
 /// Returns the sums over all seeds, the number of groups in which `target` is worse than another
 /// autoscaler in both measures, and the range of its ratios to the HPA.
-pub fn luck(campaign: &Campaign) -> String {
-    let threes: Vec<Campaign> = campaign
+pub fn variance(campaign: &Campaign) -> String {
+    let groups: Vec<Campaign> = campaign
         .seeds
-        .chunks(THREE)
+        .chunks(GROUP_SIZE)
         .map(|s| campaign.of(s))
         .collect();
     let mut text = String::from(
@@ -27,37 +27,37 @@ pub fn luck(campaign: &Campaign) -> String {
     );
     for trace in load::traces(0) {
         let _ = write!(text, "| {} |", trace.name);
-        for contender in FIELD {
+        for contender in ALL {
             let score = campaign.score(trace.name, contender);
             let (missed, hours) = (score.violated_minutes, score.instance_hours());
             let _ = write!(text, " {missed} / {hours:.0} |");
         }
         for peer in [Contender::HPA, Contender::KPA] {
             let worse = |c: &Campaign| {
-                let ours = c.score(trace.name, Contender::TARGET);
-                ours.is_worse_in_both_than(&c.score(trace.name, peer))
+                let target = c.score(trace.name, Contender::TARGET);
+                target.is_worse_in_both_than(&c.score(trace.name, peer))
             };
-            let some = threes.iter().filter(|three| worse(three)).count();
+            let some = groups.iter().filter(|group| worse(group)).count();
             let all = if worse(campaign) {
-                ", and together"
+                ", and in total"
             } else {
                 ""
             };
-            let _ = write!(text, " {some} of {}{all} |", threes.len());
+            let _ = write!(text, " {some} of {}{all} |", groups.len());
         }
         text.push('\n');
     }
     let to_hpa = |c: &Campaign| ratio(c, Contender::TARGET, Contender::HPA);
     let all = to_hpa(campaign);
     let (mut missed, mut hours) = (Range::default(), Range::default());
-    for three in &threes {
-        let ratio = to_hpa(three);
+    for group in &groups {
+        let ratio = to_hpa(group);
         missed.add(ratio.missed);
         hours.add(ratio.hours);
     }
     let _ = writeln!(
         text,
-        "\nAll together {:.2} times the HPA's missed minutes at {:.2} times its hours, in threes {missed} \
+        "\nIn total {:.2} times the HPA's missed minutes at {:.2} times its hours, in groups of three seeds {missed} \
          times at\n{hours} times.",
         all.missed, all.hours
     );

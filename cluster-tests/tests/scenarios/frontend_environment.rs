@@ -32,8 +32,8 @@ async fn variables_and_headers_arrive() -> Result<()> {
         ("APP", "mirror"),
         ("SERVICE", "web"),
     ] {
-        let told = environment.get(name).map(String::as_str);
-        ensure!(told == Some(value), "{name} is {told:?}");
+        let actual = environment.get(name).map(String::as_str);
+        ensure!(actual == Some(value), "{name} is {actual:?}");
     }
     for name in ["PORT", "BUILD", "RELEASE", "RACK", "BUILD_DESCRIPTION"] {
         ensure!(
@@ -44,7 +44,7 @@ async fn variables_and_headers_arrive() -> Result<()> {
     let secret = environment
         .values()
         .any(|value| value.contains(&cluster.keys.operator_token));
-    ensure!(!secret, "a frontend was told the secret of the cluster");
+    ensure!(!secret, "a frontend has the operator's token");
 
     let headers = mirrored(&cluster, "/headers").await?;
     for (name, value) in [
@@ -52,8 +52,8 @@ async fn variables_and_headers_arrive() -> Result<()> {
         ("x-forwarded-proto", "http"),
         ("x-forwarded-host", &host()),
     ] {
-        let told = headers.get(name).map(String::as_str);
-        ensure!(told == Some(value), "{name} is {told:?}: {headers:?}");
+        let actual = headers.get(name).map(String::as_str);
+        ensure!(actual == Some(value), "{name} is {actual:?}: {headers:?}");
     }
     cluster.end()
 }
@@ -63,9 +63,9 @@ fn host() -> String {
 }
 
 async fn mirrored(cluster: &Cluster, path: &str) -> Result<BTreeMap<String, String>> {
-    let answer = workload::get(cluster.nodes[0].http(), &host(), path).await;
-    let body = answer
+    let response = workload::get(cluster.nodes[0].http(), &host(), path).await;
+    let body = response
         .body()
-        .with_context(|| format!("{path}: {:?}", answer.outcome))?;
+        .with_context(|| format!("{path}: {:?}", response.outcome))?;
     serde_json::from_str(body).with_context(|| body.to_owned())
 }

@@ -8,11 +8,10 @@ use fleet_cluster_tests::app::{self, Shop};
 use fleet_cluster_tests::cli::Cli;
 use fleet_cluster_tests::cluster::Cluster;
 use fleet_cluster_tests::wait;
-use fleet_cluster_tests::workload::Load;
 use fleet_proto::v1::ProcessStatus;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn it_costs_no_request() -> Result<()> {
+async fn no_request_fails() -> Result<()> {
     let cluster = Cluster::start(3).await?;
     let sources = Shop::deploy(&cluster, "one").await?;
     let shop = cluster.cli.in_dir(&sources.repository.dir);
@@ -23,7 +22,7 @@ async fn it_costs_no_request() -> Result<()> {
     let restarted = frontends(&cluster, 2).await?;
     ensure!(
         before.is_disjoint(&restarted),
-        "{before:?} were to be replaced, {restarted:?} run"
+        "expected {before:?} to be replaced, found {restarted:?}"
     );
 
     shop.ok(&["scale", "www", "--count", "4", "-a", app::APP, "--wait"])
@@ -31,7 +30,7 @@ async fn it_costs_no_request() -> Result<()> {
     let scaled = frontends(&cluster, 4).await?;
     ensure!(
         restarted.is_subset(&scaled),
-        "{restarted:?} were to stay, {scaled:?} run"
+        "expected {restarted:?} to stay, found {scaled:?}"
     );
     shop.ok(&["scale", "www", "--count", "2", "-a", app::APP, "--wait"])
         .await?;
@@ -76,17 +75,20 @@ async fn cancel(cluster: &Cluster, shop: &Cli) -> Result<()> {
     })
     .await?;
     shop.ok(&["apps", "cancel", "-a", app::APP]).await?;
-    let told = promotion.wait_with_output().await?;
-    let complaint = String::from_utf8_lossy(&told.stderr);
+    let output = promotion.wait_with_output().await?;
+    let stderr = String::from_utf8_lossy(&output.stderr);
     ensure!(
-        told.status.code() == Some(1) && complaint.contains("cancelled by"),
-        "{told:?}"
+        output.status.code() == Some(1) && stderr.contains("cancelled by"),
+        "{output:?}"
     );
-    wait::until("the release from before", async || {
+    wait::until("the previous release", async || {
         let description = api.environment(app::APP, "prod").await?;
         let now = active().await?;
-        ensure!(now == before, "{now:?} is active, {before:?} was");
-        ensure!(description.releases.len() == 1, "another is still loaded");
+        ensure!(now == before, "{now:?} is active instead of {before:?}");
+        ensure!(
+            description.releases.len() == 1,
+            "another release is still loaded"
+        );
         Ok(())
     })
     .await?;
@@ -103,7 +105,7 @@ async fn frontends(cluster: &Cluster, count: usize) -> Result<BTreeSet<String>> 
         let healthy = www.iter().filter(|f| f.status() == ProcessStatus::Running);
         ensure!(
             healthy.count() == count && www.len() == count,
-            "{} are there",
+            "found {} frontends",
             www.len()
         );
         Ok(www.into_iter().map(|f| f.id).collect())

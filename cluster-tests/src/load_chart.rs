@@ -8,34 +8,36 @@ use crate::history::History;
 use crate::scaling::Count;
 
 #[derive(Debug, Default, PartialEq)]
-pub struct Surge {
+pub struct LoadChart {
     /// The number of requests that were scheduled in each second.
     pub load: Vec<usize>,
     /// The maximum number of healthy frontends in each second, or `None` if there is no sample.
     pub count: Vec<Option<u32>>,
 }
 
-impl Surge {
+impl LoadChart {
     /// Covers the whole seconds from `began` to `ended`. A partial second would show too few
     /// requests.
-    pub fn between(began: Instant, ended: Instant, history: &History, seen: &[Count]) -> Surge {
+    pub fn between(began: Instant, ended: Instant, history: &History, seen: &[Count]) -> LoadChart {
         let seconds = ended.duration_since(began).as_secs();
-        let mut surge = Surge::default();
+        let mut chart = LoadChart::default();
         for second in 0..seconds {
             let from = began + Duration::from_secs(second);
             let to = from + Duration::from_secs(1);
-            let due = history.exchanges.iter().map(|exchange| exchange.due);
-            let load = due.filter(|due| (from..to).contains(due)).count();
+            let scheduled = history.exchanges.iter().map(|exchange| exchange.scheduled);
+            let load = scheduled
+                .filter(|scheduled| (from..to).contains(scheduled))
+                .count();
             let healthy = seen.iter().filter(|count| (from..to).contains(&count.at));
-            surge.load.push(load);
-            surge.count.push(healthy.map(|count| count.healthy).max());
+            chart.load.push(load);
+            chart.count.push(healthy.map(|count| count.healthy).max());
         }
-        surge
+        chart
     }
 
     /// Returns one line for the load and one for the count, each scaled from zero to its maximum.
     pub fn lines(&self) -> [String; 2] {
-        let load = self.load.iter().map(|load| Some(as_number(*load)));
+        let load = self.load.iter().map(|load| Some(to_f64(*load)));
         let count = self.count.iter().map(|count| count.map(f64::from));
         let line = |name: &str, values: Vec<Option<f64>>, unit: &str| {
             let most = values.iter().flatten().copied().fold(0.0, f64::max);
@@ -45,14 +47,14 @@ impl Surge {
             )
         };
         [
-            line("load", load.collect(), "requests a second"),
+            line("load", load.collect(), "requests per second"),
             line("count", count.collect(), "healthy frontends"),
         ]
     }
 }
 
 /// The conversion is exact for any realistic number of requests per second.
-fn as_number(count: usize) -> f64 {
+fn to_f64(count: usize) -> f64 {
     count as f64
 }
 
@@ -66,11 +68,11 @@ mod tests {
         let began = Instant::now();
         let at = |ms: u64| began + Duration::from_millis(ms);
         let exchange = |ms: u64| Exchange {
-            due: at(ms),
+            scheduled: at(ms),
             sent: at(ms),
             took: Duration::from_secs(2),
             ingress: ([127, 0, 0, 1], 80).into(),
-            outcome: Outcome::Broken("gone".to_owned()),
+            outcome: Outcome::Error("gone".to_owned()),
             resent: false,
         };
         let exchanges = [0, 500, 1000, 1200, 1400, 1999, 3100];
@@ -84,13 +86,13 @@ mod tests {
             rolling: false,
         };
         let seen = [count(100, 2), count(1100, 2), count(1900, 4)];
-        let surge = Surge::between(began, at(3400), &history, &seen);
-        assert_eq!(surge.load, [2, 4, 0]);
-        assert_eq!(surge.count, [Some(2), Some(4), None]);
+        let chart = LoadChart::between(began, at(3400), &history, &seen);
+        assert_eq!(chart.load, [2, 4, 0]);
+        assert_eq!(chart.count, [Some(2), Some(4), None]);
         assert_eq!(
-            surge.lines(),
+            chart.lines(),
             [
-                "load   ▅█▁  0 to 4 requests a second",
+                "load   ▅█▁  0 to 4 requests per second",
                 "count  ▅█   0 to 4 healthy frontends"
             ]
         );

@@ -5,26 +5,29 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::process::Process;
 
 /// Fails if a process exited or started between two samples.
-pub fn unchanged(before: &BTreeSet<Process>, after: &BTreeSet<Process>) -> anyhow::Result<()> {
+pub fn ensure_unchanged(
+    before: &BTreeSet<Process>,
+    after: &BTreeSet<Process>,
+) -> anyhow::Result<()> {
     let ended: Vec<_> = before.difference(after).collect();
     let began: Vec<_> = after.difference(before).collect();
     anyhow::ensure!(
         ended.is_empty() && began.is_empty(),
-        "ended: {ended:?}; began: {began:?}"
+        "exited: {ended:?}; started: {began:?}"
     );
     Ok(())
 }
 
 /// Records every sampled process by pid and start time.
 #[derive(Debug, Default)]
-pub struct Census {
+pub struct ProcessTracker {
     seen: BTreeMap<(i32, u64), Process>,
     first: Option<BTreeSet<(i32, u64)>>,
 }
 
-impl Census {
+impl ProcessTracker {
     /// Adds one sample.
-    pub fn take(&mut self, alive: &BTreeSet<Process>) {
+    pub fn record(&mut self, alive: &BTreeSet<Process>) {
         let keys: BTreeSet<(i32, u64)> = alive.iter().map(|p| (p.pid, p.started)).collect();
         self.first.get_or_insert(keys);
         self.seen

@@ -17,14 +17,14 @@ use serde_json::Value;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
-type Figures = BTreeMap<String, Series>;
+type Metrics = BTreeMap<String, Series>;
 /// The number of requests that each release served.
 type ByRelease = BTreeMap<String, usize>;
 
 const SETTINGS: &str = "access_log = \"all\"\n";
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_said_is_what_was_done() -> Result<()> {
+async fn metrics_and_access_logs_match_the_requests() -> Result<()> {
     let mut cluster = Cluster::start_configured(2, SETTINGS).await?;
     let mut sources = Shop::deploy(&cluster, "one").await?;
     let load = Load {
@@ -34,31 +34,31 @@ async fn what_is_said_is_what_was_done() -> Result<()> {
         rate: 60,
     }
     .start();
-    load.more(120).await?;
+    load.wait_for_requests(120).await?;
     app::go_live(&cluster.cli, &mut sources, "two").await?;
-    load.more(120).await?;
+    load.wait_for_requests(120).await?;
     let history = load.stop_without_failures().await?;
-    let answers = by_release(&history)?;
-    ensure!(answers.len() == 2, "no switch: {answers:?}");
+    let served = by_release(&history)?;
+    ensure!(served.len() == 2, "no switch: {served:?}");
 
-    counted(&cluster, &answers).await?;
-    logged(&cluster, &answers).await?;
-    malformed(&cluster.nodes[1]).await?;
-    control(&cluster).await?;
-    replaced(&cluster).await?;
-    full(&mut cluster).await?;
+    check_counters(&cluster, &served).await?;
+    check_access_log(&cluster, &served).await?;
+    check_malformed_request(&cluster.nodes[1]).await?;
+    check_control_metrics(&cluster).await?;
+    check_replaced_ingress(&cluster).await?;
+    check_full_disk(&mut cluster).await?;
     cluster.end()
 }
 
 /// The counters of both ingresses add up to the sent requests, in total and per release.
-async fn counted(cluster: &Cluster, answers: &ByRelease) -> Result<()> {
+async fn check_counters(cluster: &Cluster, served: &ByRelease) -> Result<()> {
     wait::until("every request to be counted", async || {
         let mut counted = ByRelease::new();
         let mut all = 0.0;
         for node in &cluster.nodes {
-            let figures = figures(node.metrics()).await?;
-            all += figures["fleet_ingress_requests_total"].sum(&[]);
-            let releases = &figures["fleet_release_requests_total"];
+            let metrics = scrape(node.metrics()).await?;
+            all += metrics["fleet_ingress_requests_total"].sum(&[]);
+            let releases = &metrics["fleet_release_requests_total"];
             for sample in &releases.samples {
                 let labels = ["app", "environment"].map(|name| sample.label(name));
                 ensure!(labels == [Some(app::APP), Some("prod")], "{sample:?}");
@@ -66,13 +66,10 @@ async fn counted(cluster: &Cluster, answers: &ByRelease) -> Result<()> {
                 *counted.entry(release).or_default() += sample.value as usize;
             }
         }
+        ensure!(counted == *served, "counted {counted:?}, served {served:?}");
         ensure!(
-            counted == *answers,
-            "{counted:?} are counted, {answers:?} answered"
-        );
-        ensure!(
-            all == answers.values().sum::<usize>() as f64,
-            "{all} in all"
+            all == served.values().sum::<usize>() as f64,
+            "{all} in total"
         );
         Ok(())
     })
@@ -80,7 +77,7 @@ async fn counted(cluster: &Cluster, answers: &ByRelease) -> Result<()> {
 }
 
 /// Each request has a log line with the release that served it.
-async fn logged(cluster: &Cluster, answers: &ByRelease) -> Result<()> {
+async fn check_access_log(cluster: &Cluster, served: &ByRelease) -> Result<()> {
     wait::until("a line for every request", async || {
         let mut logged = ByRelease::new();
         for node in &cluster.nodes {
@@ -94,31 +91,28 @@ async fn logged(cluster: &Cluster, answers: &ByRelease) -> Result<()> {
                 *logged.entry(release).or_default() += 1;
             }
         }
-        ensure!(
-            logged == *answers,
-            "{logged:?} are logged, {answers:?} answered"
-        );
+        ensure!(logged == *served, "logged {logged:?}, served {served:?}");
         Ok(())
     })
     .await
 }
 
 /// A request with ambiguous framing is counted as malformed and not as a request.
-async fn malformed(node: &Node) -> Result<()> {
-    let before = figures(node.metrics()).await?;
+async fn check_malformed_request(node: &Node) -> Result<()> {
+    let before = scrape(node.metrics()).await?;
     let mut client = TcpStream::connect(node.http()).await?;
     let both = "Content-Length: 1\r\nTransfer-Encoding: chunked\r\n\r\n";
     let request = format!("POST / HTTP/1.1\r\nHost: {}\r\n{both}", app::host("www"));
     client.write_all(request.as_bytes()).await?;
-    let mut answer = String::new();
-    client.read_to_string(&mut answer).await?;
-    ensure!(answer.starts_with("HTTP/1.1 400 "), "{answer}");
-    wait::until("what was malformed to be counted", async || {
-        let now = figures(node.metrics()).await?;
-        let one = |figures: &Figures, name: &str| figures[name].sum(&[]);
+    let mut response = String::new();
+    client.read_to_string(&mut response).await?;
+    ensure!(response.starts_with("HTTP/1.1 400 "), "{response}");
+    wait::until("the malformed request to be counted", async || {
+        let now = scrape(node.metrics()).await?;
+        let one = |metrics: &Metrics, name: &str| metrics[name].sum(&[]);
         let malformed = one(&now, "fleet_ingress_connections_malformed_total");
         ensure!(malformed == 1.0, "{malformed} malformed");
-        let requests = [&before, &now].map(|figures| one(figures, "fleet_ingress_requests_total"));
+        let requests = [&before, &now].map(|metrics| one(metrics, "fleet_ingress_requests_total"));
         ensure!(requests[0] == requests[1], "it counts as a request");
         Ok(())
     })
@@ -126,32 +120,32 @@ async fn malformed(node: &Node) -> Result<()> {
 }
 
 /// The metrics of the control processes show one leader and the running frontends.
-async fn control(cluster: &Cluster) -> Result<()> {
-    wait::until("one leader by the figures", async || {
+async fn check_control_metrics(cluster: &Cluster) -> Result<()> {
+    wait::until("one leader in the metrics", async || {
         let mut leaders = 0.0;
         for node in &cluster.nodes {
             let mut address = node.metrics();
             address.set_port(address.port() + 1);
-            let figures = figures(address).await?;
-            leaders += figures["fleet_control_raft_leader"].sum(&[]);
-            let running = figures["fleet_control_frontends"].sum(&[("state", "running")]);
+            let metrics = scrape(address).await?;
+            leaders += metrics["fleet_control_raft_leader"].sum(&[]);
+            let running = metrics["fleet_control_frontends"].sum(&[("state", "running")]);
             ensure!(running >= 2.0, "{running} frontends run");
-            ensure!(figures["fleet_control_applied_index"].sum(&[]) > 0.0);
+            ensure!(metrics["fleet_control_applied_index"].sum(&[]) > 0.0);
         }
-        ensure!(leaders == 1.0, "{leaders} lead");
+        ensure!(leaders == 1.0, "{leaders} leaders");
         Ok(())
     })
     .await
 }
 
 /// A new ingress starts its counters at zero and appends to the same access log.
-async fn replaced(cluster: &Cluster) -> Result<()> {
+async fn check_replaced_ingress(cluster: &Cluster) -> Result<()> {
     let node = &cluster.nodes[0];
     let before = node.process(Role::Ingress)?;
     let lines_before = lines(node)?.len();
     cluster.local(node).ok(&["node", "replace-ingress"]).await?;
-    faults::gone(&before).await?;
-    sent(node, 80).await?;
+    faults::wait_for_exit(&before).await?;
+    send_and_count(node, 80).await?;
     wait::until("the lines of the new ingress", async || {
         let more = lines(node)?.len() - lines_before;
         ensure!(more == 80, "{more} lines");
@@ -161,17 +155,17 @@ async fn replaced(cluster: &Cluster) -> Result<()> {
 }
 
 /// A full disk loses log lines, but no request fails.
-async fn full(cluster: &mut Cluster) -> Result<()> {
+async fn check_full_disk(cluster: &mut Cluster) -> Result<()> {
     let node = &mut cluster.nodes[0];
     let before = node.process(Role::Ingress)?;
     node.configure(&format!("{SETTINGS}access_log_file = \"/dev/full\"\n"))?;
     faults::kill(node, Role::Agent).await?;
     node.start().await?;
-    faults::gone(&before).await?;
-    sent(node, 80).await?;
+    faults::wait_for_exit(&before).await?;
+    send_and_count(node, 80).await?;
     wait::until("the lost lines to be counted", async || {
-        let figures = figures(node.metrics()).await?;
-        let lines = &figures["fleet_ingress_access_log_lines_total"];
+        let metrics = scrape(node.metrics()).await?;
+        let lines = &metrics["fleet_ingress_access_log_lines_total"];
         let [lost, written] = ["lost", "written"].map(|how| lines.sum(&[("result", how)]));
         ensure!(
             (lost, written) == (80.0, 0.0),
@@ -183,13 +177,13 @@ async fn full(cluster: &mut Cluster) -> Result<()> {
 }
 
 /// Sends requests to a new ingress and checks that it counts exactly these.
-async fn sent(node: &Node, requests: usize) -> Result<()> {
+async fn send_and_count(node: &Node, requests: usize) -> Result<()> {
     let host = app::host("www");
     let history = workload::burst(node.http(), &host, app::VERSION_PAGE, 4, requests).await;
     ensure!(history.failed() == 0, "{history}");
-    wait::until("what was sent to be counted", async || {
-        let figures = figures(node.metrics()).await?;
-        let counted = figures["fleet_ingress_requests_total"].sum(&[]);
+    wait::until("the requests to be counted", async || {
+        let metrics = scrape(node.metrics()).await?;
+        let counted = metrics["fleet_ingress_requests_total"].sum(&[]);
         ensure!(
             counted == requests as f64,
             "{counted} of {requests} are counted"
@@ -199,7 +193,7 @@ async fn sent(node: &Node, requests: usize) -> Result<()> {
     .await
 }
 
-async fn figures(address: SocketAddr) -> Result<Figures> {
+async fn scrape(address: SocketAddr) -> Result<Metrics> {
     let page = workload::get(address, "metrics", PATH).await;
     let page = page.body().with_context(|| format!("{:?}", page.outcome))?;
     // `workload` trims the final newline of every body.
@@ -213,11 +207,11 @@ fn lines(node: &Node) -> Result<Vec<Value>> {
 }
 
 fn by_release(history: &History) -> Result<ByRelease> {
-    let mut answers = ByRelease::new();
+    let mut served = ByRelease::new();
     for exchange in &history.exchanges {
-        let page: Value = serde_json::from_str(exchange.body().context("no answer")?)?;
+        let page: Value = serde_json::from_str(exchange.body().context("no response")?)?;
         let release = page["release"].as_str().context("no release")?;
-        *answers.entry(release.to_owned()).or_default() += 1;
+        *served.entry(release.to_owned()).or_default() += 1;
     }
-    Ok(answers)
+    Ok(served)
 }

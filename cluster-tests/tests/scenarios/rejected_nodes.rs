@@ -7,13 +7,13 @@ use fleet_cluster_tests::node::Node;
 use fleet_cluster_tests::wait;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn they_are_refused_and_told_what_to_do() -> Result<()> {
+async fn copied_and_removed_nodes_are_refused_with_advice() -> Result<()> {
     let mut cluster = Cluster::start(3).await?;
     let last = cluster.nodes.len() - 1;
 
     // The leader accepts the machine that connects first. If a stall causes an election, the copy
     // may be first at the new leader.
-    wait::undisturbed(async || {
+    wait::retry_if_paused(async || {
         let mut copy = cluster.copy(last)?;
         let outcome = copy_of_a_live_node(&cluster, &mut copy, last).await;
         copy.end()?;
@@ -30,7 +30,7 @@ async fn they_are_refused_and_told_what_to_do() -> Result<()> {
 }
 
 async fn copy_of_a_live_node(cluster: &Cluster, copy: &mut Node, original: usize) -> Result<()> {
-    let why = copy.refuses().await?;
+    let why = copy.start_expecting_exit().await?;
     for word in [
         "was copied or moved here",
         "fleetd moved",
@@ -40,17 +40,17 @@ async fn copy_of_a_live_node(cluster: &Cluster, copy: &mut Node, original: usize
     }
 
     // The operator confirms a move by mistake: the original is still running.
-    copy.moved().await?;
+    copy.confirm_move().await?;
     copy.start().await?;
     let original = &cluster.nodes[original];
-    refusal(cluster, copy, "another machine speaks as node").await?;
+    wait_for_refusal(cluster, copy, "another machine speaks as node").await?;
     let named = format!("node {}", original.name);
-    wait::until("the history to name the copy", async || {
+    wait::until("an event about the copy", async || {
         let events = cluster.api(0)?.events().await?;
-        let told = |event: &&fleet_proto::v1::Event| {
+        let reported = |event: &&fleet_proto::v1::Event| {
             event.text.contains(&named) && event.text.contains("copy")
         };
-        ensure!(events.iter().any(|event| told(&event)), "{events:?}");
+        ensure!(events.iter().any(|event| reported(&event)), "{events:?}");
         Ok(())
     })
     .await?;
@@ -73,37 +73,39 @@ async fn removed_while_it_was_off(cluster: &Cluster, node: &mut Node) -> Result<
         .ok(&["node", "remove", &name, "--force", "--no-confirm"])
         .await?;
     node.start().await?;
-    refusal(cluster, node, "was removed from this cluster").await?;
+    wait_for_refusal(cluster, node, "was removed from this cluster").await?;
 
-    let own = cluster.local(node);
-    own.ok(&["node", "leave", "--force", "--no-confirm"])
+    let local_cli = cluster.local(node);
+    local_cli
+        .ok(&["node", "leave", "--force", "--no-confirm"])
         .await?;
     let (address, token) = (
         cluster.nodes[0].api().to_string(),
         cluster.token(&[]).await?,
     );
-    own.ok(&["node", "join", &address, "--token", &token])
+    local_cli
+        .ok(&["node", "join", &address, "--token", &token])
         .await?;
     let nodes = cluster.api(0)?.nodes().await?;
     let ids: Vec<u64> = nodes.iter().map(|node| node.id).collect();
     ensure!(
         ids.len() == 3 && ids.iter().all(|id| *id != 3),
-        "an id was given again: {ids:?}"
+        "a node id was reused: {ids:?}"
     );
     Ok(())
 }
 
 /// Waits until `node status` shows why the cluster refuses the node.
-async fn refusal(cluster: &Cluster, node: &Node, why: &str) -> Result<()> {
-    let own = cluster.local(node);
-    wait::until("the node to say why", async || {
-        let status = own.ok(&["node", "status"]).await?;
-        let told = status.stdout.lines().find(|line| line.contains("refused"));
-        let told = told.context("nothing was refused")?;
-        ensure!(told.contains(why), "{told}");
+async fn wait_for_refusal(cluster: &Cluster, node: &Node, why: &str) -> Result<()> {
+    let local_cli = cluster.local(node);
+    wait::until("the node to show the reason", async || {
+        let status = local_cli.ok(&["node", "status"]).await?;
+        let reported = status.stdout.lines().find(|line| line.contains("refused"));
+        let reported = reported.context("nothing was refused")?;
+        ensure!(reported.contains(why), "{reported}");
         ensure!(
-            told.contains("fleet node leave --force"),
-            "no advice: {told}"
+            reported.contains("fleet node leave --force"),
+            "no advice: {reported}"
         );
         Ok(())
     })

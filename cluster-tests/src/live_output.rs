@@ -8,42 +8,52 @@ use tokio::process::Child;
 use tokio::sync::watch;
 
 /// The deadline for a short rollout during which a process is killed.
-const PATIENCE: Duration = Duration::from_secs(120);
+const DEADLINE: Duration = Duration::from_secs(120);
 
 /// Reads standard output and standard error continuously, so that the command never blocks on a
 /// pipe.
 #[derive(Debug)]
-pub struct Told {
+pub struct LiveOutput {
     out: watch::Receiver<String>,
     err: watch::Receiver<String>,
 }
 
-impl Told {
+impl LiveOutput {
     /// Starts to capture a command that was spawned with both outputs piped.
-    pub fn by(command: &mut Child) -> Result<Told> {
-        Ok(Told {
-            out: hear(command.stdout.take().context("it has a standard output")?),
-            err: hear(command.stderr.take().context("it has a standard error")?),
+    pub fn capture(command: &mut Child) -> Result<LiveOutput> {
+        Ok(LiveOutput {
+            out: read_lines(
+                command
+                    .stdout
+                    .take()
+                    .context("standard output is not piped")?,
+            ),
+            err: read_lines(
+                command
+                    .stderr
+                    .take()
+                    .context("standard error is not piped")?,
+            ),
         })
     }
 
     /// Waits until standard output contains `text`. The error includes the output so far.
-    pub async fn until(&mut self, text: &str) -> Result<()> {
-        let said = self.out.wait_for(|out| out.contains(text));
-        let outcome = match tokio::time::timeout(PATIENCE, said).await {
+    pub async fn wait_for(&mut self, text: &str) -> Result<()> {
+        let printed = self.out.wait_for(|out| out.contains(text));
+        let outcome = match tokio::time::timeout(DEADLINE, printed).await {
             Ok(Ok(_)) => return Ok(()),
-            Ok(Err(_)) => "it ended before it said",
-            Err(_) => "it does not say",
+            Ok(Err(_)) => "the command exited without printing",
+            Err(_) => "the command did not print",
         };
         Err(anyhow!("{outcome} {text:?}:\n{}", self.so_far()))
     }
 
     /// Waits for the end of standard output and returns it. The error includes the output so far.
-    pub async fn to_the_end(&mut self) -> Result<String> {
+    pub async fn wait_for_end(&mut self) -> Result<String> {
         let ended = async { while self.out.changed().await.is_ok() {} };
-        match tokio::time::timeout(PATIENCE, ended).await {
+        match tokio::time::timeout(DEADLINE, ended).await {
             Ok(()) => Ok(self.out.borrow().clone()),
-            Err(_) => Err(anyhow!("it does not end:\n{}", self.so_far())),
+            Err(_) => Err(anyhow!("the command did not exit:\n{}", self.so_far())),
         }
     }
 
@@ -53,16 +63,16 @@ impl Told {
     }
 }
 
-fn hear(output: impl AsyncRead + Send + Unpin + 'static) -> watch::Receiver<String> {
-    let (told, heard) = watch::channel(String::new());
+fn read_lines(output: impl AsyncRead + Send + Unpin + 'static) -> watch::Receiver<String> {
+    let (sender, receiver) = watch::channel(String::new());
     tokio::spawn(async move {
         let mut lines = BufReader::new(output).lines();
         while let Ok(Some(line)) = lines.next_line().await {
-            told.send_modify(|text| {
+            sender.send_modify(|text| {
                 text.push_str(&line);
                 text.push('\n');
             });
         }
     });
-    heard
+    receiver
 }

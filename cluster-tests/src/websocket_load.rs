@@ -9,66 +9,66 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use crate::wait;
-use crate::websocket::{Heard, WebSocket};
+use crate::websocket::{Message, WebSocket};
 
 /// The interval between messages on each WebSocket.
 const PACE: Duration = Duration::from_millis(100);
 
 /// The history of one WebSocket.
 #[derive(Clone, Debug)]
-pub struct Life {
+pub struct SocketRecord {
     pub ingress: SocketAddr,
     /// The time just before connecting.
-    pub begun: Instant,
+    pub connecting: Instant,
     /// When the first reply arrived.
     pub opened: Instant,
     /// The version that sent the replies. It must not change.
-    pub answered_by: String,
+    pub version: String,
     /// The number of replies.
-    pub answers: usize,
+    pub replies: usize,
     /// When and how it was closed. `None` if it is still open, or was open at the end of the test.
-    pub ended: Option<(Instant, Heard)>,
+    pub ended: Option<(Instant, Message)>,
 }
 
-/// Runs WebSocket clients until [`Sockets::stop`] is called.
+/// Runs WebSocket clients until [`WebSocketLoad::stop`] is called.
 #[derive(Debug)]
-pub struct Sockets {
-    lives: Arc<Mutex<Vec<Life>>>,
+pub struct WebSocketLoad {
+    records: Arc<Mutex<Vec<SocketRecord>>>,
     stop: watch::Sender<bool>,
-    holders: JoinSet<Result<()>>,
+    clients: JoinSet<Result<()>>,
 }
 
-impl Sockets {
+impl WebSocketLoad {
     /// Keeps `each` WebSockets open at every ingress.
-    pub fn hold(ingresses: &[SocketAddr], each: usize, host: &str, path: &str) -> Sockets {
-        let lives = Arc::new(Mutex::new(Vec::new()));
+    pub fn start(ingresses: &[SocketAddr], each: usize, host: &str, path: &str) -> WebSocketLoad {
+        let records = Arc::new(Mutex::new(Vec::new()));
         let stop = watch::Sender::new(false);
-        let mut holders = JoinSet::new();
+        let mut clients = JoinSet::new();
         for ingress in ingresses
             .iter()
             .flat_map(|ingress| std::iter::repeat_n(*ingress, each))
         {
             let (host, path) = (host.to_owned(), path.to_owned());
-            let (lives, mut stopped) = (Arc::clone(&lives), stop.subscribe());
-            holders.spawn(async move {
+            let (records, mut stopped) = (Arc::clone(&records), stop.subscribe());
+            clients.spawn(async move {
                 while !*stopped.borrow() {
-                    live(ingress, (&host, &path), &lives, &mut stopped)
+                    run_socket(ingress, (&host, &path), &records, &mut stopped)
                         .await
                         .with_context(|| format!("a WebSocket at {ingress}"))?;
                 }
                 Ok(())
             });
         }
-        Sockets {
-            lives,
+        WebSocketLoad {
+            records,
             stop,
-            holders,
+            clients,
         }
     }
 
     /// Returns the records so far.
-    pub fn so_far(&self) -> Vec<Life> {
-        self.lives
+    pub fn so_far(&self) -> Vec<SocketRecord> {
+        self.records
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
             .clone()
@@ -76,76 +76,79 @@ impl Sockets {
 
     /// Closes all WebSockets and returns their records. Fails if one was refused or reset, or
     /// received an unexpected message.
-    pub async fn stop(mut self) -> Result<Vec<Life>> {
+    pub async fn stop(mut self) -> Result<Vec<SocketRecord>> {
         self.stop.send_replace(true);
-        while let Some(held) = self.holders.join_next().await {
-            held??;
+        while let Some(result) = self.clients.join_next().await {
+            result??;
         }
         Ok(self.so_far())
     }
 }
 
 /// Runs one WebSocket until it is closed.
-async fn live(
+async fn run_socket(
     ingress: SocketAddr,
     (host, path): (&str, &str),
-    lives: &Mutex<Vec<Life>>,
+    records: &Mutex<Vec<SocketRecord>>,
     stopped: &mut watch::Receiver<bool>,
 ) -> Result<()> {
-    let begun = Instant::now();
+    let connecting = Instant::now();
     let mut socket = WebSocket::open(ingress, host, path).await?;
     let mut pace = tokio::time::interval(PACE);
-    let mut place = None;
+    let mut index = None;
     loop {
-        let heard = tokio::select! {
-            heard = socket.hear() => heard?,
+        let message = tokio::select! {
+            message = socket.receive() => message?,
             _ = pace.tick() => {
                 // Sending can fail if the server is closing. The next read reports that.
-                drop(socket.say("who?").await);
+                drop(socket.send_text("version").await);
                 continue;
             }
             _ = stopped.changed() => return Ok(()),
         };
-        let mut lives = lives.lock().unwrap_or_else(PoisonError::into_inner);
-        match (heard, place) {
-            (Heard::Text(by), None) => {
-                place = Some(lives.len());
-                lives.push(Life {
+        let mut records = records.lock().unwrap_or_else(PoisonError::into_inner);
+        match (message, index) {
+            (Message::Text(version), None) => {
+                index = Some(records.len());
+                records.push(SocketRecord {
                     ingress,
-                    begun,
+                    connecting,
                     opened: Instant::now(),
-                    answered_by: by,
-                    answers: 1,
+                    version,
+                    replies: 1,
                     ended: None,
                 });
             }
-            (Heard::Text(by), Some(place)) => {
-                let life = &mut lives[place];
-                if life.answered_by != by {
-                    bail!("{} answered on it, and then {by}", life.answered_by);
+            (Message::Text(version), Some(index)) => {
+                let record = &mut records[index];
+                if record.version != version {
+                    bail!(
+                        "replies came from {} and then from {version}",
+                        record.version
+                    );
                 }
-                life.answers += 1;
+                record.replies += 1;
             }
-            (end, Some(place)) => {
-                lives[place].ended = Some((Instant::now(), end));
+            (end, Some(index)) => {
+                records[index].ended = Some((Instant::now(), end));
                 return Ok(());
             }
-            (end, None) => bail!("it ended before anybody answered: {end:?}"),
+            (end, None) => bail!("it was closed before the first reply: {end:?}"),
         }
     }
 }
 
 /// Waits until at least `count` WebSockets are open.
-pub async fn living(sockets: &Sockets, count: usize) -> Result<()> {
-    wait::until("WebSockets to live", async || {
-        let living = sockets
+pub async fn wait_until_open(sockets: &WebSocketLoad, count: usize) -> Result<()> {
+    wait::until("the WebSockets to open", async || {
+        let open = sockets
             .so_far()
             .iter()
-            .filter(|life| life.ended.is_none())
+            .filter(|record| record.ended.is_none())
             .count();
-        match living >= count {
+        match open >= count {
             true => Ok(()),
-            false => bail!("{living} of {count} live"),
+            false => bail!("{open} of {count} are open"),
         }
     })
     .await

@@ -1,0 +1,37 @@
+//! The measurements that an autoscaler receives from frontends and ingresses.
+
+/// The counters of one frontend.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct Sample {
+    pub frontend: u32,
+    /// The second at whose end it was taken.
+    pub taken: u32,
+    /// The core-seconds since the frontend started. NaN in an invalid sample.
+    pub used: f64,
+    /// The integral of its requests in flight over time, in request-seconds. NaN in an invalid
+    /// sample.
+    pub request_seconds: f64,
+}
+
+impl Sample {
+    pub fn is_valid(&self) -> bool {
+        self.used.is_finite() && self.request_seconds.is_finite()
+    }
+}
+
+/// The report of one ingress about the frontends that it has used.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Report {
+    pub ingress: u8,
+    pub traffic: Vec<Traffic>,
+}
+
+/// The traffic to one frontend since the last report.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct Traffic {
+    pub frontend: u32,
+    /// The number of sent requests, whether or not they have completed.
+    pub requests: u64,
+    pub refused: u64,
+    pub in_flight: u64,
+}

@@ -8,6 +8,7 @@ use crate::repository::Repository;
 
 pub const APP: &str = "sample";
 
+/// Returns the public host of the service `web`.
 pub fn host() -> String {
     format!("web.prod.{APP}.{DOMAIN}")
 }

@@ -86,9 +86,9 @@ async fn demo(arguments: &Arguments) -> Result<()> {
 
     load_second(&cluster, &shop, &second, &mut table).await?;
     let forward = switch(&cluster, &second).await?;
-    table.row("activate the second release", &forward.summary_line());
+    table.row("activate the second release", &forward.describe());
     let rollback = switch(&cluster, &first).await?;
-    table.row("roll back to the first", &rollback.summary_line());
+    table.row("roll back to the first", &rollback.describe());
     ensure!(
         rollback.started == 0,
         "the rollback started {} processes",
@@ -170,7 +170,7 @@ struct Switch {
 }
 
 impl Switch {
-    fn summary_line(&self) -> String {
+    fn describe(&self) -> String {
         format!(
             "last ingress confirmed after {:.0?}; {} log entries, {} processes started",
             self.confirmed, self.entries, self.started

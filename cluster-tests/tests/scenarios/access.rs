@@ -79,7 +79,7 @@ struct Period {
 
 async fn toggle_under_load(cluster: &Cluster) -> Result<()> {
     let stop = Arc::new(AtomicBool::new(false));
-    let (mut counts, task_handles): (Vec<_>, Vec<_>) = cluster
+    let (mut counts, tasks): (Vec<_>, Vec<_>) = cluster
         .ingresses()
         .into_iter()
         .flat_map(|ingress| [ingress; 2])
@@ -108,7 +108,7 @@ async fn toggle_under_load(cluster: &Cluster) -> Result<()> {
     }
     stop.store(true, Ordering::SeqCst);
     let mut checked = 0;
-    for task in task_handles {
+    for task in tasks {
         for response in task.await?? {
             ensure!(
                 [200, 403].contains(&response.status),
@@ -152,7 +152,7 @@ fn request_continuously(
     stop: Arc<AtomicBool>,
 ) -> (watch::Receiver<usize>, JoinHandle<Result<Vec<Response>>>) {
     let (count, counted) = watch::channel(0);
-    let task_handles = tokio::spawn(async move {
+    let task = tokio::spawn(async move {
         let mut stream = BufStream::new(TcpStream::connect(ingress).await?);
         let host = app::host("www");
         let request = format!("GET {} HTTP/1.1\r\nHost: {host}\r\n\r\n", app::VERSION_PAGE);
@@ -174,7 +174,7 @@ fn request_continuously(
         }
         Ok(responses)
     });
-    (counted, task_handles)
+    (counted, task)
 }
 
 /// Reads the next response and returns its status.

@@ -22,12 +22,12 @@ async fn the_supervisor_stops_the_singleton() -> Result<()> {
     let node = cluster.index_of(&clock.node)?;
     let first = processes_on(&cluster, node, "clock");
     ensure!(first.len() == 1, "{first:?}");
-    let kept = processes_on(&cluster, node, "www");
+    let www = processes_on(&cluster, node, "www");
 
     let frozen = faults::freeze(&cluster.nodes[node], Role::Agent)?;
     faults::wait_for_exit(&first[0]).await?;
     ensure!(
-        kept.iter().all(Process::is_alive),
+        www.iter().all(Process::is_alive),
         "the supervisor stopped more than the singleton"
     );
     wait_until_moved(&cluster, &[0, 1, 2], "clock", 1, &clock.node).await?;

@@ -19,8 +19,8 @@ async fn a_busy_machine_causes_no_election() -> Result<()> {
     };
     let cluster = Cluster::start(3).await?;
     let leader = cluster.ready().await?;
-    let processors = std::thread::available_parallelism()?.get();
-    let mut hogs: Vec<Hog> = (0..2 * processors)
+    let cores = std::thread::available_parallelism()?.get();
+    let mut hogs: Vec<Hog> = (0..2 * cores)
         .map(|_| Hog::start())
         .collect::<Result<_>>()?;
     let result = wait::retry_if_paused(async || {

@@ -107,7 +107,7 @@ async fn kill_under_load(cluster: &Cluster, node: &Node) -> Result<Kill> {
         untouched.failed() == 0,
         "through the other ingresses: {untouched}"
     );
-    for (name, load) in [("kept", keep_alive), ("new", new), ("slow", slow)] {
+    for (name, load) in [("reuse", keep_alive), ("new", new), ("slow", slow)] {
         check(name, load, exited).await?;
     }
     Ok(Kill { exited, downtime })

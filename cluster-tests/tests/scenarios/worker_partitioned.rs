@@ -49,8 +49,8 @@ async fn a_singleton_never_runs_twice() -> Result<()> {
         .remove(0);
     let victim = cluster.index_of(&clock.node)?;
     let others: Vec<usize> = (0..3).filter(|index| *index != victim).collect();
-    let kept = processes_on(&cluster, victim, "www");
-    ensure!(!kept.is_empty(), "www does not run on node{}", victim + 1);
+    let www = processes_on(&cluster, victim, "www");
+    ensure!(!www.is_empty(), "www does not run on node{}", victim + 1);
     let load = |ingresses: &[usize]| {
         app::traffic(
             ingresses.iter().map(|i| cluster.nodes[*i].http()).collect(),
@@ -72,7 +72,7 @@ async fn a_singleton_never_runs_twice() -> Result<()> {
     let (moved, lasted) = tokio::join!(elsewhere, wait_for_duration(&outside, seconds * 50));
     moved.and(lasted)?;
     ensure!(
-        kept.iter().all(Process::is_alive),
+        www.iter().all(Process::is_alive),
         "www was stopped on the partitioned node"
     );
     // The partitioned node has served its clients from its own frontends.
@@ -81,7 +81,7 @@ async fn a_singleton_never_runs_twice() -> Result<()> {
     let healed = Instant::now();
 
     cluster.ready().await?;
-    for process in &kept {
+    for process in &www {
         faults::wait_for_exit(process).await?;
     }
     wait_for_healthy(&cluster, "www", 3, wait::DEFAULT_DEADLINE).await?;
@@ -96,7 +96,7 @@ async fn a_singleton_never_runs_twice() -> Result<()> {
     ensure!(outside.failed() == 0, "through the others: {outside}");
     let after = inside.since(healed);
     ensure!(after.failed() == 0, "after the network was healed: {after}");
-    check_drained(&cluster, kept.len()).await?;
+    check_drained(&cluster, www.len()).await?;
     cluster.end()
 }
 

@@ -56,6 +56,9 @@ fn import_cycles_are_reported() {
             // A parent and its child.
             ("x/src/e.rs", "use child::C; use crate::{f, testing};"),
             ("x/src/e/child.rs", "use super::E; use crate::a::A;"),
+            // Text in a macro.
+            ("x/src/g.rs", r#"m!("crate::h::H");"#),
+            ("x/src/h.rs", "use crate::g::G;"),
             // Test code.
             ("x/src/f.rs", "#[cfg(test)] mod tests { use crate::e::E; }"),
             ("x/src/testing.rs", "use crate::e::E;"),

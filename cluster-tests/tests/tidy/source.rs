@@ -129,7 +129,7 @@ impl SourceFile {
         })
     }
 
-    /// Returns every path in imports, expressions, types and macro arguments.
+    /// Returns every path in imports, expressions, types, macro arguments and attributes.
     pub(crate) fn paths(&self) -> Vec<NamedPath> {
         let mut collector = PathCollector::default();
         collector.visit_file(&self.syntax);
@@ -181,6 +181,23 @@ impl PathCollector {
         }
     }
 
+    /// The arguments of macros and attributes are not parsed, so this searches their text for paths.
+    /// It skips string literals, which include doc comments.
+    fn search_tokens(&mut self, tokens: &str) {
+        let escapes = [r"\\", r#"\""#, r#"'"'"#];
+        let text = escapes
+            .iter()
+            .fold(tokens.to_owned(), |text, escape| text.replace(escape, ""));
+        let code = text.split('"').step_by(2).collect::<Vec<_>>().join(" ");
+        let code = code.replace(" :: ", "::").replace(":: ", "::");
+        for word in code.split(|c: char| !(c.is_alphanumeric() || c == '_' || c == ':')) {
+            if word.contains("::") {
+                let segments = word.split("::").filter(|s| !s.is_empty());
+                self.push(segments.map(str::to_owned).collect(), None);
+            }
+        }
+    }
+
     /// Visits an item that has these attributes.
     fn enter(&mut self, attributes: &[syn::Attribute], visit: impl FnOnce(&mut Self)) {
         let outer = self.in_test;
@@ -224,20 +241,13 @@ impl<'ast> Visit<'ast> for PathCollector {
         syn::visit::visit_path(self, path);
     }
 
-    /// The arguments of a macro are not parsed, so this searches their text for paths.
     fn visit_macro(&mut self, mac: &'ast syn::Macro) {
-        let tokens = mac
-            .tokens
-            .to_string()
-            .replace(" :: ", "::")
-            .replace(":: ", "::");
-        for word in tokens.split(|c: char| !(c.is_alphanumeric() || c == '_' || c == ':')) {
-            if word.contains("::") {
-                let segments = word.split("::").filter(|s| !s.is_empty());
-                self.push(segments.map(str::to_owned).collect(), None);
-            }
-        }
+        self.search_tokens(&mac.tokens.to_string());
         syn::visit::visit_macro(self, mac);
+    }
+
+    fn visit_meta_list(&mut self, attribute: &'ast syn::MetaList) {
+        self.search_tokens(&attribute.tokens.to_string());
     }
 }
 

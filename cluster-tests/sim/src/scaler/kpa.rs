@@ -55,7 +55,7 @@ impl Kpa {
     }
 
     fn record(&mut self, view: &View<'_>) {
-        let (mut sum, mut answered) = (0.0, 0_u32);
+        let (mut sum, mut responding) = (0.0, 0_u32);
         for sample in view.samples.iter().filter(|sample| sample.is_valid()) {
             let ready = view.ready().any(|frontend| frontend.id == sample.frontend);
             let before = self.last.insert(sample.frontend, *sample);
@@ -65,13 +65,13 @@ impl Kpa {
             if before.taken < sample.taken {
                 let seconds = f64::from(sample.taken - before.taken);
                 sum += (sample.request_seconds - before.request_seconds) / seconds;
-                answered += 1;
+                responding += 1;
             }
         }
         self.last
             .retain(|id, _| view.frontends.iter().any(|frontend| frontend.id == *id));
-        if answered > 0 {
-            let all = sum / f64::from(answered) * view.ready().count() as f64;
+        if responding > 0 {
+            let all = sum / f64::from(responding) * view.ready().count() as f64;
             self.seconds.push_back((view.now, all));
         }
         while self

@@ -1,5 +1,5 @@
-//! The canonical commands as a clap tree. The grammar has already put the words in order; clap
-//! checks options, converts values and writes the help pages.
+//! The clap definitions of all commands. `grammar` has already put the words in canonical order.
+//! clap checks options, converts values and writes the help pages.
 
 mod autoscaling;
 mod certificate;
@@ -44,7 +44,7 @@ pub use whitelist::{LimitOptions, Rate, WhitelistVerb};
 /// The heading of the global flags. Help pages print it after the command's own flags.
 const GLOBAL: &str = "Global options";
 
-/// Release software on your own machines.
+/// Deploy web apps on your own machines.
 #[derive(Debug, Parser)]
 #[command(
     name = "fleet",
@@ -94,11 +94,11 @@ pub struct Globals {
     pub timeout: Option<std::time::Duration>,
 }
 
-/// How to print.
+/// The output format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub enum Format {
     Text,
-    // Text with the columns that only a terminal gets otherwise.
+    // Text with all columns, as on a terminal.
     Wide,
     Json,
 }
@@ -286,7 +286,7 @@ pub enum ContextVerb {
     Remove { name: String },
 }
 
-/// The whole tree, with `env` as it is typed.
+/// Returns the command tree, including `env` in the form that users type.
 #[must_use]
 pub fn tree() -> clap::Command {
     let typed = clap::Command::new("env")
@@ -326,7 +326,7 @@ pub fn parse(words: &[String]) -> Result<Cli, clap::Error> {
     Ok(cli)
 }
 
-/// Seconds, or a number with ms, s, m or h.
+/// Parses a number of seconds, or a number with the unit ms, s, m or h.
 pub(crate) fn parse_duration(text: &str) -> Result<std::time::Duration, String> {
     let digits = text.trim_end_matches(|c: char| c.is_ascii_alphabetic());
     let number: u64 = digits

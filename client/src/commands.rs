@@ -1,4 +1,4 @@
-//! One file for each noun; each verb asks the cluster one thing and shows the answer.
+//! The implementation of the commands, with one module for each noun.
 
 mod apps;
 mod build;
@@ -34,9 +34,9 @@ use crate::completion;
 use crate::failure::Failure;
 use crate::session::Session;
 
-/// Runs one canonical command.
+/// Runs a parsed command.
 pub(crate) async fn run(session: &mut Session, noun: Noun) -> Result<(), Failure> {
-    // Boxed: each of these is a large state machine, and only one ever runs.
+    // The futures are boxed because each is large and only one runs.
     match noun {
         Noun::Status => Box::pin(overview::status(session)).await,
         Noun::Top(options) => Box::pin(overview::top(session, options)).await,

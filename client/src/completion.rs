@@ -17,13 +17,13 @@ use crate::surroundings::Surroundings;
 /// The command that the scripts call. The last of its arguments is the word under the cursor.
 pub const COMPLETE: &str = "__complete";
 
-/// Printed instead of candidates where the shell must complete a file name.
+/// Printed instead of candidates if the shell must complete a file name.
 const FILES: &str = ":files";
 
-/// The shell is blocked meanwhile.
+/// Short, because the shell is blocked while names are looked up.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The script that `fleet completion` prints.
+/// Returns the script that `fleet completion` prints.
 pub(crate) fn script(shell: Shell) -> String {
     match shell {
         Shell::Bash => include_str!("completion/fleet.bash").to_owned(),

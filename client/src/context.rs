@@ -1,8 +1,8 @@
-//! Which cluster a command speaks to.
+//! Selects the cluster for a command.
 //!
-//! In this order: `-r NAME`; FLEET_ADDRESSES (with FLEET_TOKEN); FLEET_CONTEXT; the context in
-//! use; the daemon of this machine, which gives addresses and the secret to whoever may open its
-//! socket. FLEET_TOKEN, where it is set, beats the secret of a context.
+//! The first of these applies: `-r NAME`, FLEET_ADDRESSES, FLEET_CONTEXT, the current context, the
+//! local daemon. The daemon returns the addresses and the token to any process that can open its
+//! socket. FLEET_TOKEN and FLEET_CA_FINGERPRINT override the values from any of these sources.
 
 mod file;
 
@@ -17,10 +17,9 @@ use crate::connection::{self, Target};
 use crate::failure::Failure;
 use crate::surroundings::Surroundings;
 
-/// Where the daemon of a machine listens unless FLEET_SOCKET says otherwise.
 const DEFAULT_SOCKET: &str = "/var/lib/fleet/run/agent.sock";
 
-/// Finds the cluster to speak to.
+/// Returns the addresses and credentials of the selected cluster.
 pub(crate) async fn resolve(
     surroundings: &Surroundings,
     rack: Option<&str>,
@@ -74,7 +73,7 @@ fn from_file(surroundings: &Surroundings, rack: Option<&str>) -> Result<Option<T
     }))
 }
 
-/// Asks the daemon of this machine.
+/// Reads the addresses and credentials from the local daemon.
 pub(crate) async fn from_daemon(surroundings: &Surroundings) -> Result<Target, Failure> {
     let socket = socket_path(surroundings);
     let unknown = "connect to a cluster: fleet context add, or set FLEET_ADDRESSES, FLEET_CA_FINGERPRINT and FLEET_TOKEN";
@@ -101,8 +100,6 @@ pub(crate) async fn from_daemon(surroundings: &Surroundings) -> Result<Target, F
     })
 }
 
-/// Path of the local daemon's socket: the one that is named, else that of the machine's daemon, else
-/// that of `fleetd --dev`, which keeps its data with its user.
 pub(crate) fn socket_path(surroundings: &Surroundings) -> PathBuf {
     if let Some(named) = surroundings.variable("FLEET_SOCKET") {
         return PathBuf::from(named);
@@ -120,7 +117,7 @@ fn dev_socket(surroundings: &Surroundings) -> Option<PathBuf> {
     Some(state.or_else(home)?.join("fleet-dev/run/agent.sock"))
 }
 
-/// Addresses, or fingerprints, between commas or spaces.
+/// Splits a list at commas and whitespace.
 fn split(text: &str) -> Vec<String> {
     let parts = text.split(|c: char| c == ',' || c.is_whitespace());
     parts

@@ -1,12 +1,12 @@
-//! Reads and writes `.env` files (docs/cli.md). Messages give line numbers and never text, because a
-//! malformed line can be part of a secret.
+//! Reads and writes `.env` files. Messages give line numbers and never text, because a malformed
+//! line can be part of a secret.
 
 #[cfg(test)]
 mod tests;
 
 use std::collections::BTreeMap;
 
-/// Line numbers in one warning.
+/// The maximum number of line numbers in one warning.
 const MAX_LISTED: usize = 5;
 
 type Escapes = &'static [(&'static str, char)];
@@ -34,7 +34,7 @@ pub(crate) enum Error {
 #[derive(Debug, Default)]
 pub(crate) struct File {
     pub(crate) variables: BTreeMap<String, String>,
-    /// Where other tools would read something else: lines by message.
+    /// The numbers of the lines that other tools would read differently, by message.
     warnings: BTreeMap<&'static str, Vec<usize>>,
 }
 
@@ -156,7 +156,7 @@ impl File {
     }
 }
 
-/// One line for each variable, which [`File::parse`] reads back unchanged.
+/// Returns one line for each variable, which [`File::parse`] reads back unchanged.
 pub(crate) fn write(variables: &BTreeMap<String, String>) -> String {
     variables
         .iter()
@@ -193,7 +193,8 @@ pub(crate) fn is_name(name: &str) -> bool {
             .all(|c| c.is_ascii_alphanumeric() || "_.-".contains(c))
 }
 
-/// The value up to `quote`, and the lines after it. `None` unless the quote ends its line.
+/// Returns the value up to `quote` and the lines after it, or `None` unless the quote ends its
+/// line.
 fn quoted(mut text: &str, quote: char, escapes: Escapes) -> Option<(String, &str)> {
     let mut value = String::new();
     loop {

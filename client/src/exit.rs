@@ -1,25 +1,25 @@
-//! Exit codes: what a script may rely on.
+//! Exit codes.
 
-/// How a command ended. The numbers are part of the interface (docs/cli.md).
+/// The result of a command. Scripts rely on the numbers (docs/cli.md).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Exit {
     Done,
     Failed,
-    /// The line cannot be understood; nothing was asked of any cluster.
+    /// The command line or a value in it is invalid.
     Usage,
-    /// A rule or the present state refuses it.
+    /// A rule or the current state forbids the request.
     Refused,
     NotFound,
-    /// No node could be reached; certainly nothing was done.
+    /// No node could handle the request, and nothing was changed.
     Unreachable,
-    /// No answer in time; it may have been done or may still happen.
+    /// No response arrived in time. The change may have been applied, or may still be applied.
     TimedOut,
     /// The exit code of a remote command.
     Command(u8),
 }
 
 impl Exit {
-    /// The number the process exits with.
+    /// Returns the exit code of the process.
     #[must_use]
     pub fn code(self) -> u8 {
         match self {

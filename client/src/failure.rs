@@ -1,4 +1,4 @@
-//! Why a command did not do what it was asked, in the form it is shown.
+//! The error type of all commands.
 
 use std::fmt::Display;
 use std::path::Path;
@@ -10,20 +10,20 @@ use tonic::{Code, Status};
 use crate::exit::Exit;
 use crate::grammar::Misuse;
 
-/// How many problems one failure lists.
+/// The maximum number of problems that one failure lists.
 const MAX_PROBLEMS: usize = 50;
 
-/// One failure: what happened, what to do, how to exit.
+/// An error with its message, hint and exit code.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{what}")]
 pub struct Failure {
     pub exit: Exit,
     /// Machine-readable, upper snake case.
     pub reason: String,
-    /// What failed; lowercase, no full stop.
+    /// In lowercase, without a full stop.
     pub what: String,
     pub hint: Option<String>,
-    /// Nearest names, or what an ambiguous reference could mean.
+    /// Similar names, or the matches of an ambiguous reference.
     pub candidates: Vec<String>,
 }
 
@@ -79,7 +79,7 @@ impl Failure {
         self
     }
 
-    /// The hint to print: what the server said, or the names it found near.
+    /// Returns the hint together with the candidates.
     #[must_use]
     pub fn printed_hint(&self) -> Option<String> {
         let names = self.candidates.join(", ");
@@ -126,7 +126,7 @@ impl From<Misuse> for Failure {
 }
 
 impl From<&clap::Error> for Failure {
-    /// What clap writes is a page: first what is wrong, then how it would be right.
+    /// Takes the first paragraph of clap's text as the message, and its usage line as the hint.
     fn from(error: &clap::Error) -> Self {
         let page = error.render().to_string();
         let what = page.split("\n\n").next().unwrap_or_default().trim_end();
@@ -140,8 +140,8 @@ impl From<&clap::Error> for Failure {
 }
 
 impl From<&Status> for Failure {
-    /// A definite answer of a server. UNAVAILABLE and broken connections are the business of
-    /// `connection`, which knows whether a request may have got through.
+    /// Converts a final error from a server. `connection` handles UNAVAILABLE and broken
+    /// connections, because it knows whether the request may have been delivered.
     fn from(status: &Status) -> Self {
         let detail = ErrorDetail::decode(status.details()).unwrap_or_default();
         let exit = match status.code() {
@@ -186,7 +186,7 @@ impl From<&Status> for Failure {
     }
 }
 
-/// gRPC's own name of a code, for servers and proxies that give no reason.
+/// Returns the gRPC name of a code, which is the reason if the server or a proxy sent none.
 fn code_name(code: Code) -> &'static str {
     match code {
         Code::Ok => "OK",

@@ -1,12 +1,13 @@
-//! The grammar: what a user may type, turned into one canonical order of words.
+//! Rewrites a command line into the canonical word order that clap parses.
 //!
-//! `env` is the environment noun of one predecessor and the variable noun of the other, and both
-//! put names before or after verbs. This module sorts that out from fixed word lists alone:
-//! it looks nothing up, so the same line always means the same thing, whatever exists. What comes
-//! out are only the nouns `envs` and `vars`, verb first, global flags in front.
+//! fleet accepts the commands of two earlier tools. `env` means environments in Anchor and
+//! variables in Convox, and a name can stand before or after the verb. This module resolves that
+//! without contacting a cluster, so the meaning of a line does not depend on which environments
+//! exist. The result uses the nouns `envs` and `vars`, with global flags first and the verb before
+//! the name.
 //!
-//! Invariants: [`canonical`] never panics; it never invents an environment for a verb that needs
-//! one; a word it does not know is an error, never an action.
+//! Invariants: [`canonical`] never panics, it never supplies a default environment for a verb that
+//! needs one, and an unknown word is always an error.
 
 mod command;
 mod environment;
@@ -36,10 +37,10 @@ pub(crate) use quote::quoted;
 use flags::Lifted;
 use positionals::Line;
 
-/// Turns what the user typed (without the program's name) into canonical order.
+/// Returns the arguments (without the program name) in canonical order.
 ///
 /// # Errors
-/// A [`Misuse`] that says what is wrong and, where it can, what was meant.
+/// The command line is not valid.
 pub fn canonical(argv: &[String]) -> Result<Vec<String>, Misuse> {
     let (mut flags, rest) = Lifted::from(&command::separate(argv))?;
     let line = Line::new(rest);
@@ -55,8 +56,8 @@ pub fn canonical(argv: &[String]) -> Result<Vec<String>, Misuse> {
     Ok(out)
 }
 
-/// `help env load` means `env load --help`; the tree of help pages has `env` as it is typed, and all
-/// other nouns by their canonical words.
+/// Rewrites `help env load` to `env load --help`. The help tree has `env` as users type it, and all
+/// other nouns under their canonical names.
 fn asked_help(line: Line) -> Result<Vec<String>, Misuse> {
     let mut words = line.without_first().into_tokens();
     words.push("--help".to_owned());

@@ -1,4 +1,4 @@
-//! Finds the command that was meant by a line that does not parse.
+//! Suggests a command for a line that does not parse.
 //!
 //! Every suggestion is parsed before it is shown, so it never leads to another unknown command.
 
@@ -15,7 +15,7 @@ use self::words::Words;
 use crate::args::tree;
 use crate::grammar::{self, nearest};
 
-/// How many mistakes of one line are corrected.
+/// The maximum number of mistakes that are corrected in one line.
 const MAX_CORRECTIONS: u32 = 3;
 
 struct Suggestion {
@@ -35,7 +35,7 @@ impl Suggestion {
     }
 }
 
-/// The hint for a line, if a command fits.
+/// Returns the hint for a line, if a command fits.
 pub(crate) fn hint(argv: &[String]) -> Option<String> {
     let argv = match argv {
         [first, rest @ ..] if first == "help" => [rest, &["--help".to_owned()]].concat(),
@@ -130,7 +130,7 @@ fn collect_names(command: &clap::Command, names: &mut BTreeSet<String>) {
     }
 }
 
-/// The command that the positionals start with, as its help page names it. Empty if there is none.
+/// Returns the command that the positionals start with, as its help page names it, or nothing.
 fn command_of(positionals: &[String]) -> Vec<String> {
     // The longest is `env NAME autoscaling VERB`.
     let canonical = (1..=positionals.len().min(4)).rev().find_map(|length| {

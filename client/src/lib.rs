@@ -1,9 +1,9 @@
-//! fleet's command line, as a library: the binary is a shell around [`run`].
+//! The `fleet` command line as a library. The binary only calls [`run`].
 //!
-//! A line goes through `grammar` (word order, decided from word lists alone), `args` (options and
-//! values), `commands` (what to ask of the cluster), `connection` (whom to ask, and again whom)
-//! and `view` (the answer as text or JSON). No rule of the cluster is judged here: the client
-//! sends what was asked and prints what was answered.
+//! A command passes through `grammar` (word order), `args` (options and values), `commands`
+//! (requests to the cluster), `connection` (retries and failover) and `view` (the response as text
+//! or JSON). The client enforces no rules of the cluster: it sends the request and prints the
+//! response.
 
 pub mod args;
 mod commands;
@@ -33,7 +33,7 @@ pub use surroundings::Surroundings;
 use args::Format;
 use output::Console;
 
-/// Runs one line (without the program's name) to its end.
+/// Runs one command. `argv` does not include the program name.
 pub async fn run(argv: &[String], mut surroundings: Surroundings) -> Exit {
     if let [first, words @ ..] = argv
         && first == COMPLETE
@@ -64,7 +64,7 @@ pub async fn run(argv: &[String], mut surroundings: Surroundings) -> Exit {
     }
 }
 
-/// The format that a line asks for whose flags could not be read.
+/// Returns the output format of a command line that could not be parsed.
 fn format_of(argv: &[String]) -> Format {
     let joined = |word: &String| matches!(word.as_str(), "-ojson" | "-o=json" | "--output=json");
     let apart =
@@ -76,7 +76,7 @@ fn format_of(argv: &[String]) -> Format {
     }
 }
 
-/// Prints a help page to the output, or what clap found wrong to the errors.
+/// Prints a help page to standard output, or a parse error to standard error.
 fn show_page(error: &clap::Error, argv: &[String], surroundings: &mut Surroundings) -> Exit {
     let (format, hint) = (format_of(argv), hints::hint(argv));
     if error.use_stderr() && (format == Format::Json || hint.is_some()) {

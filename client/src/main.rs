@@ -28,7 +28,7 @@ fn arguments() -> Option<Vec<String>> {
         .collect()
 }
 
-/// One thread is plenty for one command, and starts sooner.
+/// One thread is enough for one command, and starts faster.
 fn runtime() -> std::io::Result<tokio::runtime::Runtime> {
     tokio::runtime::Builder::new_current_thread()
         .enable_all()

@@ -1,4 +1,4 @@
-//! What is printed, and how: text for people, JSON for programs.
+//! Text and JSON output.
 
 mod console;
 mod echo;

@@ -1,7 +1,7 @@
-//! Waiting, and telling meanwhile what for.
+//! Waits for a goal and prints the progress.
 //!
-//! On a terminal what is waited for stands in one line that changes in place; in a pipe every
-//! change is a line of its own. With `-o json` nothing is told until the end.
+//! On a terminal, the pending conditions are shown in one line that is updated in place. In a pipe,
+//! every change is a new line. With `-o json`, no progress is printed.
 
 mod summary;
 
@@ -18,10 +18,10 @@ use crate::failure::Failure;
 use crate::output::{escape, to_the_second};
 use crate::session::Session;
 
-/// Waits until the goal is reached; returns the last line.
+/// Waits until the goal is reached, and returns the last line.
 ///
 /// # Errors
-/// Exit 1 when it cannot be reached any more, 6 when time is over; both say what was waited for.
+/// Exit code 1 if the goal can no longer be reached, or 6 on a timeout.
 pub(crate) async fn wait(
     session: &mut Session,
     target: WaitTarget,
@@ -29,12 +29,12 @@ pub(crate) async fn wait(
     follow(session, target, Manner::Waiting).await
 }
 
-/// Waits for the end of a promotion. With `verbose` it prints every step as the predecessor does: time,
-/// subject, event. Otherwise it prints a [`Summary`].
+/// Waits for the end of a promotion. With `verbose` it prints the time, subject and text of every
+/// step, as Convox does. Otherwise it prints a [`Summary`].
 ///
 /// # Errors
-/// As [`wait`]. A key press (^C), a lost cluster and `--timeout` end the telling and not the
-/// rollout: exit 6, and how to see the rest.
+/// As for [`wait`]. Ctrl-C, a lost connection and `--timeout` detach from the rollout with exit
+/// code 6, and the hint shows `reattach`. The rollout continues.
 pub(crate) async fn story(
     session: &mut Session,
     target: WaitTarget,
@@ -80,14 +80,14 @@ pub(crate) async fn log(
     follow(session, target, manner).await
 }
 
-/// What is told, and where.
+/// How progress is printed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Manner {
-    /// What is waited for, beside the result.
+    /// The pending conditions, on standard error.
     Waiting,
-    /// What happens, as the result.
+    /// Every step of a rollout, on standard output.
     Story,
-    /// What a build says, as it says it.
+    /// Every line of a build log, on standard output.
     Log,
     /// The last line of a build, below the current task.
     LastLine,
@@ -134,17 +134,17 @@ async fn follow(
     }
 }
 
-/// Tells lines in the manner of the console.
+/// Prints progress lines and records where to resume a broken stream.
 struct Teller<'a> {
     session: &'a mut Session,
     manner: Manner,
     bar: Option<ProgressBar>,
-    /// Last log index seen: where a new stream begins.
+    /// The last log index received.
     seen: u64,
     told: String,
-    /// Bytes of the log of a build step that were told.
+    /// The number of bytes of the build log received.
     log_offset: u64,
-    /// Steps told, by source and text: each happens once in a rollout.
+    /// The source and text of the printed steps. Each occurs once in a rollout.
     steps: BTreeSet<(String, String)>,
     summary: Summary,
 }
@@ -166,8 +166,9 @@ impl<'a> Teller<'a> {
         }
     }
 
-    /// Where a new stream is to begin. One log entry may be told in several lines, of which only
-    /// some have come: a story asks for the last entry again, and leaves out what it has told.
+    /// Returns the index at which a new stream starts. One log entry can produce several steps, and
+    /// only some may have arrived. So the last entry is requested again, and printed steps are
+    /// skipped.
     fn resume_at(&self) -> u64 {
         match self.manner {
             Manner::Story => self.seen.saturating_sub(1),
@@ -178,7 +179,7 @@ impl<'a> Teller<'a> {
     fn tell(&mut self, line: &ProgressLine) -> Result<(), Failure> {
         self.seen = self.seen.max(line.log_index);
         self.log_offset = self.log_offset.max(line.log_offset);
-        // A failure's last line is the error message; told once is enough.
+        // The last line of a failure is printed as the error message.
         let failed = line.r#final && line.outcome() != ProgressOutcome::Ok;
         match self.manner {
             Manner::Summary => self.summary.show(&mut self.session.console, line),
@@ -197,7 +198,7 @@ impl<'a> Teller<'a> {
         }
     }
 
-    /// One step of the story; what is waited for between steps is for terminals alone.
+    /// Prints one step. Only a terminal shows the pending conditions between steps.
     fn tell_step(&mut self, line: &ProgressLine) -> Result<(), Failure> {
         if let Some(bar) = &self.bar {
             bar.set_message(escape(&waiting(line)));
@@ -248,7 +249,7 @@ impl<'a> Teller<'a> {
     }
 }
 
-/// The sentence of a line, after what it happened to.
+/// Returns the source of a line followed by its text.
 fn what_happened(line: &ProgressLine) -> String {
     if line.source.is_empty() {
         line.text.clone()
@@ -264,7 +265,7 @@ fn stamped(line: &ProgressLine, text: &str) -> String {
     }
 }
 
-/// One line for all that is waited for.
+/// Returns the phase and the pending conditions as one line.
 fn waiting(line: &ProgressLine) -> String {
     let mut parts = Vec::new();
     if !line.phase.is_empty() {

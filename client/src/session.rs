@@ -1,4 +1,4 @@
-//! One run of one command: its flags, its console, and its connection once it needs one.
+//! The state of one command: its flags, its console and its connection.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -34,7 +34,7 @@ impl Session {
         }
     }
 
-    /// The cluster this command speaks to.
+    /// Returns the connection to the cluster, which is created on first use.
     pub(crate) async fn connection(&mut self) -> Result<Arc<Connection>, Failure> {
         if let Some((connection, _)) = &self.connected {
             return Ok(connection.clone());
@@ -46,7 +46,7 @@ impl Session {
         Ok(connection)
     }
 
-    /// Asks the cluster; see [`Connection::read`].
+    /// Sends a query. See [`Connection::read`].
     pub(crate) async fn read<Q, A, F, R>(&mut self, question: Q, send: F) -> Result<A, Failure>
     where
         Q: Clone,
@@ -56,7 +56,7 @@ impl Session {
         self.connection().await?.read(question, send).await
     }
 
-    /// Commands the cluster; see [`Connection::write`].
+    /// Sends a mutation. See [`Connection::write`].
     pub(crate) async fn write<Q, A, F, R>(&mut self, command: Q, send: F) -> Result<A, Failure>
     where
         Q: Clone,
@@ -66,9 +66,10 @@ impl Session {
         self.connection().await?.write(command, send).await
     }
 
-    /// All rows of a list, or the first `most` of them: asks for page after page. `question` is
-    /// given the number of rows still wanted (0: as many as there are) and the token of the page;
-    /// `open` takes rows and next token out of an answer.
+    /// Reads a list page by page, up to `limit` rows.
+    ///
+    /// `request` receives the page size (0: the server's default) and the page token. `split`
+    /// returns the rows of a response and the token of the next page.
     pub(crate) async fn pages<Q, A, T, F, R>(
         &mut self,
         most: Option<u32>,
@@ -91,7 +92,7 @@ impl Session {
             let (page, next) = open(answer.await?);
             rows.extend(page);
             let full = most.is_some_and(|most| rows.len() >= most as usize);
-            // The last page has no token; one that leads in a circle must not be followed.
+            // The last page has no token. A repeated token would cause an endless loop.
             if full || next.is_empty() || next == token {
                 rows.truncate(most.map_or(usize::MAX, |most| most as usize));
                 return Ok(rows);
@@ -100,8 +101,8 @@ impl Session {
         }
     }
 
-    /// The app this command is about: `-a`, FLEET_APP, the app named like this directory, the
-    /// context's; empty lets the cluster take the only one there is.
+    /// Returns the app of this command: `-a`, FLEET_APP, the app with the name of the working
+    /// directory, or the app of the context. If the result is empty, the cluster uses its only app.
     pub(crate) async fn app(&mut self) -> Result<String, Failure> {
         if let Some(app) = self.explicit_app() {
             return Ok(app);
@@ -126,31 +127,32 @@ impl Session {
         Ok(self.context_app())
     }
 
-    /// The app of the connected context; empty if it has none.
+    /// Returns the app of the connected context, or an empty string.
     pub(crate) fn context_app(&self) -> String {
         let target = self.connected.as_ref();
         let app = target.and_then(|(_, target)| target.app.clone());
         app.unwrap_or_default()
     }
 
-    /// The app that was named outright.
+    /// Returns the app from `-a` or FLEET_APP.
     pub(crate) fn explicit_app(&self) -> Option<String> {
         let variable = || self.surroundings.variable("FLEET_APP").map(str::to_owned);
         self.globals.app.clone().or_else(variable)
     }
 
-    /// The name of this directory, if an app could have it.
+    /// Returns the name of the working directory if it is a valid app name.
     pub(crate) fn directory_name(&self) -> Option<String> {
         let name = self.surroundings.directory.file_name()?.to_str()?;
         is_app_name(name).then(|| name.to_owned())
     }
 
-    /// `-e`; empty lets the cluster take the default environment where it may.
+    /// Returns the value of `-e`. An empty name selects the default environment, where the API
+    /// allows that.
     pub(crate) fn environment(&self) -> String {
         self.globals.env.clone().unwrap_or_default()
     }
 
-    /// Asks for a name to be typed; anything else stops the command.
+    /// Prompts the user to type `name`, and fails on any other input.
     pub(crate) fn confirm(&mut self, name: &str, question: &str) -> Result<(), Failure> {
         if self.console.is_json() {
             return Err(Failure::usage("-o json cannot ask").hint("add --no-confirm"));

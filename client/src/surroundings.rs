@@ -1,10 +1,10 @@
-//! Everything a command takes from the machine around it, as data, so that tests can give it.
+//! The inputs and outputs of a command, as a value that tests can construct.
 
 use std::collections::BTreeMap;
 use std::io::{IsTerminal as _, Read, Write};
 use std::path::PathBuf;
 
-/// What surrounds one run.
+/// The environment variables, working directory, standard streams and start time of a command.
 pub struct Surroundings {
     /// Environment variables.
     pub variables: BTreeMap<String, String>,
@@ -15,15 +15,15 @@ pub struct Surroundings {
     pub input_is_terminal: bool,
     pub output_is_terminal: bool,
     pub errors_are_terminal: bool,
-    /// Milliseconds since the epoch; for relative times.
+    /// Milliseconds since the Unix epoch, for relative times.
     pub now_ms: u64,
 }
 
 impl Surroundings {
-    /// Those of this process.
+    /// Returns the values of the current process.
     ///
     /// # Errors
-    /// The working directory is gone.
+    /// The working directory no longer exists.
     pub fn of_this_process() -> std::io::Result<Self> {
         let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
         Ok(Self {
@@ -43,7 +43,7 @@ impl Surroundings {
         })
     }
 
-    /// An environment variable that is set to something.
+    /// Returns an environment variable, unless it is unset or empty.
     pub(crate) fn variable(&self, name: &str) -> Option<&str> {
         self.variables
             .get(name)

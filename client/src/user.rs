@@ -2,7 +2,7 @@
 
 use crate::surroundings::Surroundings;
 
-/// Of the user and of the host. The server accepts 128 bytes in total.
+/// The maximum length of the user name and of the host name. The server accepts 128 bytes in total.
 const MAX_PART: usize = 63;
 
 /// Returns `user@host` in visible ASCII.

@@ -1,5 +1,5 @@
-//! Answers as they are shown. Each view is made from a message of the API, serialises with field
-//! names that stay (docs/cli.md), and prints itself as text; so text and JSON say the same.
+//! The output of commands. A view is built from an API message and is printed as JSON or as text,
+//! so both have the same content. Scripts rely on the field names.
 
 mod app;
 mod autoscaling;
@@ -59,8 +59,8 @@ pub(crate) use token::{CreatedTokenView, TokenList};
 pub(crate) use variables::{VariableChangeView, VariablesView};
 pub(crate) use whitelist::{WhitelistList, WhitelistView};
 
-/// The word of a state: its name in the API without the prefix of its type. A state that a newer
-/// cluster knows and this program does not is `UNKNOWN`.
+/// Returns the API name of an enum value without its prefix, or `UNKNOWN` for a value that only a
+/// newer cluster knows.
 fn word<E: TryFrom<i32>>(value: i32, prefix: &str, name: impl Fn(&E) -> &'static str) -> String {
     let full = E::try_from(value).map_or("UNKNOWN", |known| name(&known));
     match full.strip_prefix(prefix) {
@@ -69,7 +69,7 @@ fn word<E: TryFrom<i32>>(value: i32, prefix: &str, name: impl Fn(&E) -> &'static
     }
 }
 
-/// Both names of a release: `RBCDEFGHIJK (8ef9d2f)`. Either may be unknown.
+/// Returns the id and git name of a release, as in `RBCDEFGHIJK (8ef9d2f)`. Either may be empty.
 pub(crate) fn label(id: &str, name: &str) -> String {
     match (id, name) {
         ("", one) | (one, "") => one.to_owned(),
@@ -78,7 +78,7 @@ pub(crate) fn label(id: &str, name: &str) -> String {
     }
 }
 
-/// A release in a table: both names if it is `wide`, else the one that the predecessor showed.
+/// Returns both names of a release for a wide table, and otherwise `narrow`, which scripts expect.
 fn release_cell(id: &str, name: &str, wide: bool, narrow: &str) -> String {
     if wide {
         label(id, name)
@@ -87,12 +87,10 @@ fn release_cell(id: &str, name: &str, wide: bool, narrow: &str) -> String {
     }
 }
 
-/// ON or OFF.
 fn on_off(on: bool) -> &'static str {
     if on { "ON" } else { "OFF" }
 }
 
-/// Headers that all stand to the left.
 fn left<const N: usize>(names: [&'static str; N]) -> [(&'static str, crate::output::Align); N] {
     names.map(|name| (name, crate::output::Align::Left))
 }

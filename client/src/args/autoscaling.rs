@@ -1,4 +1,4 @@
-//! Verbs of autoscaling: what decides the counts of an environment, and what was decided.
+//! `env autoscaling`.
 
 use std::fmt;
 
@@ -21,21 +21,22 @@ pub enum AutoscalingVerb {
         #[arg(num_args = 1..=2, required = true, value_names = ["RELEASE", "COUNT"])]
         words: Vec<String>,
     },
-    /// Policy step: mean CPU in percent below which it shrinks, and above which it grows
+    /// Policy step: set the mean CPU in percent below which to scale down, and above which to scale
+    /// up
     Thresholds {
         #[arg(value_name = "ENV")]
         environment: String,
         down: u32,
         up: u32,
     },
-    /// Policy step: frontends removed at a time, and percent of the count added at a time
+    /// Policy step: set the frontends removed per step, and the percent of the count added per step
     Rates {
         #[arg(value_name = "ENV")]
         environment: String,
         remove: u32,
         add: u32,
     },
-    /// Policy step: seconds between two changes of a count; at least 60
+    /// Policy step: set the seconds between two changes of a count; at least 60
     GracePeriod {
         #[arg(value_name = "ENV")]
         environment: String,
@@ -73,10 +74,10 @@ pub enum AutoscalingVerb {
     },
 }
 
-/// How counts are decided.
+/// The rule that determines the number of frontends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub enum Policy {
-    /// Mean CPU against two thresholds, a fixed step at a time
+    /// Scale by a fixed step when the mean CPU crosses a threshold
     Step,
     /// The count at which each frontend has the target load
     Target,
@@ -99,7 +100,7 @@ pub struct TargetOptions {
     pub concurrency: Option<Target>,
 }
 
-/// A number to aim at, or none any more.
+/// A target load, or `none` to remove the target.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Target {
     At(u32),
@@ -117,7 +118,7 @@ impl Target {
             .ok_or_else(|| "not a number from 1, nor none".to_owned())
     }
 
-    /// As the API has it: 0 takes one away.
+    /// Returns the value for the API, where 0 removes the target.
     #[must_use]
     pub fn number(self) -> u32 {
         match self {

@@ -1,4 +1,4 @@
-//! Verbs of certificates.
+//! `cert`.
 
 use std::path::PathBuf;
 
@@ -70,7 +70,7 @@ pub struct CertificateAdd {
     pub challenge: Challenge,
 }
 
-/// By the words of RFC 8555 and RFC 8737.
+/// The ACME challenge types of RFC 8555 and RFC 8737.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub enum Challenge {
     /// A page on port 80

@@ -1,4 +1,4 @@
-//! Verbs of the cluster as a whole.
+//! `cluster`.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -58,7 +58,7 @@ pub enum CaVerb {
     Rotate,
 }
 
-/// Whose copy of the cluster goes on.
+/// The node whose data `cluster recover` keeps.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub enum Copy {
     ThisNode,
@@ -95,7 +95,7 @@ pub enum BackupVerb {
     List,
 }
 
-/// How often.
+/// The interval of automatic backups.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Every {
     Off,

@@ -1,11 +1,10 @@
-//! Verbs of environments and of their variables.
+//! `env`: environments and their variables.
 
 use clap::{Args, Subcommand};
 
 use super::autoscaling::AutoscalingVerb;
 use super::whitelist::LimitOptions;
 
-/// ON or OFF, in any case.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub enum OnOff {
     #[value(name = "ON")]
@@ -28,7 +27,7 @@ pub enum EnvironmentVerb {
         /// Name of a certificate; default: self-signed
         #[arg(long, value_name = "CERT")]
         ssl_certificate: Option<String>,
-        /// Guard it against destroy, deactivate, and unload of its active release
+        /// Refuse destroy, deactivate, and unload of the active release
         #[arg(long)]
         protected: bool,
         #[command(flatten)]
@@ -150,7 +149,8 @@ pub enum EnvironmentVerb {
     },
 }
 
-/// Cloning comes later. An environment is made empty, so saying "no" to it is fine.
+/// Anchor's options for cloning, which is not implemented. A new environment is always empty, so
+/// the `--no-` forms are accepted.
 #[derive(Debug, Args)]
 pub struct CloneOptions {
     #[arg(long, hide = true)]
@@ -176,7 +176,7 @@ pub struct CloneOptions {
 }
 
 impl CloneOptions {
-    /// The first option that asks for something this version cannot do.
+    /// Returns the first option that this version does not support.
     #[must_use]
     pub fn asked(&self) -> Option<&'static str> {
         [
@@ -219,7 +219,7 @@ pub enum VariableVerb {
         #[command(flatten)]
         change: ChangeOptions,
     },
-    /// Change the variables in the editor of $EDITOR, else vi
+    /// Edit the variables in $EDITOR (default: vi)
     Edit {
         #[command(flatten)]
         change: ChangeOptions,
@@ -242,16 +242,16 @@ pub struct SetArgs {
     pub change: ChangeOptions,
 }
 
-/// What every change of variables may be asked beside.
+/// The options of all commands that change variables.
 #[derive(Debug, Args)]
 pub struct ChangeOptions {
-    /// Promote the release it makes
+    /// Promote the new release
     #[arg(short, long)]
     pub promote: bool,
     /// With --promote: print every step of the rollout
     #[arg(short, long)]
     pub verbose: bool,
-    /// Print the id of the release alone; everything else goes to standard error
+    /// Print only the id of the release; other output goes to standard error
     #[arg(long)]
     pub id: bool,
     /// Base the change on this release instead of the active one and the pending changes

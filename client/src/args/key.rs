@@ -1,4 +1,4 @@
-//! Verbs of SSH keys.
+//! `key`.
 
 use clap::{Args, Subcommand};
 
@@ -40,10 +40,10 @@ pub struct KeyAdd {
     /// Do not allow git push
     #[arg(long, alias = "restrict-fleet")]
     pub no_push: bool,
-    /// The predecessor's form: no shell, except in --ssh-allow-environments
+    /// Anchor's form: no shell, except in --ssh-allow-environments
     #[arg(long, hide = true)]
     pub restrict_ssh: bool,
-    /// The predecessor's form, in which the name of the key can follow the list
+    /// Anchor's form, in which the name of the key can follow the list
     #[arg(long, hide = true, num_args = 1..)]
     pub ssh_allow_environments: Vec<String>,
 }

@@ -1,4 +1,4 @@
-//! Verbs of logs.
+//! `logs`, `log` and `env logs`.
 
 use std::time::Duration;
 
@@ -70,7 +70,7 @@ pub struct LogsArgs {
     /// Only this release
     #[arg(long)]
     pub release: Option<String>,
-    // Convox needs these two for what is the default here.
+    // Accepted for Convox scripts. Both select the default behaviour of fleet.
     #[arg(long, hide = true, conflicts_with = "follow")]
     pub no_follow: bool,
     #[arg(long, hide = true)]
@@ -144,7 +144,7 @@ fn size(text: &str) -> Result<u64, &'static str> {
     super::whitelist::size(text).map_err(|_| "expected a size such as 500M or 1G")
 }
 
-/// The predecessor's form of a moment, or RFC 3339.
+/// Parses a time in Anchor's format (`+0000`) or in RFC 3339.
 fn moment(text: &str) -> Result<Timestamp, String> {
     strtime::parse("%Y-%m-%dT%H:%M:%S%z", text)
         .and_then(|parsed| parsed.to_timestamp())

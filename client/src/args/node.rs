@@ -1,8 +1,8 @@
-//! Verbs of nodes.
+//! `node`.
 
 use clap::Subcommand;
 
-/// Some ask the cluster, some the daemon of this machine.
+/// Some of these commands go to the cluster, and others to the local daemon.
 #[derive(Debug, Subcommand)]
 pub enum NodeVerb {
     /// Create a cluster on this machine
@@ -96,7 +96,7 @@ pub enum NodeVerb {
     Labels(LabelsVerb),
     /// Take this machine out of its cluster
     Leave {
-        /// Also when the cluster does not answer
+        /// Leave even if the cluster does not respond
         #[arg(long)]
         force: bool,
         /// Do not ask for confirmation
@@ -140,7 +140,6 @@ pub enum TokenVerb {
     },
 }
 
-/// Verbs of a node's labels.
 #[derive(Debug, Subcommand)]
 pub enum LabelsVerb {
     /// Set labels of a node
@@ -159,7 +158,6 @@ pub enum LabelsVerb {
     },
 }
 
-/// What a node does.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub enum Role {
     Control,

@@ -1,4 +1,4 @@
-//! Verbs of image registries.
+//! `registries`.
 
 use std::path::PathBuf;
 

@@ -1,4 +1,4 @@
-//! Verbs of the release library, of builds, and of the releases of an environment.
+//! `release`, `build`, `builds`, `deploy` and `releases`.
 
 use clap::{Args, Subcommand};
 
@@ -6,9 +6,9 @@ use clap::{Args, Subcommand};
 pub enum ReleaseVerb {
     /// List the library, newest first
     List,
-    /// Make a release from a git object, a directory, an archive or an image
+    /// Create a release from a git object, a directory, an archive or an image
     Create(ReleaseCreate),
-    /// Remove a release that is loaded nowhere
+    /// Remove a release that is not loaded in any environment
     Destroy {
         /// Git name, a unique prefix of it, or id
         release: String,
@@ -17,15 +17,14 @@ pub enum ReleaseVerb {
 
 #[derive(Debug, Args)]
 pub struct ReleaseCreate {
-    /// What git resolves here (hash, tag, branch); a directory (./shop); or an archive
-    /// (FILE.tar, .tar.gz, .tgz, .tar.zst). With --image only its manifest is used, and the default is
-    /// this directory
+    /// A git revision (hash, tag, branch), a directory (./shop) or an archive (FILE.tar, .tar.gz,
+    /// .tgz, .tar.zst). With --image only its manifest is used, and the default is this directory
     #[arg(value_name = "OBJECT|DIR|FILE", required_unless_present = "image")]
     pub source: Option<String>,
     /// Description for lists; default: the subject of the commit
     #[arg(short, long, allow_hyphen_values = true, value_name = "TEXT")]
     pub message: Option<String>,
-    /// Name of a release that is not a git object: 7 to 40 hex digits; else from its content
+    /// Name of a release that is not a git object: 7 to 40 hex digits; default: from its content
     #[arg(long, value_name = "HEX")]
     pub name: Option<String>,
     /// Path of the manifest in the source; default: fleet.yml, then convox.yml
@@ -38,7 +37,7 @@ pub struct ReleaseCreate {
     pub no_wait: bool,
 }
 
-/// How the images of a build are made.
+/// The options for the images of a build.
 #[derive(Debug, Args)]
 pub struct ImageOptions {
     /// Run this image instead of building one: a reference, a docker save archive or an OCI layout
@@ -52,13 +51,13 @@ pub struct ImageOptions {
     pub no_cache: bool,
 }
 
-/// `build`, and what `deploy` does first.
+/// The options of `build`, which `deploy` shares.
 #[derive(Debug, Args)]
 pub struct BuildArgs {
     /// Default: the current directory
     #[arg(default_value = ".", hide_default_value = true)]
     pub dir: String,
-    /// Description for lists; default: hash and subject of the commit, if nothing was changed since
+    /// Description for lists; default: hash and subject of the commit, if the work tree is clean
     #[arg(short, long, allow_hyphen_values = true, value_name = "TEXT")]
     pub description: Option<String>,
     /// Path of the manifest in the source; default: fleet.yml, then convox.yml
@@ -66,7 +65,7 @@ pub struct BuildArgs {
     pub manifest: Option<String>,
     #[command(flatten)]
     pub image: ImageOptions,
-    /// Print the id of the release alone; everything else goes to standard error
+    /// Print only the id of the release; other output goes to standard error
     #[arg(long)]
     pub id: bool,
 }
@@ -82,10 +81,10 @@ pub struct DeployArgs {
     pub verbose: bool,
 }
 
-/// How a release is promoted.
+/// The options of a promotion.
 #[derive(Debug, Clone, Copy, Default, Args)]
 pub struct PromoteOptions {
-    /// Replace all frontends also when the release is active already
+    /// Replace all frontends even if the release is already active
     #[arg(long)]
     pub force: bool,
     /// Return once the rollout has begun
@@ -147,11 +146,11 @@ pub enum ReleasesVerb {
         release: Option<String>,
         #[command(flatten)]
         options: PromoteOptions,
-        /// Print the id of the copy alone; everything else goes to standard error
+        /// Print only the id of the copy; other output goes to standard error
         #[arg(long)]
         id: bool,
     },
-    /// Make a release of one release's build and another's variables
+    /// Create a release from the build of one release and the variables of another
     CreateFrom(CreateFrom),
 }
 
@@ -177,13 +176,13 @@ pub struct CreateFrom {
     /// The variables of the active release
     #[arg(long, conflicts_with = "env_from")]
     pub use_active_release_env: bool,
-    /// Promote it
+    /// Promote the new release
     #[arg(short, long)]
     pub promote: bool,
     /// With --promote: print every step of the rollout
     #[arg(short, long)]
     pub verbose: bool,
-    /// Print the id of the release alone; everything else goes to standard error
+    /// Print only the id of the release; other output goes to standard error
     #[arg(long)]
     pub id: bool,
 }

@@ -1,4 +1,4 @@
-//! Services and processes of an environment.
+//! `scale`, `services` and `ps`.
 
 use clap::error::ErrorKind;
 use clap::{Args, Subcommand};
@@ -11,7 +11,7 @@ pub enum ServiceVerb {
     Restart { service: String },
 }
 
-/// Without anything to change, the table.
+/// The options of `scale`.
 #[derive(Debug, Args)]
 pub struct ScaleArgs {
     /// A service, or services with their new counts: web=3 worker=2
@@ -73,7 +73,7 @@ impl ScaleArgs {
         }
     }
 
-    /// Whether anything is to be changed.
+    /// Returns whether any value is given.
     #[must_use]
     pub fn changes(&self) -> bool {
         self.count.is_some()

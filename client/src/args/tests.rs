@@ -165,7 +165,6 @@ fn help_pages_exist_for_what_is_typed() {
     }
 }
 
-/// The grammar skips the values of options; it must know every option that has one.
 #[test]
 fn grammar_knows_every_option_with_a_value() {
     fn visit(command: &clap::Command, unknown: &mut Vec<String>) {
@@ -182,7 +181,6 @@ fn grammar_knows_every_option_with_a_value() {
                 Some(format!("--{long}")),
                 arg.get_short().map(|s| format!("-{s}")),
             ] {
-                // With its value skipped, the line has exactly one positional: the noun.
                 if let Some(flag) = flag
                     && !grammar::takes_value(&flag)
                 {

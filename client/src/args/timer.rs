@@ -1,4 +1,4 @@
-//! Verbs of timers.
+//! `timers`.
 
 use clap::Subcommand;
 

@@ -1,4 +1,4 @@
-//! Verbs of whitelists, and the limits of environments.
+//! `whitelist` and `env limits`.
 
 use clap::{Args, Subcommand};
 
@@ -26,7 +26,7 @@ pub enum WhitelistVerb {
     Destroy { name: String },
 }
 
-/// What is asked of an environment at most.
+/// The request limits of an environment.
 #[derive(Debug, Args)]
 #[group(required = true, multiple = true)]
 pub struct LimitOptions {
@@ -47,10 +47,10 @@ pub struct LimitOptions {
     pub body: Option<u64>,
 }
 
-/// A second's requests, and how many may come at once.
+/// Requests per second and burst size.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Rate {
-    /// 0: any number.
+    /// 0 means no limit.
     pub per_second: u32,
     pub burst: u32,
 }
@@ -71,7 +71,7 @@ impl std::str::FromStr for Rate {
     }
 }
 
-/// In units of 1024, as nginx has them.
+/// Parses a size in units of 1024, as nginx does.
 pub(super) fn size(text: &str) -> Result<u64, String> {
     if text.eq_ignore_ascii_case("OFF") {
         return Ok(0);
@@ -90,7 +90,7 @@ pub(super) fn size(text: &str) -> Result<u64, String> {
     bytes.ok_or_else(|| "not a size, as 500K, 10M or 2G, nor OFF".to_owned())
 }
 
-/// OFF is 0 on the wire.
+/// Parses a limit. The API represents OFF as 0.
 fn number(text: &str) -> Result<u32, String> {
     if text.eq_ignore_ascii_case("OFF") {
         return Ok(0);

@@ -1,4 +1,4 @@
-//! `build` and `deploy`: a directory becomes a build and a release, and is promoted.
+//! `build` and `deploy`: create a build and a release from a directory, and promote the release.
 
 use std::path::Path;
 
@@ -101,7 +101,8 @@ async fn made(
     Ok(built)
 }
 
-/// The commit that describes a directory. It is packed without git, so git's refusal is a remark.
+/// Returns the commit that describes a directory. Packing does not need git, so an error from git
+/// is only a note.
 fn commit_of(session: &mut Session, directory: &Path) -> Option<Revision> {
     Revision::at(directory).unwrap_or_else(|refusal| {
         if !session.console.is_json() {

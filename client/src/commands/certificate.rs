@@ -1,4 +1,4 @@
-//! `cert`: certificates that the hosts of environments show.
+//! `cert`: the TLS certificates of environments.
 
 mod blocks;
 mod bundle;
@@ -75,7 +75,7 @@ async fn add(session: &mut Session, asked: CertificateAdd) -> Result<(), Failure
     })
 }
 
-/// What is asked of an authority. Whether it makes sense is the cluster's to judge.
+/// Returns the ACME order. The cluster validates it.
 fn ordered(session: &mut Session, asked: &CertificateAdd) -> Result<OrderedCertificate, Failure> {
     let directory_ca = match &asked.directory_ca {
         Some(path) => input::authorities(session, path)?,
@@ -94,7 +94,7 @@ fn ordered(session: &mut Session, asked: &CertificateAdd) -> Result<OrderedCerti
     })
 }
 
-/// The certificates alone, as a file wants them.
+/// Prints the certificate and its chain as PEM.
 async fn show(session: &mut Session, name: String) -> Result<(), Failure> {
     let question = GetCertificateRequest {
         name: name.clone(),
@@ -108,7 +108,7 @@ async fn show(session: &mut Session, name: String) -> Result<(), Failure> {
     let certificate = answer.certificate.unwrap_or_default();
     let view = CertificateView::new(&certificate, session.surroundings.now_ms);
     let ordered = view.ordered();
-    // What is known of an order is worth showing before there is a certificate.
+    // The state of an order is useful even before the certificate exists.
     if session.console.is_json() && (ordered.is_some() || !answer.chain.is_empty()) {
         return session.console.document(&view.with_chain(answer.chain));
     }
@@ -121,7 +121,7 @@ async fn show(session: &mut Session, name: String) -> Result<(), Failure> {
                 .hint("its cluster makes it within seconds of its first leader"),
         ),
         (false, ordered) => {
-            // Beside the certificate, which may go into a file.
+            // Standard output may be redirected to a PEM file.
             ordered.iter().for_each(|line| session.console.remark(line));
             session.console.write_file(&answer.chain)
         }

@@ -1,4 +1,4 @@
-//! `cluster`: its state as a whole, in sight, in a file, and out of one.
+//! `cluster`: status, CA, backups, recovery and upgrades.
 
 mod anew;
 mod backup;

@@ -1,4 +1,4 @@
-//! `context list|add|use|remove`: which clusters this user knows. Asks no cluster.
+//! `context`: edits the user's list of clusters without contacting any of them.
 
 use serde::Serialize;
 
@@ -52,7 +52,7 @@ pub(super) async fn run(session: &mut Session, verb: ContextVerb) -> Result<(), 
     }
 }
 
-/// A token: from a file (`-` is the standard input), or a variable.
+/// Reads a token from a file (`-` is standard input), or else from an environment variable.
 pub(super) fn token(
     session: &mut Session,
     file: Option<&str>,

@@ -1,4 +1,4 @@
-//! `events`: the newest lines of the history, and with -f whatever comes.
+//! `events`: prints the newest events, and follows new ones with `-f`.
 
 use std::convert::Infallible;
 
@@ -14,7 +14,7 @@ use crate::session::Session;
 use crate::view::EventView;
 
 pub(super) async fn run(session: &mut Session, options: EventArgs) -> Result<(), Failure> {
-    // Without -a the history of the whole cluster: nodes belong to no app.
+    // Without `-a`, show the whole cluster: events about nodes belong to no app.
     let filter = EventFilter {
         app: session.explicit_app().unwrap_or_default(),
         environment: session.environment(),
@@ -35,7 +35,7 @@ pub(super) async fn run(session: &mut Session, options: EventArgs) -> Result<(),
     follow(session, &connection, filter, log_index).await
 }
 
-/// At most `limit` of the newest events, oldest first, and the index up to which they were read.
+/// Returns the newest `limit` events, oldest first, and the log index at which they were read.
 async fn newest(
     connection: &Connection,
     filter: &EventFilter,
@@ -81,14 +81,14 @@ async fn follow(
     filter: EventFilter,
     after: u64,
 ) -> Result<(), Failure> {
-    // Index and ordinal of the last event shown: a stream that begins anew repeats none.
+    // The index and ordinal of the last printed event, so that a reopened stream repeats none.
     let mut seen = (session, (after, u32::MAX));
     let never: Result<Infallible, Failure> = connection
         .follow(
             &mut seen,
             |(_, last)| WatchEventsRequest {
                 filter: Some(filter.clone()),
-                // One entry may cause several events, of which only some have been seen.
+                // A log entry can cause several events, and only some may have been printed.
                 after_index: if last.1 == u32::MAX {
                     last.0
                 } else {
@@ -112,7 +112,6 @@ async fn follow(
     }
 }
 
-/// One event: a line of text, or one JSON document.
 fn show(session: &mut Session, event: &Event) -> Result<(), Failure> {
     let view = EventView::from(event);
     let text = if session.console.is_json() {

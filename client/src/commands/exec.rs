@@ -63,7 +63,7 @@ pub(super) async fn attach(
     stdio::run(&mut session.console, client, None).await
 }
 
-/// The size of the terminal, if both input and output are one.
+/// Returns the size of the terminal, if standard input and output are both terminals.
 pub(super) fn terminal(session: &Session) -> Option<TerminalSize> {
     (session.console.input_is_terminal && session.console.output_is_terminal).then(tty::size)
 }

@@ -88,7 +88,7 @@ fn read_public_key(session: &mut Session) -> Result<String, Failure> {
             .remark("Paste the public key, then press Enter and Ctrl-D:");
     }
     let text = session.console.read_all()?;
-    // Checked here, so that it does not leave this machine.
+    // Checked in the client, so that a private key never leaves this machine.
     if text.contains("PRIVATE KEY") || text.contains("PuTTY-User-Key-File") {
         return Err(Failure::usage("this is a private key; use the public key").hint(USAGE));
     }

@@ -1,4 +1,4 @@
-//! `log`: lines in groups, by environment and release.
+//! `log list` and `log view`: log groups by environment and release.
 
 mod read;
 mod settings;
@@ -18,11 +18,10 @@ use crate::view::{LogLineView, LogList, OutputLine};
 pub(super) use read::logs;
 pub(super) use settings::{delete_release, settings};
 
-/// What is shown without `--start-time` (surface.md A.3).
+/// The time range that is shown without `--start-time`.
 const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
 
-/// Between two looks for new lines. The predecessor looked each minute; a decision is worth seeing
-/// while it takes effect.
+/// Short, so that `-f` shows an autoscaling decision while it takes effect.
 const LOOK: Duration = Duration::from_secs(2);
 
 pub(super) async fn run(session: &mut Session, verb: LogVerb) -> Result<(), Failure> {
@@ -147,7 +146,7 @@ async fn view_output(
         .write(if separator == "[" { "[]\n" } else { "]\n" })
 }
 
-/// The environment of the line: its own word, or `-e`; both only if they say the same.
+/// Returns the environment from the argument or from `-e`. If both are given, they must be equal.
 fn agreed(session: &Session, word: Option<String>) -> Result<String, Failure> {
     let flag = session.environment();
     match word {
@@ -159,7 +158,7 @@ fn agreed(session: &Session, word: Option<String>) -> Result<String, Failure> {
     }
 }
 
-/// The lines after those that were seen; the question moves on behind them.
+/// Reads the next page and advances the page token of `request`.
 async fn next(
     session: &mut Session,
     question: &mut ViewLogRequest,
@@ -173,7 +172,7 @@ async fn next(
     Ok(answer.lines)
 }
 
-/// Shows lines as they come, until somebody stops it: each a line of text, or one JSON document.
+/// Prints new lines until the user interrupts the command.
 async fn follow(session: &mut Session, mut question: ViewLogRequest) -> Result<(), Failure> {
     loop {
         let lines = next(session, &mut question).await?;

@@ -86,7 +86,7 @@ async fn stop(session: &mut Session, id: &str) -> Result<(), Failure> {
 async fn stopped(session: &mut Session, app: &str, id: &str) -> Result<(), Failure> {
     let limit = session.globals.timeout.unwrap_or(Duration::MAX);
     match tokio::time::timeout(limit, wait(session, app, id, has_ended)).await {
-        // A frontend is forgotten as soon as it has ended.
+        // The cluster removes a frontend as soon as it has ended.
         Ok(Err(failure)) if failure.exit != Exit::NotFound => Err(failure),
         Ok(_) => Ok(()),
         Err(_) => Err(Failure::new(

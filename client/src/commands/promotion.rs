@@ -1,5 +1,5 @@
-//! What `releases promote`, `releases rollback`, `deploy` and `env set --promote` have in common:
-//! a rollout begins, and its story is told until it has ended.
+//! Starts a rollout and prints its progress, for `releases promote`, `releases rollback`, `deploy`
+//! and `env set --promote`.
 
 use fleet_proto::v1::releases_client::ReleasesClient;
 use fleet_proto::v1::{Environment, PromoteRequest, Receipt};
@@ -34,7 +34,8 @@ pub(super) async fn promote(
         })
         .await
         .map_err(|mut failure| {
-            // `deploy` and `--promote` have made the release, which need not be made again.
+            // `deploy` and `--promote` have created the release, so only the promotion must be
+            // repeated.
             if let (Some(hint), false) = (&mut failure.hint, verbose)
                 && failure.reason == "ROLLOUT_IN_PROGRESS"
             {
@@ -55,7 +56,7 @@ fn waits(session: &Session, options: PromoteOptions) -> bool {
     session.globals.wait || !options.no_wait
 }
 
-/// Adds to a failed build or rollout which release serves the requests.
+/// Adds a hint that names the live release to the error of a failed build or rollout.
 pub(super) async fn with_live_release<T>(
     session: &mut Session,
     result: Result<T, Failure>,
@@ -89,7 +90,7 @@ async fn target_environment(session: &mut Session) -> Result<Environment, Failur
         .unwrap_or_default())
 }
 
-/// Tells the story of the rollout that a receipt names, down to its `OK`.
+/// Prints the progress of the rollout in `receipt` until it ends.
 pub(super) async fn see_through(
     session: &mut Session,
     receipt: Receipt,
@@ -113,7 +114,6 @@ pub(super) async fn see_through(
     Ok(view)
 }
 
-/// As [`promote`], for commands whose whole result it is.
 pub(super) async fn promote_and_show(
     session: &mut Session,
     release: String,

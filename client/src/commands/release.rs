@@ -1,4 +1,4 @@
-//! `release list|create|destroy`: the library.
+//! `release`: the library of builds, by git name.
 
 mod create;
 

@@ -1,4 +1,4 @@
-//! `releases`: builds with variables, in one environment.
+//! `releases`: the releases of one environment. A release is a build with variables.
 
 use fleet_proto::v1::releases_client::ReleasesClient;
 use fleet_proto::v1::{
@@ -95,7 +95,7 @@ async fn info(session: &mut Session, release: String, reveal: bool) -> Result<()
         })
 }
 
-/// The manifest as it was written: in a pipe it is a file again.
+/// Prints the manifest. A pipe gets the original file unchanged.
 async fn manifest(session: &mut Session, release: String) -> Result<(), Failure> {
     let release = asked(session, release).await?;
     let view = serde_json::json!({ "release_id": release.id, "manifest": release.manifest });

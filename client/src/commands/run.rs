@@ -31,7 +31,7 @@ pub(super) async fn run(session: &mut Session, options: RunArgs) -> Result<(), F
     if detach {
         return detached(session, job).await;
     }
-    // Otherwise the job could start long after its user has given up.
+    // Stop the job on an interrupt. Otherwise it could start long after the user has left.
     let mut signals = signals::catch(&INTERRUPTS)?;
     explain_delay(session, &job);
     tokio::select! {
@@ -61,7 +61,7 @@ pub(super) async fn attach(session: &mut Session, id: &str) -> Result<(), Failur
 async fn create(session: &mut Session, options: RunArgs) -> Result<Process, Failure> {
     let default = (!options.detach).then_some(ATTACHED_TIMEOUT);
     let timeout = session.globals.timeout.or(default);
-    // The time limit of the job says little about how long a request may take.
+    // `--timeout` limits the job here, so it is not a suitable limit for a request.
     let (shortest, longest) = (Duration::from_secs(10), Duration::from_secs(30));
     session.globals.timeout = session
         .globals
@@ -152,7 +152,7 @@ async fn connect(session: &mut Session, job: Process, needs_output: bool) -> Res
     outcome(&job, code)
 }
 
-/// The job has ended without a session.
+/// Reports a job that ended before a session was attached.
 fn missed(session: &mut Session, job: &Process, needs_output: bool) -> Result<(), Failure> {
     if job.started.is_some() {
         let Process {

@@ -1,4 +1,4 @@
-//! `scale`, `restart`, `services`: the entries of the manifest, as they run.
+//! `scale`, `restart` and `services`.
 
 use fleet_proto::v1::services_client::ServicesClient;
 use fleet_proto::v1::{
@@ -14,7 +14,6 @@ use crate::grammar::nearest;
 use crate::session::Session;
 use crate::view::ServiceList;
 
-/// Bytes of the MiB in which memory is given.
 const MIB: u64 = 1 << 20;
 
 /// The cluster's limit for one service.
@@ -32,7 +31,7 @@ pub(super) async fn run(session: &mut Session, verb: ServiceVerb) -> Result<(), 
     }
 }
 
-/// Changes what is given; with nothing to change, shows the table.
+/// Applies the given values, or prints the table if there are none.
 pub(super) async fn scale(session: &mut Session, options: ScaleArgs) -> Result<(), Failure> {
     if !options.changes() {
         return table(session, options.service.map(|service| service.name)).await;
@@ -87,7 +86,7 @@ pub(super) async fn scale(session: &mut Session, options: ScaleArgs) -> Result<(
     receipt::settle_step(session, receipt, &message).await
 }
 
-/// The API scales one service per call, so this finds what a later call would refuse.
+/// The API scales one service per call, so all targets are checked before the first change.
 fn check_counts(listed: &ListServicesResponse, targets: &[&ScaleTarget]) -> Result<(), Failure> {
     let check = |(index, target): (usize, &&ScaleTarget)| {
         let name = &target.name;
@@ -108,7 +107,7 @@ fn check_counts(listed: &ListServicesResponse, targets: &[&ScaleTarget]) -> Resu
                 "{name} can have at most {MAX_FRONTENDS} frontends"
             )));
         }
-        // Equal limits move with the count.
+        // If min equals max, both follow the count.
         if min == max || (min..=max).contains(&count) {
             return Ok(());
         }
@@ -160,7 +159,7 @@ pub(super) async fn asked(session: &mut Session) -> Result<ListServicesResponse,
         .await
 }
 
-/// The table of all services, or of one, which must exist.
+/// Prints the table of all services, or of the given one.
 async fn table(session: &mut Session, service: Option<String>) -> Result<(), Failure> {
     let mut answer = asked(session).await?;
     if let Some(name) = service {

@@ -1,5 +1,5 @@
-//! What `build`, `deploy` and `release create` do before they create a build: pack the source,
-//! check it with the cluster, and upload what the cluster lacks.
+//! The steps of `build`, `deploy` and `release create` before they create a build: pack the source,
+//! check it with the cluster, and upload the parts that the cluster lacks.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +17,7 @@ use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::session::Session;
 
-/// What a build is made of.
+/// The inputs of a build.
 pub(super) struct BuildSource {
     pub(super) source: Source,
     /// The commit that describes the source.
@@ -37,7 +37,7 @@ pub(super) struct Uploaded {
     pub(super) notices: Vec<String>,
 }
 
-/// A source without problems.
+/// A packed source that passed all checks.
 struct Checked {
     request: CreateBuildRequest,
     package: Package,
@@ -129,7 +129,7 @@ fn failure(problem: BuildProblem) -> Failure {
     }
 }
 
-/// Sets the app of the request and asks the cluster what it would refuse.
+/// Sets the app of the request and calls `Builds.Check`.
 async fn check(
     session: &mut Session,
     request: &mut CreateBuildRequest,

@@ -13,18 +13,18 @@ use crate::connection::Artefact;
 use crate::failure::Failure;
 use crate::session::Session;
 
-/// How often the count of bytes sent is drawn.
+/// The refresh interval of the progress bar.
 const REDRAW: Duration = Duration::from_millis(100);
 
 /// A smaller upload ends before a bar could be read.
 const BAR_FROM_BYTES: u64 = 1_000_000;
 
-/// Where steps are told: the two predecessors differ.
+/// Where the steps of an upload are printed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Steps {
-    /// As the result, in fixed words (`fleet build`).
+    /// On standard output, in the wording of Convox (`fleet build`).
     Result,
-    /// Beside the result, with sizes (`fleet release create`).
+    /// On standard error, with sizes (`fleet release create`).
     Beside,
     /// Below the current task, on a terminal only (`fleet deploy`).
     Task,
@@ -86,7 +86,7 @@ pub(super) async fn blocking<T: Send + 'static>(
     result.unwrap_or_else(|error| Err(Failure::failed(error.to_string())))
 }
 
-/// Sends the artefact unless the cluster holds it.
+/// Uploads the artefact unless the cluster has it.
 pub(super) async fn package(
     session: &mut Session,
     package: &Package,

@@ -1,4 +1,5 @@
-//! `env`, `env get|set|unset|edit|mask`: variables. Values are data: printed only when asked for.
+//! `env` and `env get|set|unset|edit|mask`: variables. Only commands that read them print their
+//! values.
 
 mod edit;
 mod mask;
@@ -91,8 +92,8 @@ async fn get(session: &mut Session, name: String, release: Option<String>) -> Re
         let value = serde_json::json!({ "name": name, "value": value });
         return session.console.document(&value);
     }
-    // A pipe wants the value as it is, whatever is in it; a terminal must not. Who asks for one
-    // value by its name wants to see it: it is not masked.
+    // A pipe gets the exact value, and a terminal gets it escaped. It is not masked, because the
+    // user asked for it by name.
     let shown = if session.console.output_is_terminal {
         crate::output::escape(value)
     } else {
@@ -108,7 +109,8 @@ async fn set(session: &mut Session, options: SetArgs) -> Result<(), Failure> {
         change,
     } = options;
     let named = text::pairs(&pairs)?;
-    // `--replace` asks for all there shall be: they may come as lines and as words together.
+    // `--replace` needs the complete set, which may come from standard input and arguments
+    // together.
     let from_input = (replace || named.is_empty()) && !session.console.input_is_terminal;
     let mut variables = if from_input {
         let input = session.console.read_all()?;
@@ -117,7 +119,7 @@ async fn set(session: &mut Session, options: SetArgs) -> Result<(), Failure> {
         BTreeMap::new()
     };
     variables.extend(named);
-    // Also with `--replace`: the program before the pipe may have failed.
+    // This is an error with `--replace` too: the program before the pipe may have failed.
     if variables.is_empty() {
         let hint = match replace {
             true => "nothing was changed; to remove variables: fleet env unset NAME...",
@@ -161,7 +163,6 @@ async fn unset(
     finish(session, answer?, change).await
 }
 
-/// Fills in where a change goes.
 async fn begin(
     session: &mut Session,
     command: &mut SetVariablesRequest,
@@ -175,7 +176,6 @@ async fn begin(
     Ok(())
 }
 
-/// Asks for a change, as a step.
 async fn send(
     session: &mut Session,
     command: SetVariablesRequest,
@@ -191,7 +191,7 @@ async fn send(
     answer
 }
 
-/// Names the release that holds the change, and promotes it if that is wanted.
+/// Prints the release that contains the change, and promotes it with `--promote`.
 async fn finish(
     session: &mut Session,
     answer: ChangeVariablesResponse,

@@ -113,7 +113,7 @@ pub(super) async fn list(session: &mut Session, kind: Kind) -> Result<Vec<String
     })
 }
 
-/// Ids and git names.
+/// Returns the ids and git names of builds.
 async fn builds(session: &mut Session) -> Result<Vec<String>, Failure> {
     let app = session.app().await?;
     let builds = rows!(session, BuildsClient, ListBuildsRequest { app }, builds);

@@ -1,4 +1,4 @@
-//! Finds out from the command tree what can stand at the cursor.
+//! Determines from the command tree which words are valid at the cursor.
 
 use clap::{Arg, Command, ValueHint};
 
@@ -23,7 +23,7 @@ pub(super) struct Position {
 struct Cursor<'a> {
     command: &'a Command,
     path: Vec<&'a str>,
-    /// Positionals of `command` so far.
+    /// The number of positionals of `command` so far.
     given: usize,
     /// Whether a positional has named the environment, before or after the verb.
     has_environment: bool,
@@ -80,7 +80,7 @@ impl Position {
         position
     }
 
-    /// Adds what the `index`th value of an argument can be.
+    /// Adds the candidates for the `index`th value of an argument.
     fn offer(&mut self, path: &[&str], argument: &Arg, index: usize) {
         let values = argument.get_possible_values();
         self.words
@@ -195,13 +195,14 @@ impl<'a> Cursor<'a> {
         true
     }
 
-    /// Whether the command starts with an environment that the line has named already.
+    /// Returns whether the first argument of the command is an environment that the line has
+    /// already named.
     fn skips_environment(&self) -> bool {
         let first = self.command.get_positionals().next();
         self.globals.env.is_some() && first.is_some_and(|first| value_name(first, 0) == "ENV")
     }
 
-    /// The next positional, and which of its values is next.
+    /// Returns the next positional and the index of its next value.
     fn positional(&self) -> Option<(&'a Arg, usize)> {
         let mut index = self.given + usize::from(self.skips_environment());
         for argument in self.command.get_positionals() {

@@ -1,4 +1,4 @@
-//! Opening channels: to a node by TCP, to the daemon of this machine by its socket.
+//! Opens gRPC channels to a node over TCP, and to the local daemon over its Unix socket.
 
 use std::error::Error;
 use std::path::{Path, PathBuf};
@@ -14,12 +14,12 @@ use tonic::transport::{Channel, Endpoint};
 use crate::exit::Exit;
 use crate::failure::Failure;
 
-/// How long a node may take to accept; a machine that is gone answers nothing at all.
+/// Limits the wait for a machine that is down and does not even refuse the connection.
 const CONNECT_TIME: Duration = Duration::from_secs(2);
-/// A silent connection is probed after this time, and given up after as long again.
+/// The interval of HTTP/2 pings, and the timeout of each ping.
 const KEEPALIVE: Duration = Duration::from_secs(5);
 
-/// Opens a channel to host:port. The error says why in one line.
+/// Opens a channel to host:port. The error is one line of text.
 pub(super) async fn tcp(
     address: &str,
     tls: &Arc<ClientConfig>,
@@ -47,14 +47,14 @@ pub(super) async fn tcp(
     }
 }
 
-/// Opens a channel to the daemon behind a unix socket.
+/// Opens a channel to the daemon at a Unix socket.
 pub(crate) async fn unix(path: &Path) -> Result<Channel, Failure> {
     let socket = PathBuf::from(path);
     let connector = tower::service_fn(move |_| {
         let socket = socket.clone();
         async move { UnixStream::connect(socket).await.map(TokioIo::new) }
     });
-    // The URI is never resolved: the connector knows where to go.
+    // The connector ignores the URI.
     let endpoint = Endpoint::from_static("http://local");
     endpoint
         .connect_timeout(CONNECT_TIME)
@@ -66,7 +66,7 @@ pub(crate) async fn unix(path: &Path) -> Result<Channel, Failure> {
         })
 }
 
-/// The innermost cause: what the system said.
+/// Returns the innermost error, which comes from the operating system or from TLS.
 fn root_cause(error: &dyn Error) -> String {
     let mut cause = error;
     while let Some(deeper) = cause.source() {

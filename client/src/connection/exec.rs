@@ -39,7 +39,8 @@ impl ExecTransport {
         }
     }
 
-    /// The sessions of a proxy fail together, and only the first of them may move on.
+    /// The sessions of a proxy fail together, and only the first of them may switch to the next
+    /// address.
     async fn select_address(&mut self) {
         let mut state = self.connection.state.lock().await;
         if self.last_address == Some(state.preferred) {

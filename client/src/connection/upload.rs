@@ -1,6 +1,7 @@
-//! Sending an artefact. It is named by its digest, so sending it twice is the same as once, and a
-//! node that holds its first bytes is sent the rest: after a connection that broke, and after a
-//! `fleet` that was stopped and started again.
+//! Resumable uploads of artefacts.
+//!
+//! An artefact is named by its digest, so an upload is idempotent. A node that has the first part
+//! receives only the rest, both after a broken connection and after a restart of `fleet`.
 
 use std::path::Path;
 use std::pin::Pin;
@@ -20,14 +21,13 @@ use super::attempt::{Outcome, judge};
 use super::{Connection, Kind, Tally};
 use crate::failure::Failure;
 
-/// Bytes in one message of an upload: the limit of the API.
+/// The maximum size of one upload message that the API accepts.
 const CHUNK: usize = 256 * 1024;
 
-/// How often the whole list of addresses is tried without any progress before an upload is given
-/// up.
+/// An upload fails after this many rounds over all addresses without progress.
 const ROUNDS: usize = 3;
 
-/// An artefact on this machine.
+/// The digest and size of a local file.
 #[derive(Debug, Clone)]
 pub(crate) struct Artefact {
     /// 64 lowercase hex digits.
@@ -36,8 +36,8 @@ pub(crate) struct Artefact {
 }
 
 impl Connection {
-    /// Makes sure the cluster holds the artefact that lies in `file`; `sent` counts its bytes that
-    /// are on their way or there. Returns false when the cluster held it before.
+    /// Uploads `file` unless the cluster has it, and returns whether it was new. `sent` counts the
+    /// bytes that were sent or that the node already had.
     pub(crate) async fn upload(
         &self,
         artefact: &Artefact,
@@ -57,7 +57,7 @@ impl Connection {
         }
         let mut tally = Tally::default();
         let mut fruitless = 0;
-        // What the node in favour held when it was last sent something.
+        // The offset at which the previous attempt on the current node started.
         let mut before: Option<u64> = None;
         while fruitless < ROUNDS * self.addresses.len() {
             let mut held = None;
@@ -65,14 +65,14 @@ impl Connection {
                 Outcome::Answer(already_there) => return Ok(!already_there),
                 Outcome::Refusal(failure) => return Err(*failure),
                 Outcome::Retry { why, sent } => {
-                    // An upload that is lost is simply not there: nothing is in doubt.
+                    // A failed upload has no effect, so its outcome is never unknown.
                     tally.note(why, false);
                     sent
                 }
             };
             fruitless += 1;
             match held.filter(|_| broke) {
-                // It may hold more by now than any other node: go on there.
+                // The node made progress and may have more than any other node, so stay with it.
                 Some(held) if before.is_none_or(|before| held > before) => {
                     if before.is_some() {
                         fruitless = 0;
@@ -89,8 +89,7 @@ impl Connection {
         Err(tally.give_up(Kind::Write, &self.addresses))
     }
 
-    /// Sends what the node in favour does not hold yet; `held` is set, once the sending begins, to
-    /// what it held before.
+    /// Sends the part that the current node lacks. Sets `offset` when the transfer starts.
     async fn upload_once(
         &self,
         artefact: &Artefact,
@@ -154,8 +153,8 @@ async fn open(file: &Path, offset: u64) -> std::io::Result<tokio::fs::File> {
 
 type Messages = Pin<Box<dyn Stream<Item = UploadBlobRequest> + Send>>;
 
-/// The header, then the file in chunks. A file that cannot be read further ends the stream early,
-/// which the server refuses because the size does not match.
+/// Streams the header and then the file in chunks. A read error ends the stream early, and the
+/// server rejects the upload because the size does not match.
 fn messages(
     artefact: &Artefact,
     offset: u64,

@@ -1,4 +1,4 @@
-//! `contexts.toml`: the clusters this user knows, with their tokens; hence mode 0600.
+//! `contexts.toml`, the user's list of clusters. It contains tokens, so it has mode 0600.
 
 use std::fs;
 use std::io::{self, Write as _};
@@ -12,7 +12,7 @@ use crate::failure::Failure;
 use crate::grammar::nearest;
 use crate::surroundings::Surroundings;
 
-/// One cluster.
+/// The addresses and credentials of one cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Context {
@@ -22,10 +22,10 @@ pub(crate) struct Context {
     /// The operator's token.
     #[serde(default)]
     pub(crate) token: String,
-    /// Of the authorities whose nodes are believed.
+    /// The fingerprints of the trusted CAs.
     #[serde(default)]
     pub(crate) ca_fingerprints: Vec<String>,
-    /// App of commands that name none.
+    /// The default app.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) app: Option<String>,
 }
@@ -39,7 +39,6 @@ struct Content {
     contexts: Vec<Context>,
 }
 
-/// The file, read.
 #[derive(Debug, Clone)]
 pub(crate) struct ContextsFile {
     path: Option<PathBuf>,
@@ -47,7 +46,7 @@ pub(crate) struct ContextsFile {
 }
 
 impl ContextsFile {
-    /// Reads it; a file that is not there knows no cluster.
+    /// A missing file is treated as empty.
     pub(crate) fn read(surroundings: &Surroundings) -> Result<Self, Failure> {
         let Some(path) = path(surroundings) else {
             return Ok(Self {
@@ -102,7 +101,7 @@ impl ContextsFile {
             })
     }
 
-    /// Adds a context or replaces the one of that name. The first one comes into use.
+    /// Adds or replaces a context. The first context becomes the current one.
     pub(crate) fn put(&mut self, context: Context) {
         if self.content.contexts.is_empty() {
             self.content.current = Some(context.name.clone());
@@ -129,7 +128,7 @@ impl ContextsFile {
         Ok(())
     }
 
-    /// Writes it beside itself and renames, so that it is never half there.
+    /// Replaces the file atomically.
     pub(crate) fn write(&self) -> Result<(), Failure> {
         let path = self.path.as_deref().ok_or_else(|| {
             Failure::failed("nowhere to keep contexts: neither XDG_CONFIG_HOME nor HOME is set")
@@ -160,7 +159,7 @@ fn write_private(path: &Path, content: &Content) -> io::Result<()> {
     fs::rename(&beside, path)
 }
 
-/// `$XDG_CONFIG_HOME/fleet/contexts.toml`, else below `~/.config`.
+/// Returns the path of the file in `$XDG_CONFIG_HOME`, or else in `~/.config`.
 fn path(surroundings: &Surroundings) -> Option<PathBuf> {
     let base = match surroundings.variable("XDG_CONFIG_HOME") {
         Some(base) => PathBuf::from(base),

@@ -48,7 +48,7 @@ pub(super) fn separate(argv: &[String]) -> Vec<String> {
     .concat()
 }
 
-/// The noun and the position of the third positional, if no `--` precedes it.
+/// Returns the noun and the position of the third positional, if no `--` precedes it.
 fn find_command(argv: &[String]) -> Option<(&str, usize)> {
     let mut words = argv.iter().take_while(|word| *word != "--").enumerate();
     let mut positional = || {

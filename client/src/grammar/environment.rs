@@ -1,8 +1,8 @@
-//! The dispatcher behind `env`, the noun that both predecessors claim.
+//! Resolves `env` to environments or variables.
 //!
-//! The first positional is tested as a verb of variables, a verb of environments, a name, in that
-//! order. A verb that needs an environment gets it from its own words or from `-e`; with one word
-//! too few it is refused, so that `env load 8ef9d2f` cannot hit the default environment.
+//! The first positional is tried as a variable verb, as an environment verb and as a name, in that
+//! order. A verb that needs an environment takes it from its arguments or from `-e`. A missing
+//! argument is an error, so that `env load 8ef9d2f` cannot change the default environment.
 
 use super::flags::Lifted;
 use super::misuse::{Misuse, shown};
@@ -13,7 +13,7 @@ use super::words::{
     is_release_reference, is_reserved_verb,
 };
 
-/// `env ...`, after the word `env`.
+/// Handles the words after `env`.
 pub(super) fn dispatch(line: Line, flags: &mut Lifted) -> Result<Vec<String>, Misuse> {
     let Some(first) = line.first() else {
         if line.asks_help() {
@@ -30,13 +30,13 @@ pub(super) fn dispatch(line: Line, flags: &mut Lifted) -> Result<Vec<String>, Mi
     }
 }
 
-/// A verb that is also a valid name is the name before another verb, and on its own.
+/// A verb that is also a valid name is read as a name if it stands alone or before another verb.
 fn is_used_as_name(verb: &str, line: &Line, flags: &Lifted) -> bool {
     let alone = || line.clone().into_tokens().len() == 1 && flags.environment().is_none();
     !is_reserved_verb(verb) && line.positional(1).map_or_else(alone, is_reserved_verb)
 }
 
-/// `VERB ENV ...`, also what follows `envs`.
+/// Handles `VERB ENV ...` after `env` or `envs`.
 pub(super) fn verb_first(line: Line, flags: &Lifted) -> Result<Vec<String>, Misuse> {
     let Some(first) = line.first().map(str::to_owned) else {
         let verb: &[&str] = if line.asks_help() {
@@ -50,7 +50,7 @@ pub(super) fn verb_first(line: Line, flags: &Lifted) -> Result<Vec<String>, Misu
     environments(verb, line.without_first(), None, flags)
 }
 
-/// `vars VERB ...` and the same after `env`.
+/// Handles `VERB ...` after `vars`, and variable verbs after `env`.
 pub(super) fn variables(line: Line) -> Result<Vec<String>, Misuse> {
     let Some(first) = line.first().map(str::to_owned) else {
         let verb: &[&str] = if line.asks_help() {
@@ -69,7 +69,7 @@ pub(super) fn variables(line: Line) -> Result<Vec<String>, Misuse> {
     Ok(prefixed(&["vars", verb.canonical], line))
 }
 
-/// `NAME`, `NAME VERB ...`.
+/// Handles `NAME` and `NAME VERB ...`.
 fn name_first(line: Line, flags: &mut Lifted) -> Result<Vec<String>, Misuse> {
     let name = line.first().unwrap_or_default().to_owned();
     let Some(second) = line.positional(1).map(str::to_owned) else {
@@ -153,7 +153,7 @@ fn incomplete(verb: &Verb, words: Vec<&str>, line: Line) -> Result<Vec<String>, 
     }
 }
 
-/// Verb first, and the environment by `-e`: the name is put in unless it stands there already.
+/// Inserts the environment of `-e` after the verb, unless it is already there.
 fn from_flag(verb: &Verb, line: Line, flag: &str) -> Result<Line, Misuse> {
     match line.first() {
         Some(first) if first == flag => Ok(line),
@@ -167,7 +167,7 @@ fn from_flag(verb: &Verb, line: Line, flag: &str) -> Result<Line, Misuse> {
     }
 }
 
-/// Whether a word can stand where no environment is expected: a release, a number, ON or OFF.
+/// Returns whether a word is an argument other than an environment: a release, a number, ON or OFF.
 fn could_follow(word: &str) -> bool {
     is_release_reference(word) || !has_name_shape(word)
 }
@@ -182,7 +182,8 @@ fn agree(name: &str, flags: &Lifted) -> Result<(), Misuse> {
     }
 }
 
-/// The first word after a verb must look like an environment; a release there is the likely slip.
+/// The first word after a verb must be an environment name. A common mistake is to put the release
+/// there.
 fn check_order(verb: &Verb, typed: &str, line: &Line) -> Result<(), Misuse> {
     let Some(first) = line.first().filter(|_| verb.fewest > 0) else {
         return Ok(());
@@ -248,7 +249,7 @@ fn check_count(verb: &Verb, typed: String, line: &Line) -> Result<(), Misuse> {
     Ok(())
 }
 
-/// Neither word is a verb: the second is misspelt, or the first is.
+/// Returns the error for two words of which neither is a verb, and guesses which one is misspelt.
 fn neither(first: &str, second: &str) -> Misuse {
     let is_typo = |word| nearest(word, all_verbs()).is_some();
     if is_typo(second) || (!is_typo(first) && has_name_shape(first)) {

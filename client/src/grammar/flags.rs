@@ -1,9 +1,9 @@
-//! Global flags are lifted out first, wherever they stand, so that they never look like names.
+//! Extracts the global flags from any position, so that their values are never read as names.
 
 use super::misuse::Misuse;
 use super::positionals::takes_value;
 
-/// Global flags with a value: short, long.
+/// The short and long forms of global flags that take a value.
 const WITH_VALUE: &[(&str, &str)] = &[
     ("-a", "--app"),
     ("-r", "--rack"),
@@ -12,7 +12,7 @@ const WITH_VALUE: &[(&str, &str)] = &[
     ("", "--timeout"),
 ];
 
-/// Global flags without.
+/// The short and long forms of global flags without a value.
 const BARE: &[(&str, &str)] = &[("-w", "--wait"), ("", "--stale")];
 
 /// The global flags of one line.
@@ -56,7 +56,7 @@ impl Lifted {
         Ok((lifted, rest))
     }
 
-    /// The environment of `-e`.
+    /// Returns the value of `-e`.
     pub(super) fn environment(&self) -> Option<&str> {
         self.values
             .iter()
@@ -64,7 +64,7 @@ impl Lifted {
             .map(|(_, value)| value.as_str())
     }
 
-    /// Sets `-e`, or checks that it says the same.
+    /// Sets `-e`, or checks that it already has this value.
     pub(super) fn set_environment(&mut self, name: String) -> Result<(), Misuse> {
         match self.environment() {
             Some(flag) if flag != name => Err(Misuse::TwoEnvironments {
@@ -75,7 +75,7 @@ impl Lifted {
         }
     }
 
-    /// The flags in canonical form, `--flag=value`.
+    /// Returns the flags in the canonical form `--flag=value`.
     pub(super) fn into_tokens(self) -> Vec<String> {
         let values = self
             .values
@@ -102,7 +102,7 @@ impl Lifted {
     }
 }
 
-/// Whether the next word is the value of this option, global or not.
+/// Returns whether the next word is the value of this option, global or not.
 pub(crate) fn needs_next_word(token: &str) -> bool {
     takes_value(token) || matches!(with_value(token), Some((_, None)))
 }

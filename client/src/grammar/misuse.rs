@@ -1,6 +1,6 @@
-//! Everything that can be wrong with a line before anything is asked of a cluster.
+//! Errors of the grammar.
 
-/// Why a line cannot be understood. Always exit code 2.
+/// An invalid command line. The exit code is always 2.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Misuse {
     #[error("no command \"{}\"", shown(.word))]
@@ -32,7 +32,7 @@ pub enum Misuse {
 }
 
 impl Misuse {
-    /// The general hint, for lines for which `hints` finds no command.
+    /// Returns the general hint, which is used if `hints` has no suggestion.
     #[must_use]
     pub fn hint(&self) -> Option<String> {
         match self {
@@ -53,7 +53,7 @@ impl Misuse {
     }
 }
 
-/// A word as it may be repeated: behind `=` there may be a secret.
+/// Hides the text after `=`, which may be a secret.
 pub(super) fn shown(word: &str) -> String {
     match word.split_once('=') {
         Some((name, _)) => format!("{name}=..."),

@@ -1,7 +1,7 @@
-//! What a misspelt word was probably meant to be.
+//! Suggestions for misspelt words.
 
-/// The nearest of `candidates`, if one is near enough to be meant: at most two slips, and fewer
-/// than half of the letters. Swapped neighbours count as one slip (`destory`).
+/// Returns the most similar candidate, if it differs by at most two edits and in fewer than half of
+/// its letters. Swapping two adjacent letters (`destory`) counts as one edit.
 #[must_use]
 pub fn nearest<'a>(word: &str, candidates: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
     candidates

@@ -1,7 +1,5 @@
-//! A line of words with its options told apart from its positionals.
+//! Distinguishes positional arguments from options and their values.
 
-/// Options of single commands that take the next word as their value. The grammar must know them
-/// all, or it would take a value for a name; a test compares this list with the command tree.
 const VALUE_OPTIONS: &[&str] = &[
     "-d",
     "--description",
@@ -83,12 +81,12 @@ const VALUE_OPTIONS: &[&str] = &[
     "--docker-config",
 ];
 
-/// Whether the word after this one is its value.
+/// Returns whether the next word is the value of this option. Global flags are not included.
 pub(crate) fn takes_value(token: &str) -> bool {
     VALUE_OPTIONS.contains(&token)
 }
 
-/// Words in the order typed, and which of them are positionals.
+/// The words of a command line, and the indices of the positionals among them.
 #[derive(Debug, Clone)]
 pub(super) struct Line {
     tokens: Vec<String>,
@@ -119,7 +117,6 @@ impl Line {
         }
     }
 
-    /// The first positional.
     pub(super) fn first(&self) -> Option<&str> {
         self.positional(0)
     }
@@ -130,12 +127,12 @@ impl Line {
             .map(|&index| self.tokens[index].as_str())
     }
 
-    /// How many positionals there are.
+    /// Returns the number of positionals.
     pub(super) fn count(&self) -> usize {
         self.positionals.len()
     }
 
-    /// Whether help is asked for, so that missing words are no error.
+    /// Returns whether the line has `--help`, in which case missing arguments are not an error.
     pub(super) fn asks_help(&self) -> bool {
         self.tokens
             .iter()
@@ -143,7 +140,7 @@ impl Line {
             .any(|token| token == "--help" || token == "-h")
     }
 
-    /// The same line without its first positional; all of it when there is none.
+    /// Removes the first positional, if there is one.
     pub(super) fn without_first(self) -> Self {
         let Some(&first) = self.positionals.first() else {
             return self;
@@ -153,7 +150,7 @@ impl Line {
         Self::new(tokens)
     }
 
-    /// The same line with a positional put before all words.
+    /// Inserts a positional at the start.
     pub(super) fn with_first(self, word: String) -> Self {
         let mut tokens = vec![word];
         tokens.extend(self.tokens);

@@ -1,11 +1,11 @@
-//! What holds for every line, sensible or not.
+//! Properties that hold for every command line, valid or not.
 
 use proptest::prelude::*;
 
 use super::words::{ENVIRONMENT_VERBS, VARIABLE_VERBS};
 use super::{canonical, is_environment_name, is_release_reference};
 
-/// Words that mean something to the grammar, and words that mean nothing.
+/// Generates words of the grammar and arbitrary strings.
 fn word() -> impl Strategy<Value = String> {
     let known: Vec<&'static str> = ENVIRONMENT_VERBS
         .iter()
@@ -60,7 +60,7 @@ proptest! {
         }
     }
 
-    /// So no verb ever reaches an environment, app or release that was not typed.
+    /// A verb must never act on an environment, app or release that the user did not type.
     #[test]
     fn nothing_is_invented(line in prop::collection::vec(word(), 0..8)) {
         let own = ["envs", "vars", "list", "describe", "recycling", "status", "show", "releases", "--help"];
@@ -81,7 +81,7 @@ proptest! {
         only in word(),
         name_first in any::<bool>(),
     ) {
-        // With two verbs the first is the verb and the second may well be a name.
+        // Of two verbs, the first is the verb and the second may be a name.
         let is_verb = ENVIRONMENT_VERBS.iter().chain(VARIABLE_VERBS).any(|v| v.word == only);
         prop_assume!(!only.starts_with('-') && !is_verb);
         let (first, second) = if name_first { (&*only, verb.word) } else { (verb.word, &*only) };

@@ -1,4 +1,4 @@
-//! The grammar by data: what is typed, and what it means.
+//! Command lines and their canonical forms.
 
 use super::{Misuse, canonical};
 

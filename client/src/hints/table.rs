@@ -1,4 +1,4 @@
-//! What users of Kamal, Heroku, Fly, Convox, Docker and Nomad type, and fleet's equivalent.
+//! Commands of Kamal, Heroku, Fly, Convox, Docker and Nomad, and their equivalents in fleet.
 
 /// Pattern and template. In a pattern, `a|b` is either word. In a template, `{NAME}` is the user's
 /// next argument or else the placeholder, `[NAME]` is that argument or nothing, `...` takes all

@@ -27,7 +27,7 @@ pub(super) enum Match {
     FirstWord,
 }
 
-/// The line with the flags of other tools renamed.
+/// Renames the flags of other tools.
 pub(super) fn flags(argv: &[String]) -> Vec<String> {
     let noun = Words::new(argv).positionals.into_iter().next();
     let end = argv.iter().position(|word| word == "--");
@@ -59,10 +59,11 @@ fn is_own_flag(options: &[String], flag: &str) -> bool {
     }
 }
 
-/// The first row that fits the user's arguments, or else the first row with its placeholders.
-/// `known` words of the line are a command of fleet; shorter patterns do not apply.
+/// Returns the first row that fits the user's arguments, or else the first row with its
+/// placeholders. The first `known` words of the line are a fleet command, so shorter patterns do
+/// not apply.
 pub(super) fn command(words: &Words, known: usize, how: Match) -> Option<Suggestion> {
-    // A word that the table knows is no typo: `domains` is not `drains`.
+    // A word in the table is not a typo: `domains` is not `drains`.
     let is_listed = |word: &str| {
         let mut listed = COMMANDS
             .iter()

@@ -44,7 +44,7 @@ fn has_value(flag: &str) -> bool {
             .any(|(_, old, new)| is_spelling(old) && needs_next_word(new))
 }
 
-/// The line with `apps create` for a leading `apps:create`. `None` without such a word.
+/// Rewrites a leading `apps:create` to `apps create`. Returns `None` if there is no such word.
 pub(super) fn split_colon(argv: &[String]) -> Option<Vec<String>> {
     let (first, rest) = argv.split_first()?;
     let (noun, verb) = first.split_once(':')?;
@@ -64,7 +64,8 @@ pub(super) fn replace(argv: &[String], old: &str, new: &str) -> Vec<String> {
     argv
 }
 
-/// The line for a shell, with `...` for what may be a secret: errors end up in the logs of CI.
+/// Quotes the line for a shell and replaces possible secrets with `...`, because errors end up in
+/// CI logs.
 pub(super) fn printable(argv: &[String]) -> String {
     let positionals = Words::new(argv).positionals;
     let names: Vec<_> = positionals.iter().map(String::as_str).collect();

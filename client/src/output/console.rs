@@ -1,4 +1,5 @@
-//! Where a command writes: results to the output, everything else to the errors.
+//! The standard streams of a command. Results go to standard output, and warnings and errors go to
+//! standard error.
 
 use std::io::{self, Read, Write};
 
@@ -14,7 +15,7 @@ use crate::surroundings::Surroundings;
 
 const MAX_INPUT_BYTES: u64 = 8 << 20;
 
-/// The two streams and the manner of writing to them.
+/// The standard streams and the output format.
 pub(crate) struct Console {
     input: Box<dyn Read + Send>,
     output: Box<dyn Write + Send>,
@@ -24,16 +25,16 @@ pub(crate) struct Console {
     pub(crate) output_is_terminal: bool,
     pub(crate) output_has_colour: bool,
     pub(crate) errors_are_terminal: bool,
-    /// `--id`: the output holds one id and nothing else; what is told goes to the errors.
+    /// Set by `--id`: standard output gets only the id, and status lines go to standard error.
     pub(crate) id_only: bool,
     colour: bool,
-    /// The terminal can move its cursor.
+    /// Whether the terminal supports cursor movement.
     animated: bool,
     tasks: Option<Tasks>,
 }
 
 impl Console {
-    /// Takes the streams out of the surroundings.
+    /// Takes the streams out of `invocation`.
     pub(crate) fn new(surroundings: &mut Surroundings, format: Format) -> Self {
         let plain = surroundings.variable("NO_COLOR").is_some()
             || surroundings.variable("TERM") == Some("dumb");
@@ -58,8 +59,8 @@ impl Console {
         self.format == Format::Json
     }
 
-    /// Whether tables show all they have. Scripts rely on the predecessors' columns, so a pipe gets
-    /// only those.
+    /// Returns whether tables have all columns. Scripts written for Anchor and Convox rely on the
+    /// columns of those tools, so a pipe gets only these.
     pub(crate) fn is_wide(&self) -> bool {
         self.output_is_terminal || self.format == Format::Wide
     }
@@ -94,7 +95,7 @@ impl Console {
         self.tasks.iter().for_each(|tasks| tasks.end(result));
     }
 
-    /// Prints a result: as text by `text`, or as JSON. Text must be escaped already.
+    /// Prints a result as JSON, or as the text that `text` returns. That text must be escaped.
     pub(crate) fn result<T: Serialize>(
         &mut self,
         value: &T,
@@ -107,7 +108,7 @@ impl Console {
         self.write(&out)
     }
 
-    /// Prints the one document of a command that has told its text as it went along.
+    /// Prints `value` if the format is JSON. For commands that print their text as status lines.
     pub(crate) fn document<T: Serialize>(&mut self, value: &T) -> Result<(), Failure> {
         if self.is_json() {
             return self.write(&to_json(value));
@@ -115,7 +116,7 @@ impl Console {
         Ok(())
     }
 
-    /// Writes text that somebody else wrote: as it is into a pipe, harmless on a terminal.
+    /// Writes the content of a file: unchanged to a pipe, escaped to a terminal.
     pub(crate) fn write_file(&mut self, text: &str) -> Result<(), Failure> {
         if !self.output_is_terminal {
             return self.write(text);
@@ -124,7 +125,7 @@ impl Console {
         self.write(&lines)
     }
 
-    /// Writes to the output as it is.
+    /// Writes to standard output without escaping.
     pub(crate) fn write(&mut self, text: &str) -> Result<(), Failure> {
         self.put(text).map_err(|error| unwritable(&error))
     }
@@ -134,8 +135,8 @@ impl Console {
         self.output.flush()
     }
 
-    /// As [`Console::write`], for what is told on the way. Whoever reads may have seen enough
-    /// (`fleet deploy | head -1`): what was begun comes to its end all the same.
+    /// Like [`Console::write`], but ignores a closed pipe: `fleet deploy | head -1` must still
+    /// finish the deploy.
     fn put_on_the_way(&mut self, text: &str) -> Result<(), Failure> {
         match self.put(text) {
             Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
@@ -143,23 +144,22 @@ impl Console {
         }
     }
 
-    /// Begins to tell a step: `Setting FOO... `, to be ended by [`Console::end_step`]. Programs that
-    /// read JSON are told nothing until the end.
+    /// Starts a status line such as `Setting FOO... `, which [`Console::end_step`] completes.
     pub(crate) fn step(&mut self, text: &str) -> Result<(), Failure> {
         self.tell(&escape(text))
     }
 
-    /// Ends a step; the line of one that failed ends without `OK`, before the error.
+    /// Completes the status line, with `OK` if the step succeeded.
     pub(crate) fn end_step<T>(&mut self, ended: &Result<T, Failure>) -> Result<(), Failure> {
         self.tell(if ended.is_ok() { "OK\n" } else { "\n" })
     }
 
-    /// Tells one line.
+    /// Prints a status line.
     pub(crate) fn line(&mut self, text: &str) -> Result<(), Failure> {
         self.tell(&format!("{}\n", escape(text)))
     }
 
-    /// Prints the id that `--id` asked for.
+    /// Prints the id if `--id` is set.
     pub(crate) fn id(&mut self, id: &str) -> Result<(), Failure> {
         if self.id_only && !self.is_json() {
             return self.put_on_the_way(&format!("{}\n", escape(id)));
@@ -167,13 +167,13 @@ impl Console {
         Ok(())
     }
 
-    /// Tells something before the result, in text that is escaped already.
+    /// Prints escaped text before the result. Prints nothing if the format is JSON.
     pub(crate) fn tell(&mut self, text: &str) -> Result<(), Failure> {
         if self.is_json() {
             return Ok(());
         }
         if self.id_only {
-            // A closed error stream is no reason to stop.
+            // A closed standard error must not stop the command.
             let _ = self.errors.write_all(text.as_bytes());
             let _ = self.errors.flush();
             return Ok(());
@@ -181,18 +181,18 @@ impl Console {
         self.put_on_the_way(text)
     }
 
-    /// A remark beside the result, one line. A closed error stream is no reason to stop.
+    /// Prints a line to standard error, and ignores write errors.
     pub(crate) fn remark(&mut self, text: &str) {
         let _ = writeln!(self.errors, "{}", escape(text));
     }
 
-    /// Part of a line beside the result, to be ended by another.
+    /// Prints to standard error without a newline.
     pub(crate) fn remark_part(&mut self, text: &str) {
         let _ = write!(self.errors, "{}", escape(text));
         let _ = self.errors.flush();
     }
 
-    /// Prints why the command failed.
+    /// Prints the error of a command.
     pub(crate) fn failure(&mut self, failure: &Failure) {
         self.end_task(match failure.exit {
             Exit::TimedOut => "detached",
@@ -223,7 +223,7 @@ impl Console {
         }
     }
 
-    /// Takes input, output and errors, for a remote command.
+    /// Takes the standard streams, to connect them to a remote command.
     pub(crate) fn take_streams(
         &mut self,
     ) -> (impl Read + use<>, impl Write + use<>, impl Write + use<>) {
@@ -238,11 +238,11 @@ impl Console {
         self.errors = Box::new(errors);
     }
 
-    /// Reads one line of the input, without its end.
+    /// Reads one line from standard input, without the line ending.
     pub(crate) fn read_line(&mut self) -> Result<String, Failure> {
         let mut bytes = Vec::new();
         let mut byte = [0];
-        // The input may be shared with what runs after us: take no more than the line.
+        // A later program may read the same input, so do not read past the line.
         while bytes.len() < 4096 {
             match self.input.read(&mut byte) {
                 Ok(0) => break,
@@ -257,7 +257,7 @@ impl Console {
             .to_owned())
     }
 
-    /// Reads all of the input as text.
+    /// Reads all of standard input as text.
     pub(crate) fn read_all(&mut self) -> Result<String, Failure> {
         decode(self.read_bytes()?).ok_or_else(|| {
             Failure::failed("standard input is not valid text").hint("save the file as UTF-8")
@@ -280,7 +280,7 @@ impl Console {
     }
 }
 
-/// UTF-8, or UTF-16 with a byte order mark, which Windows PowerShell writes.
+/// Decodes UTF-8, or UTF-16 with a byte order mark, which Windows PowerShell writes.
 pub(crate) fn decode(bytes: Vec<u8>) -> Option<String> {
     let (unit, pairs): (fn([u8; 2]) -> u16, _) = match bytes.as_chunks::<2>() {
         ([[0xff, 0xfe], pairs @ ..], []) => (u16::from_le_bytes, pairs),
@@ -294,7 +294,7 @@ pub(crate) fn decode(bytes: Vec<u8>) -> Option<String> {
 
 fn unwritable(error: &io::Error) -> Failure {
     if error.kind() == io::ErrorKind::BrokenPipe {
-        // Whoever reads has seen enough (`fleet events | head`): leave without a word.
+        // The reader has exited, as in `fleet events | head`. That is not an error.
         return Failure::new(Exit::Done, "", "");
     }
     Failure::failed(format!("cannot write the result: {error}"))

@@ -1,9 +1,9 @@
-//! Nothing from the network reaches a terminal as it came: a name or an app's last output could
-//! hold sequences that move the cursor, set the title or reorder the line.
+//! Escapes text from the network before it reaches a terminal. A name or the output of an app can
+//! contain sequences that move the cursor, set the title or reorder the line.
 
 use std::fmt::Write as _;
 
-/// One line of text with everything that is not to be seen made visible.
+/// Replaces control characters, including newlines, with visible escapes.
 pub(crate) fn escape(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     for c in text.chars() {
@@ -23,12 +23,12 @@ pub(crate) fn escape(text: &str) -> String {
     out
 }
 
-/// The same for text that may have several lines.
+/// Splits the text into lines and escapes each.
 pub(crate) fn escape_lines(text: &str) -> Vec<String> {
     text.lines().map(escape).collect()
 }
 
-/// Marks that change the direction or the boundaries of what is displayed.
+/// Returns whether `c` is an invisible character that can change the direction or layout of text.
 pub(super) fn is_reordering(c: char) -> bool {
     matches!(c, '\u{200b}'..='\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2060}'..='\u{206f}' | '\u{feff}')
 }

@@ -1,4 +1,4 @@
-//! JSON for programs: one document per command, two spaces deep, field names that stay.
+//! JSON output.
 
 use std::fmt::Write as _;
 
@@ -6,8 +6,8 @@ use serde::Serialize;
 
 use super::escape::is_reordering;
 
-/// One document with a newline at its end. It may be printed to a terminal too, so characters
-/// that could act on one are written as JSON escapes; they only occur within strings.
+/// Returns an indented document that ends with a newline. It may be printed to a terminal, so
+/// control characters, which occur only within strings, are written as JSON escapes.
 pub(crate) fn to_json<T: Serialize>(value: &T) -> String {
     finish(serde_json::to_string_pretty(value))
 }

@@ -1,9 +1,9 @@
-//! A row of numbers as a row of bars, one character high.
+//! Draws numbers as a line of bar characters.
 
 const BARS: [char; 8] = ['▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
 
-/// One bar for each value, from the lowest for 0 to the highest for `most`; a gap where there is no
-/// value. What is not finite or below 0 is no value.
+/// Returns one bar for each value, on a scale from 0 to `max`. A value that is missing, negative or
+/// not finite becomes a space.
 #[must_use]
 pub fn sparkline(values: &[Option<f64>], most: f64) -> String {
     values.iter().map(|value| bar(*value, most)).collect()
@@ -14,9 +14,8 @@ fn bar(value: Option<f64>, most: f64) -> char {
         return ' ';
     };
     let full = BARS.len() - 1;
-    // Where all is 0 there is nothing to be a share of.
     let share = if most > 0.0 { value / most } else { 0.0 };
-    // A share of 0 to 1 of 7 steps fits; the cast saturates.
+    // The cast saturates.
     let step = (share * full as f64).round() as usize;
     BARS[step.min(full)]
 }

@@ -13,7 +13,7 @@ use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use super::escape::escape;
 
 const DOT_INTERVAL: Duration = Duration::from_secs(3);
-/// In a pipe, what a step waits for is written once after this time.
+/// In a pipe, the reason for the delay is written once after this time.
 const SLOW: Duration = Duration::from_secs(20);
 
 type Stream = Box<dyn Write + Send>;
@@ -23,7 +23,7 @@ type Stream = Box<dyn Write + Send>;
 pub(super) struct Tasks(Arc<Mutex<Screen>>);
 
 struct Screen {
-    /// Where the lines of steps go.
+    /// The stream that shows the steps.
     stream: Stream,
     terminal: bool,
     task: Option<Task>,
@@ -33,16 +33,16 @@ struct Task {
     text: String,
     began: Instant,
     spinner: Option<ProgressBar>,
-    /// Its text is written, and the line is not ended.
+    /// Whether the text was written and still lacks its newline.
     open: bool,
     waiting_for: Option<String>,
     explained: bool,
 }
 
-/// Another writer to the same screen. It moves the current step out of the way.
+/// A writer for other output on the same screen. It suspends the current step while it writes.
 struct Beside {
     tasks: Tasks,
-    /// `None`: the stream of the steps.
+    /// `None` selects the stream that shows the steps.
     stream: Option<Stream>,
 }
 
@@ -113,7 +113,7 @@ impl Tasks {
 }
 
 impl Screen {
-    /// A reader that has left is no reason to stop a deploy, so errors are ignored.
+    /// Ignores write errors, because a closed pipe must not stop a deploy.
     fn append(&mut self, text: &str) {
         let Some(task) = &mut self.task else { return };
         if !std::mem::replace(&mut task.open, true) {

@@ -1,4 +1,4 @@
-//! A promotion in a few lines: what replaces what, the services, the guard period and the URL.
+//! Summarises a promotion in a few lines: the releases, the services, the guard period and the URL.
 
 use fleet_proto::v1::{
     ProgressLine, ProgressOutcome, RolloutProgress, ServiceProgress, WaitTarget,
@@ -7,9 +7,9 @@ use fleet_proto::v1::{
 use crate::failure::Failure;
 use crate::output::Console;
 
-/// With the seven other lines of `deploy`, this makes ten.
+/// `deploy` prints seven other lines, and at most ten in total.
 const SERVICE_LINES: usize = 3;
-/// How many URLs or variables a line names.
+/// The maximum number of URLs or variables in one line.
 const NAMES: usize = 3;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -23,7 +23,7 @@ enum Stage {
 pub(super) struct Summary {
     place: String,
     stage: Stage,
-    /// Clusters of 0.1.0 send none; then it has only the id of the release.
+    /// A cluster of version 0.1.0 does not send this. In that case only the release id is set.
     rollout: RolloutProgress,
 }
 
@@ -123,7 +123,7 @@ impl Summary {
     }
 }
 
-/// One line for each; if there are too many, the last line adds up the rest.
+/// Returns one line for each service. If there are too many, the last line sums up the rest.
 fn services(all: &[ServiceProgress]) -> Vec<String> {
     let line = |name: &str, services: &[ServiceProgress]| {
         let healthy: u32 = services.iter().map(|s| s.healthy.min(s.desired)).sum();

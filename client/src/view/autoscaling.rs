@@ -1,4 +1,4 @@
-//! `env autoscaling describe`: what decides the counts, what is measured, and what was decided.
+//! `env autoscaling describe`: settings, measurements and decisions.
 
 mod service;
 mod settings;
@@ -31,8 +31,8 @@ struct ReleaseView {
 }
 
 impl AutoscalingView {
-    /// Begins with an empty line, like every description. History is `drawn` for people and
-    /// written in numbers for what reads a pipe.
+    /// Starts with an empty line, like `env describe`. The history is drawn as bars if `bars` is
+    /// set, and is printed as numbers otherwise.
     pub(crate) fn text(&self, drawn: bool) -> String {
         let mut block = Block::default();
         block.row("name", &*self.environment);

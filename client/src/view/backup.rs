@@ -1,4 +1,4 @@
-//! Backups, and clusters that go on from one.
+//! Backups, restore and recovery.
 
 use std::path::Path;
 
@@ -150,7 +150,7 @@ impl BackupList {
     }
 }
 
-/// `1d`, `12h`, `90s`: as it is typed.
+/// Formats an interval as it is typed: `1d`, `12h`, `90s`.
 fn span(ms: u64) -> String {
     let seconds = ms / 1_000;
     for (unit, length) in [("d", 86_400), ("h", 3_600), ("m", 60)] {

@@ -9,7 +9,7 @@ use crate::output::{
     Columns, Plain, ago, elapsed, escape, escape_lines, rfc3339, stamp, to_the_second,
 };
 
-/// Messages are cut to this many characters, as the predecessor cut them.
+/// The maximum length of a message in the table, as in Anchor.
 const MESSAGE: usize = 32;
 
 /// `release list` and `builds`.
@@ -24,7 +24,7 @@ pub(crate) struct BuildView {
     id: String,
     /// CREATING, AVAILABLE, FAILED.
     status: String,
-    /// The same as `builds` says it: running, complete, failed.
+    /// The status in the words of `builds`: running, complete or failed.
     state: &'static str,
     reason: String,
     message: String,
@@ -198,7 +198,7 @@ impl BuildView {
         format!("\n{}", table.render())
     }
 
-    /// How long it took; nothing while it goes on.
+    /// Returns the duration of a finished build.
     fn elapsed(&self) -> String {
         match self.state {
             "complete" | "failed" => elapsed(self.created_at.as_ref(), self.updated_at.as_ref()),
@@ -257,7 +257,7 @@ impl BuildLogView {
     }
 }
 
-/// 32 characters at most, the last three of which then are dots.
+/// Truncates the first line to [`MESSAGE_WIDTH`] characters, including a final `...`.
 fn cut(message: &str) -> String {
     let first = message.lines().next().unwrap_or_default();
     if first.chars().count() <= MESSAGE {

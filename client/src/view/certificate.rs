@@ -19,12 +19,12 @@ pub(crate) struct CertificateView {
     names: Vec<String>,
     begins: Option<String>,
     expires: Option<String>,
-    /// Whole days until it ends, negative when it has.
+    /// The number of whole days until it expires; negative after that.
     days_left: Option<i64>,
     uploaded: Option<String>,
     environments: Vec<String>,
     issuer: String,
-    /// Of one that an authority gives.
+    /// Present for a certificate that is ordered with ACME.
     acme: Option<AcmeView>,
     /// `cert show`: its certificates as PEM.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -62,12 +62,12 @@ impl CertificateView {
         self
     }
 
-    /// How far it is with an authority, in half a line.
+    /// Returns the state of the ACME order, if there is one.
     pub(crate) fn ordered(&self) -> Option<String> {
         self.acme.as_ref().map(AcmeView::line)
     }
 
-    /// For whom and how long, in half a line.
+    /// Returns the host names and the expiry, or the state of the ACME order.
     pub(crate) fn summary(&self) -> String {
         if let Some(acme) = &self.acme {
             return acme.line();
@@ -79,7 +79,7 @@ impl CertificateView {
         )
     }
 
-    /// The date, and how far away it is.
+    /// Returns the expiry date and the remaining days.
     fn end(&self) -> String {
         let date = &self.stamps[0];
         match self.days_left {

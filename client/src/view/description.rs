@@ -1,5 +1,5 @@
-//! `env describe`, laid out as the predecessor laid it out. Rows it did not have appear only when
-//! they say something out of the ordinary.
+//! `env describe`, in Anchor's layout. Rows that Anchor did not have appear only when they differ
+//! from the default.
 
 use fleet_proto::v1::{
     Endpoint, EnvironmentDescription, LoadedRelease, LoadedStatus, PreviousReleaseState, Rollout,
@@ -24,7 +24,7 @@ pub(crate) struct DescriptionView {
     redirect: bool,
     requests: Option<LimitView>,
     address_requests: Option<LimitView>,
-    /// Of a request, at most.
+    /// The maximum size of a request body.
     body_bytes: Option<u64>,
     tracked_branches: Vec<String>,
     /// `never`, `none` or `release`.
@@ -33,7 +33,7 @@ pub(crate) struct DescriptionView {
     previous_release_id: Option<String>,
     autoscaling_min: u32,
     autoscaling_max: u32,
-    /// Missing where the cluster is older than autoscaling.
+    /// Absent if the cluster's version has no autoscaling.
     autoscaling: Option<SettingsView>,
     rollout: Option<RolloutView>,
     releases: Vec<LoadedReleaseView>,
@@ -100,7 +100,7 @@ struct RolloutView {
 }
 
 impl DescriptionView {
-    /// Begins with an empty line, as it always did.
+    /// Starts with an empty line, as in Anchor.
     pub(crate) fn text(&self, wide: bool) -> String {
         let mut out = format!("\n{}", self.properties(wide).render());
         if !self.releases.is_empty() {

@@ -41,7 +41,7 @@ impl From<&Event> for EventView {
 }
 
 impl EventView {
-    /// `2019-01-01T00:00:49Z app/environment text`, by whom in brackets.
+    /// Returns `2019-01-01T00:00:49Z app/environment text [actor]`.
     pub(crate) fn line(&self) -> String {
         let scope = match (self.app.as_str(), self.environment.as_str()) {
             ("", _) => "cluster".to_owned(),

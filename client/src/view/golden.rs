@@ -1,4 +1,4 @@
-//! Fixed answers, printed. The first test holds the predecessor's own transcript.
+//! Snapshot tests of the views.
 
 #![allow(clippy::unwrap_used)]
 
@@ -73,7 +73,7 @@ fn prod() -> EnvironmentDescription {
     }
 }
 
-/// What `fleet env describe prod` printed in 2015, byte for byte.
+/// The output of Anchor's `fleet env describe prod`, byte for byte.
 const SEED: &str = "
 ----------------  -------------------------
 name              prod

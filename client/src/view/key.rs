@@ -13,7 +13,7 @@ pub(crate) struct KeyView {
     public_key: String,
     shell: bool,
     push: bool,
-    /// `None`: all.
+    /// `None` means all environments.
     environments: Option<Vec<String>>,
     created: Option<String>,
     #[serde(skip)]
@@ -99,7 +99,8 @@ impl HostKey {
         }
     }
 
-    /// Valid in `known_hosts` after a host name, where the fingerprint is the comment.
+    /// Returns text that is valid in `known_hosts` after a host name. The fingerprint is the
+    /// comment.
     pub(crate) fn text(&self) -> String {
         format!(
             "{} {}\n",

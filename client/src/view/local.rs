@@ -1,11 +1,11 @@
-//! What the daemon of this machine answers.
+//! Responses of the local daemon.
 
 use fleet_proto::v1::{InitResponse, JoinResponse, LocalProcess, LocalStatusResponse};
 use serde::Serialize;
 
 use crate::output::{Align, Block, Columns, escape, rfc3339, stamp};
 
-/// `node init`. Shows the token: this is the one place where it is handed over.
+/// `node init`. This is the only output that shows the operator token.
 #[derive(Debug, Serialize)]
 pub(crate) struct FoundedView {
     cluster_id: String,
@@ -79,7 +79,7 @@ impl JoinedView {
     }
 }
 
-/// `node status`. Without the token: it is looked at more often than it is needed.
+/// `node status`. It omits the operator token, which a routine status check should not reveal.
 #[derive(Debug, Serialize)]
 pub(crate) struct LocalView {
     initialised: bool,

@@ -2,18 +2,17 @@ use std::collections::BTreeSet;
 
 use crate::output::Console;
 
-/// What stands for a value that is not to be seen.
 const HIDDEN: &str = "****";
 
-/// Which values are shown as `****`. A matter of display: over a shoulder, on a shared screen.
-/// Pipes and JSON always have the values, or scripts could not use them.
+/// The variables whose values are shown as `****`, to protect them on a shared screen. Pipes and
+/// JSON always get the values, because scripts need them.
 #[derive(Debug, Default)]
 pub(crate) struct Masking {
     names: BTreeSet<String>,
 }
 
 impl Masking {
-    /// For what is printed to this console; `reveal` is the user's wish to see everything.
+    /// Masks nothing if `reveal` is set or the output is not a terminal.
     pub(crate) fn on(console: &Console, masked: &[String], reveal: bool) -> Self {
         if reveal || !console.output_is_terminal {
             return Self::default();

@@ -25,7 +25,7 @@ struct NodeView {
     frontends: u32,
     version: String,
     labels: BTreeMap<String, String>,
-    /// "promoted", "demoted", or empty: as the cluster finds best.
+    /// "promoted", "demoted", or empty if the cluster chooses.
     vote: String,
     last_seen: Option<String>,
     joined: Option<String>,
@@ -112,7 +112,7 @@ pub(crate) struct NodeDescriptionView {
     capabilities: Vec<CapabilityView>,
     ingress: Option<IngressView>,
     problems: Vec<String>,
-    /// Of a node that is drained: what is left on it, and what that waits for.
+    /// For a draining node: the remaining frontends and what each waits for.
     left: Vec<String>,
     drain_until: Option<String>,
     #[serde(skip)]

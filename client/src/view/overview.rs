@@ -6,7 +6,7 @@ use serde::Serialize;
 use super::problem::{self, ProblemView};
 use crate::output::{Plain, ago, rfc3339, to_the_second};
 
-/// Problems of one environment that the text shows.
+/// The maximum number of problems that the text shows for one environment.
 const MAX_PROBLEMS: usize = 3;
 
 const STALE: &str = "\nThe leader has not confirmed this. It may be outdated or incomplete.\n";

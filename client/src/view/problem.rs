@@ -25,7 +25,8 @@ impl From<&Problem> for ProblemView {
     }
 }
 
-/// The `Problems:` section: `details`, then the other `messages`. Empty if there are none.
+/// Returns the `Problems:` section with `details` and then the other `messages`, or nothing if
+/// there are none.
 pub(super) fn section<'a>(
     details: impl IntoIterator<Item = &'a ProblemView>,
     messages: &[String],

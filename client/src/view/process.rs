@@ -26,7 +26,7 @@ pub(crate) struct ProcessView {
     incarnation: u32,
     address: String,
     reason: String,
-    /// What it requests of its node; 0: nothing.
+    /// The requested CPU; 0 if there is no request.
     cpu_millicores: u32,
     memory_bytes: u64,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -85,7 +85,6 @@ impl From<&Process> for ProcessView {
 }
 
 impl ProcessView {
-    /// `ps info`.
     fn release(&self, wide: bool) -> String {
         super::release_cell(&self.release_id, &self.release, wide, &self.release_id)
     }
@@ -124,7 +123,7 @@ impl ProcessList {
         Self(processes.iter().map(ProcessView::from).collect())
     }
 
-    /// The predecessor's columns; JSON has environment and node too.
+    /// Has the columns of Convox. JSON also has the environment and the node.
     pub(crate) fn text(&self, now_ms: u64, wide: bool) -> String {
         let header = ["ID", "SERVICE", "STATUS", "RELEASE", "STARTED", "COMMAND"];
         let mut table = Plain::new(&header);

@@ -1,7 +1,7 @@
 use fleet_proto::v1::Receipt;
 use serde::Serialize;
 
-/// A promotion that was begun, and how it ended if that was awaited.
+/// A promotion, and its outcome if the command waited for it.
 #[derive(Debug, Serialize)]
 pub(crate) struct PromotionView {
     app: String,
@@ -11,12 +11,12 @@ pub(crate) struct PromotionView {
     pub(crate) source_id: Option<String>,
     /// 0 when there was nothing to do.
     rollout: u64,
-    /// It was under way before this command.
+    /// Whether the rollout was already running before this command.
     attached: bool,
     changed: bool,
     log_index: u64,
     notices: Vec<String>,
-    /// What it ended with; absent when it was not awaited.
+    /// Absent if the command did not wait.
     pub(crate) outcome: Option<String>,
 }
 

@@ -157,7 +157,7 @@ impl ReleaseView {
                 table.row(vec![name.to_owned(), value]);
             }
         }
-        // One row for each variable; the first has the name of the block.
+        // One row for each variable. Only the first row has the label.
         let mut pairs: Vec<String> = self
             .variables
             .iter()

@@ -30,7 +30,7 @@ struct ServiceView {
 
 #[derive(Debug, Serialize)]
 struct PortView {
-    /// Absent for a port that is reached from inside alone.
+    /// Absent for an internal port.
     outside: Option<u32>,
     inside: u32,
 }
@@ -79,7 +79,7 @@ impl From<&ListServicesResponse> for ServiceList {
 }
 
 impl ServiceList {
-    /// `scale`; scripts count the columns, so an empty one keeps its place.
+    /// `scale`. Scripts count the columns, so none may be omitted.
     pub(crate) fn counts(&self) -> String {
         let header = [
             "SERVICE", "DESIRED", "RUNNING", "CPU", "MEMORY", "GPU", "MIN", "MAX", "STATUS",

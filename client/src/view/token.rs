@@ -6,7 +6,7 @@ use serde::Serialize;
 use super::{left, word};
 use crate::output::{Align, Columns, escape, rfc3339, stamp};
 
-/// `node token create`. The one place where a token is shown.
+/// `node token create`. This is the only output that shows a join token.
 #[derive(Debug, Serialize)]
 pub(crate) struct CreatedTokenView {
     token: String,
@@ -24,7 +24,7 @@ impl From<&CreateTokenResponse> for CreatedTokenView {
 }
 
 impl CreatedTokenView {
-    /// The token alone on its line, so that it can be cut out by people and by scripts.
+    /// Prints only the token, so that it is easy to copy and to use in scripts.
     pub(crate) fn text(&self) -> String {
         format!("{}\n", escape(&self.token))
     }

@@ -28,7 +28,7 @@ impl WhitelistView {
         }
     }
 
-    /// Its rules, as the predecessor printed them.
+    /// Prints the rules in Anchor's format.
     pub(crate) fn text(&self) -> String {
         let rules = self.rules.iter();
         rules.map(|rule| format!(" - {}\n", escape(rule))).collect()
@@ -60,7 +60,7 @@ impl WhitelistList {
     }
 }
 
-/// What is let through at most; what is missing is without limit.
+/// A request limit. An absent value means no limit.
 #[derive(Debug, Serialize)]
 pub(crate) struct LimitView {
     in_flight: Option<u32>,

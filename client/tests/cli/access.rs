@@ -1,4 +1,4 @@
-//! Whitelists and limits: what is sent, and what is shown.
+//! Whitelists and request limits.
 
 use fleet_client::Exit;
 use fleet_proto::v1::{RequestLimit, RequestRate};

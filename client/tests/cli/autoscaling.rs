@@ -1,4 +1,4 @@
-//! What is set about counts, and how the log of decisions is read.
+//! Autoscaling settings and the log of autoscaling decisions.
 
 use fleet_client::Exit;
 use fleet_proto::v1::set_autoscaling_request::Change;

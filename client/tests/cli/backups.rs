@@ -1,4 +1,4 @@
-//! Backups: files that are there whole or not at all, schedules, restores.
+//! Backup files, schedules, restore and recovery.
 
 use fleet_client::Exit;
 use rustix::process::{Pid, Signal, kill_process};
@@ -21,7 +21,7 @@ async fn a_backup_appears_whole_also_after_a_broken_stream() {
     assert_eq!(kept, CHUNKS.concat());
     assert_eq!(std::fs::read_dir(here.path()).unwrap().count(), 1);
     let shown = ended.output.replace(here.path().to_str().unwrap(), "HERE");
-    // As long as the path is.
+    // The length of the rules depends on the path.
     let rules = shown.lines().filter(|line| !line.starts_with("---"));
     let shown = rules.collect::<Vec<_>>().join("\n");
     insta::assert_snapshot!(shown, @r"

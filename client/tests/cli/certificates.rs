@@ -1,4 +1,4 @@
-//! Certificates: what is sent of what is pasted, and what is shown.
+//! Adding, listing and showing certificates.
 
 use fleet_client::Exit;
 use fleet_proto::v1::{AcmeMethod, OrderedCertificate};

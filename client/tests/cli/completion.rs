@@ -1,4 +1,4 @@
-//! What the shell offers at the cursor.
+//! Shell completion.
 
 use fleet_client::Exit;
 
@@ -7,7 +7,7 @@ use crate::run::line;
 
 const RELEASES: &str = "0a1b2c3 RCDEFGHIJK active previous";
 
-/// The candidates at the end of `typed`, separated by spaces.
+/// Returns the candidates at the end of `typed`, separated by spaces.
 async fn offered(typed: &str, address: &str) -> String {
     let (before, current) = typed.rsplit_once(' ').unwrap_or(("", typed));
     let complete = line(&format!("__complete {before}"), &[address]).word(current);

@@ -1,4 +1,4 @@
-//! Which cluster a line speaks to: flags, variables, the file, the daemon of the machine.
+//! Selecting the cluster by flags, variables, the contexts file or the local daemon.
 
 use std::os::unix::fs::PermissionsExt as _;
 
@@ -39,7 +39,7 @@ async fn contexts_are_kept_private_and_used() {
     let mode = std::fs::metadata(&file).unwrap().permissions().mode();
     assert_eq!(mode & 0o777, 0o600);
 
-    // The first one added is in use; -r, FLEET_CONTEXT and switch choose otherwise.
+    // The first context is the current one. `-r`, FLEET_CONTEXT and `switch` select another.
     assert_eq!(at_home(LIST).run().await.exit, Exit::Done);
     at_home(&format!("{LIST} -r two")).run().await;
     at_home(LIST).variable("FLEET_CONTEXT", "two").run().await;
@@ -97,7 +97,7 @@ async fn the_daemon_of_the_machine_is_the_last_resort() {
     daemon.script.lock().unwrap().apps = vec![address.clone()];
     assert_eq!(local(LIST).run().await.exit, Exit::Done);
     assert_eq!(cluster.seen()[0].authorization, "Bearer from the daemon");
-    // A daemon that was started with `--dev` keeps its socket with its user.
+    // A daemon that was started with `--dev` has its socket in the user's home directory.
     let dev = here.path().join(".local/state/fleet-dev/run");
     std::fs::create_dir_all(&dev).unwrap();
     daemon.serve_unix(&dev.join("agent.sock")).await;
@@ -201,7 +201,7 @@ async fn only_the_cluster_that_is_meant_is_spoken_to() {
         .run()
         .await;
     assert_eq!(odd.exit, Exit::Usage);
-    // One letter is another: whoever answers is not believed, and is told nothing.
+    // With a different fingerprint, the client must not send any request.
     let mut other = fingerprint();
     let first = if other.starts_with('a') { "b" } else { "a" };
     other.replace_range(..1, first);

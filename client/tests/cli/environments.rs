@@ -1,4 +1,4 @@
-//! What commands about environments and variables send and print.
+//! Commands for environments and variables.
 
 use fleet_client::Exit;
 use tonic::{Code, Status};
@@ -380,7 +380,7 @@ async fn misuse_asks_nobody() {
             "error: fleet env create --snapshot is not available yet\n",
         ),
     ] {
-        // Nowhere to ask: any attempt would end as unreachable.
+        // There is no address, so any request would fail as unreachable.
         let ended = line(words, &[]).run().await;
         assert_eq!(ended.exit, Exit::Usage, "{words}: {}", ended.errors);
         assert!(ended.errors.starts_with(errors), "{}", ended.errors);

@@ -1,4 +1,4 @@
-//! Several addresses, one answer; and what is said when there is none.
+//! Failover between addresses, and the errors when no node responds.
 
 use std::time::{Duration, Instant};
 
@@ -9,7 +9,7 @@ use crate::fake::{Fake, breaking, closed, silent, status};
 use crate::run::line;
 
 const LOAD: &str = "env load prod 8ef9d2f -a shop";
-/// Less than a call may take where nothing else ends it.
+/// Shorter than the default timeout of a call.
 const SOON: Duration = Duration::from_secs(12);
 const LOADED: &str = "Release 8ef9d2f is now being loaded into environment prod\n";
 
@@ -79,7 +79,7 @@ async fn nobody_there_is_unreachable() {
 #[tokio::test]
 async fn unavailable_nodes_have_done_nothing() {
     let fake = Fake::default();
-    // More than the rounds that fit into the time for rounds.
+    // More errors than the client can consume while it retries.
     (0..1000).for_each(|_| fake.refuse(Status::unavailable("no quorum")));
     let address = fake.serve().await;
     let ended = line(LOAD, &[&address]).run().await;

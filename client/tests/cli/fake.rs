@@ -1,4 +1,4 @@
-//! A fake node: answers as scripted and remembers what it was asked.
+//! A fake node that returns scripted responses and records the requests.
 
 mod backups;
 mod certificates;
@@ -40,7 +40,7 @@ use tokio_stream::wrappers::UnixListenerStream;
 use tonic::transport::Server;
 use tonic::{Code, Status};
 
-/// One call as the node saw it.
+/// One recorded call.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Seen {
     pub(crate) method: &'static str,
@@ -51,58 +51,58 @@ pub(crate) struct Seen {
     pub(crate) authorization: String,
 }
 
-/// What the node does and what it has seen.
+/// The scripted responses and the recorded requests.
 #[derive(Default)]
 pub(crate) struct Script {
-    /// The next calls but reads of apps end so.
+    /// The next calls fail with these errors, except for reads of apps.
     pub(crate) refusals: VecDeque<Status>,
     pub(crate) seen: Vec<Seen>,
     /// Apps that exist.
     pub(crate) apps: Vec<String>,
-    /// The answer to Apps.List.
+    /// The response to Apps.List.
     pub(crate) listed_apps: Vec<String>,
     /// One stream for each wait; a stream without a final line ends early.
     pub(crate) streams: VecDeque<Vec<ProgressLine>>,
     pub(crate) waits: Vec<WaitRequest>,
-    /// Blobs held, by digest.
+    /// The stored blobs, by digest.
     pub(crate) blobs: Vec<(String, Vec<u8>)>,
     /// Blobs of which some bytes have arrived.
     pub(crate) partial: Vec<(String, Vec<u8>)>,
     /// Offset at which each upload began.
     pub(crate) offsets: Vec<u64>,
-    /// The next uploads break off once so many bytes have arrived.
+    /// The next uploads fail after this many bytes.
     pub(crate) breaks: VecDeque<usize>,
     pub(crate) builds: Vec<fleet_proto::v1::CreateBuildRequest>,
-    /// The answer to Builds.Check. `None`: a cluster that does not have the call.
+    /// The response to Builds.Check. `None` simulates a cluster without this call.
     pub(crate) check: Option<fleet_proto::v1::CheckBuildResponse>,
     pub(crate) checks: Vec<fleet_proto::v1::CheckBuildRequest>,
     /// The images of every build.
     pub(crate) images: Vec<fleet_proto::v1::BuildImage>,
     pub(crate) registries: Vec<fleet_proto::v1::AddRegistryRequest>,
-    /// Names whose values are not to be shown.
+    /// The names of masked variables.
     pub(crate) masked: Vec<String>,
     /// Returned in addition to the fixed variables.
     pub(crate) variables: Vec<(String, String)>,
-    /// The next backups break off after so many chunks.
+    /// The next backups fail after this many chunks.
     pub(crate) backup_breaks: VecDeque<usize>,
-    /// The next backup stops after its first chunk, without an end; this is told when it begins.
+    /// If set, the next backup stalls after its first chunk. The sender is notified when it starts.
     pub(crate) backup_stalls: Option<tokio::sync::oneshot::Sender<()>>,
-    /// What was last set as the schedule of backups.
+    /// The last backup schedule that was set.
     pub(crate) schedule: Option<fleet_proto::v1::BackupSchedule>,
-    /// What decides counts was changed so.
+    /// The received changes of autoscaling settings.
     pub(crate) changes: Vec<fleet_proto::v1::set_autoscaling_request::Change>,
-    /// How logs were asked for.
+    /// The received ViewLog requests.
     pub(crate) views: Vec<fleet_proto::v1::ViewLogRequest>,
-    /// The pages of a log after the first; then it is at its end.
+    /// The remaining pages that ViewLog returns.
     pub(crate) pages: VecDeque<Vec<fleet_proto::v1::LogLine>>,
     pub(crate) log_reads: Vec<fleet_proto::v1::ReadLogsRequest>,
     /// Each stream ends after one of these.
     pub(crate) log_responses: VecDeque<fleet_proto::v1::ReadLogsResponse>,
-    /// What was added.
+    /// The received Certificates.Add requests.
     pub(crate) certificates: Vec<fleet_proto::v1::AddCertificateRequest>,
-    /// How requests were limited.
+    /// The received SetRequestLimits requests.
     pub(crate) limits: Vec<fleet_proto::v1::SetRequestLimitsRequest>,
-    /// A promotion of the release asked for is under way already.
+    /// Whether Promote reports that the rollout is already running.
     pub(crate) under_way: bool,
 }
 
@@ -112,7 +112,7 @@ pub(crate) struct Fake {
 }
 
 impl Fake {
-    /// Serves on a port of its own; returns its address.
+    /// Listens on a free port and returns the address.
     pub(crate) async fn serve(&self) -> String {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
@@ -122,7 +122,7 @@ impl Fake {
         address
     }
 
-    /// Serves as the daemon of a machine.
+    /// Listens on a Unix socket, as the local daemon does.
     pub(crate) async fn serve_unix(&self, path: &Path) {
         let incoming = UnixListenerStream::new(UnixListener::bind(path).unwrap());
         let fake = self.clone();
@@ -168,7 +168,7 @@ impl Fake {
     }
 }
 
-/// A status with its detail, as the real control attaches it.
+/// Returns a status with an `ErrorDetail`, as a real node sends it.
 pub(crate) fn status(
     code: Code,
     message: &str,
@@ -185,7 +185,7 @@ pub(crate) fn status(
     Status::with_details(code, message, detail.encode_to_vec().into())
 }
 
-/// What every fake node shows.
+/// The TLS credentials of all fake nodes.
 static CREDENTIALS: LazyLock<Arc<Credentials>> = LazyLock::new(|| {
     let authority = Authority::found("c1", SystemTime::now()).unwrap();
     let key = NodeKey::generate().unwrap();
@@ -196,23 +196,23 @@ static CREDENTIALS: LazyLock<Arc<Credentials>> = LazyLock::new(|| {
     Arc::new(credentials.unwrap())
 });
 
-/// Of the authority of every fake node.
+/// Returns the fingerprint of the CA of all fake nodes.
 pub(crate) fn fingerprint() -> String {
     Fingerprint::of(&CREDENTIALS.authorities()[0]).to_string()
 }
 
-/// An address where nobody listens, nor will.
+/// Returns an address that refuses connections.
 pub(crate) async fn closed() -> String {
     static BOUND: Mutex<Vec<TcpSocket>> = Mutex::new(Vec::new());
     let socket = TcpSocket::new_v4().unwrap();
     socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
     let address = socket.local_addr().unwrap().to_string();
-    // Bound as long as this process lives, so that nobody else is given the port.
+    // The socket stays bound, so that no other test gets the port.
     BOUND.lock().unwrap().push(socket);
     address
 }
 
-/// An address that takes connections and never answers.
+/// Returns an address that accepts connections and never responds.
 pub(crate) async fn silent() -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
@@ -226,7 +226,7 @@ pub(crate) async fn silent() -> String {
     address
 }
 
-/// An address that takes a request, perhaps acts on it, and breaks the connection.
+/// Returns an address that reads a request and then closes the connection.
 pub(crate) async fn breaking() -> String {
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -238,7 +238,7 @@ pub(crate) async fn breaking() -> String {
             let _ = stream.write_all(&[0, 0, 0, 4, 0, 0, 0, 0, 0]).await;
             let mut received = Vec::new();
             let mut buffer = [0; 4096];
-            // The request is there when its path has been received along with its message.
+            // 200 bytes include the path and the message of the request.
             while received.len() < 200 {
                 match stream.read(&mut buffer).await {
                     Ok(n) if n > 0 => received.extend_from_slice(&buffer[..n]),

@@ -4,7 +4,7 @@ use fleet_client::{args, grammar};
 
 use crate::run::line;
 
-/// The command that a line runs, by the words of its help page.
+/// Returns the command that a line runs, as its help page names it.
 fn command_of(words: &[String]) -> Result<String, String> {
     let canonical = grammar::canonical(words).map_err(|misuse| misuse.to_string())?;
     let argv = ["fleet".to_owned()].into_iter().chain(canonical);

@@ -1,10 +1,10 @@
-//! Commands of other tools, and typos: the error names the command that was meant.
+//! Suggestions for typos and for commands of other tools.
 
 use fleet_client::{Exit, args, grammar};
 
 use crate::run::line;
 
-/// Placeholders are replaced as a user would.
+/// Replaces the placeholders with sample values first.
 fn assert_parses(suggestion: &str) {
     let value = |word: String| match word.as_str() {
         "ENV" => "prod".to_owned(),

@@ -25,7 +25,7 @@ fn digest(bytes: &[u8]) -> String {
     format!("{:x}", Sha256::digest(bytes))
 }
 
-/// The output of `docker save` for an image with a base layer, and twice `top`.
+/// Returns the output of `docker save` for an image with a base layer and two copies of `top`.
 fn saved(top: &[u8]) -> Vec<u8> {
     let base = tar(&[("base", b"")]);
     let ids = [&base, top, top].map(|layer| format!("sha256:{}", digest(layer)));

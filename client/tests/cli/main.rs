@@ -1,5 +1,5 @@
-//! Whole commands against a fake cluster in the same process: real gRPC over real sockets, so that
-//! lost connections, silent nodes and repeated requests are what they are.
+//! Runs complete commands against fake nodes in the same process. The tests use gRPC over real
+//! sockets, so that they cover lost connections, unresponsive nodes and retries.
 
 #![allow(clippy::unwrap_used)]
 

@@ -1,4 +1,4 @@
-//! What is packed, and what is reported before the upload.
+//! The content of artefacts, and the problems that are reported before the upload.
 
 use fleet_client::Exit;
 use fleet_proto::v1::BuildProblem;

@@ -52,7 +52,7 @@ impl Project {
             .await
     }
 
-    /// The entries of the last build's artefact: content, or `-> TARGET` for links.
+    /// Returns the entries of the last build's artefact: the content, or `-> TARGET` for links.
     pub(crate) fn uploaded(&self) -> BTreeMap<String, String> {
         let script = self.script();
         let digest = &script.builds.last().unwrap().sha256;

@@ -1,4 +1,4 @@
-//! Rollouts as they are watched: their end, their reversal, and going back to one under way.
+//! Following a rollout: success, rollback, and reattaching to a running one.
 
 use fleet_client::Exit;
 use fleet_proto::v1::ProgressOutcome;
@@ -41,7 +41,7 @@ async fn a_stream_that_breaks_goes_on_where_it_was() {
     let fake = Fake::default();
     {
         let mut script = fake.script.lock().unwrap();
-        // No final line: the node went away.
+        // The first stream has no final line, as if the node had failed.
         let first = vec![step(1, "system/myapp", "Status: Running => Pending")];
         let rest = vec![
             step(5, "system/myapp", "Status: Pending => Updating"),
@@ -96,7 +96,7 @@ async fn a_rollout_under_way_is_watched_to_its_end() {
 async fn time_that_is_over_leaves_the_rollout_running_and_says_how_to_see_the_rest() {
     let fake = Fake::default();
     let address = fake.serve().await;
-    // Every stream ends early: there is never a last line.
+    // Every stream ends without a final line.
     let ended = line(&format!("{PROMOTE} --timeout 5s"), &[&address])
         .run()
         .await;

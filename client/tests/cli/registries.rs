@@ -1,4 +1,4 @@
-//! `registries`: where logins come from, and that passwords are never printed.
+//! `registries`: the sources of logins. Passwords are never printed.
 
 use fleet_client::Exit;
 

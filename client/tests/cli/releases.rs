@@ -1,4 +1,4 @@
-//! `release create` from all three sources, and what is uploaded.
+//! `release create` from a git object, a directory and an archive.
 
 use fleet_client::Exit;
 use fleet_proto::v1::{ProgressLine, ProgressOutcome};
@@ -10,7 +10,7 @@ use crate::repository::Repository;
 use crate::run::line;
 use crate::transcript::end;
 
-/// Paths of the files in an archive.
+/// Returns the paths in an archive.
 pub(crate) fn names(tar: &[u8]) -> Vec<String> {
     let mut archive = tar::Archive::new(tar);
     let entries = archive.entries().unwrap().map(Result::unwrap);

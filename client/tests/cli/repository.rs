@@ -1,4 +1,4 @@
-//! A git repository of one commit, and how it is spoken to.
+//! A temporary git repository.
 
 use std::path::Path;
 use std::process::Command;
@@ -9,7 +9,7 @@ pub(crate) struct Repository {
 }
 
 impl Repository {
-    /// With `fleet.yml` and one commit, tagged `one`.
+    /// Creates a repository with `fleet.yml` in one commit, tagged `one`.
     pub(crate) fn new(message: &str) -> Self {
         let repository = Self {
             directory: tempfile::tempdir().unwrap(),
@@ -45,7 +45,7 @@ impl Repository {
         self.git(&["commit", "-q", "--allow-empty", "-m", "change"]);
     }
 
-    /// The full hash of its commit.
+    /// Returns the full hash of HEAD.
     pub(crate) fn head(&self) -> String {
         self.git(&["rev-parse", "HEAD"])
     }

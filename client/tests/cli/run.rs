@@ -1,4 +1,4 @@
-//! Runs one line the way the binary would, with everything around it given.
+//! Runs a `fleet` command with given variables and streams.
 
 use std::collections::BTreeMap;
 use std::io::{self, Write};
@@ -11,7 +11,7 @@ use tokio::process::Command;
 
 use crate::fake::fingerprint;
 
-/// What one line is given.
+/// A command to run.
 #[derive(Clone)]
 pub(crate) struct Line {
     words: Vec<String>,
@@ -22,7 +22,7 @@ pub(crate) struct Line {
     closed: bool,
 }
 
-/// What came of it.
+/// The exit code and the output of a command.
 #[derive(Debug)]
 pub(crate) struct Ended {
     pub(crate) exit: Exit,
@@ -45,7 +45,7 @@ impl Ended {
     }
 }
 
-/// A line with words parted by spaces, asked of these addresses.
+/// Returns a command with space-separated arguments, for the cluster at `addresses`.
 pub(crate) fn line(words: &str, addresses: &[&str]) -> Line {
     let mut variables = BTreeMap::from([
         ("FLEET_TOKEN".to_owned(), "hush".to_owned()),
@@ -91,20 +91,20 @@ impl Line {
         self
     }
 
-    /// The output is a terminal.
+    /// Makes standard output a terminal.
     pub(crate) fn terminal(mut self) -> Self {
         self.terminal = true;
         self
     }
 
-    /// Nobody reads the output any more.
+    /// Makes standard output a closed pipe.
     pub(crate) fn closed(mut self) -> Self {
         self.closed = true;
         self
     }
 
-    /// The same line for the binary, where a process of its own is needed: it gets signals, and what
-    /// it starts gets its variables.
+    /// Returns the command as a child process, for tests that send signals or whose subprocesses
+    /// need the variables.
     pub(crate) fn process(self) -> Command {
         let mut command = Command::new(env!("CARGO_BIN_EXE_fleet"));
         command
@@ -144,7 +144,7 @@ impl Line {
     }
 }
 
-/// A pipe whose reader has gone.
+/// A pipe whose reader has exited.
 struct Closed;
 
 impl Write for Closed {

@@ -1,5 +1,5 @@
-//! The predecessor's own page about releases, line by line and in its order, with `fleet` for its
-//! name. Ids are its ids; what a platform says in `system/...` lines is ours.
+//! The commands of Convox's documentation page about releases, in the same order and with the same
+//! ids. Only the text of the `system/...` lines is specific to fleet.
 
 use fleet_client::Exit;
 use fleet_proto::v1::{Instant, ProgressLine, ProgressOutcome};
@@ -8,7 +8,7 @@ use crate::fake::Fake;
 use crate::repository::Repository;
 use crate::run::line;
 
-/// One line of a story.
+/// Returns one step of a rollout.
 pub(crate) fn step(second: u64, source: &str, text: &str) -> ProgressLine {
     ProgressLine {
         at: Some(Instant {
@@ -21,7 +21,7 @@ pub(crate) fn step(second: u64, source: &str, text: &str) -> ProgressLine {
     }
 }
 
-/// The end of a stream.
+/// Returns the final line of a stream.
 pub(crate) fn end(outcome: ProgressOutcome, text: &str) -> ProgressLine {
     ProgressLine {
         text: text.to_owned(),
@@ -40,7 +40,7 @@ fn promotion(release: &str, frontend: &str) -> Vec<ProgressLine> {
             &format!("system/{frontend}"),
             "Placed on instance-0a1b2c3d4e5f",
         ),
-        // What is waited for is no line of the story.
+        // A pending condition is not printed as a step.
         ProgressLine {
             text: format!("waiting for {frontend}"),
             waiting_for: vec![format!("waiting for {frontend}")],

@@ -1,11 +1,11 @@
-//! Uploads that break off, and go on.
+//! Resuming interrupted uploads.
 
 use fleet_client::Exit;
 
 use crate::fake::Fake;
 use crate::run::line;
 
-/// More than three chunks.
+/// Returns a source that is larger than three chunks.
 fn source() -> tempfile::TempDir {
     let here = tempfile::tempdir().unwrap();
     let content: Vec<u8> = (0..900_001_u32).map(|i| (i % 251) as u8).collect();
@@ -30,7 +30,7 @@ async fn a_broken_connection_costs_only_what_was_not_received() {
     assert_eq!(ended.exit, Exit::Done, "{}", ended.errors);
     let script = fake.script.lock().unwrap();
     let chunk = 256 * 1024;
-    // It went on with the node that held the beginning, each time from where that stood.
+    // Each attempt resumed on the same node, at the offset that it had reached.
     assert_eq!(script.offsets, [0, 2 * chunk, 3 * chunk]);
     assert!(other.script.lock().unwrap().offsets.is_empty());
 }
@@ -58,7 +58,7 @@ async fn a_command_started_again_goes_on_too() {
 async fn a_node_that_always_breaks_is_left_and_in_the_end_given_up() {
     let here = source();
     let fake = Fake::default();
-    // Never further than before.
+    // No attempt gets further than the previous one.
     fake.script.lock().unwrap().breaks = vec![1; 50].into();
     let address = fake.serve().await;
     let other = Fake::default();

@@ -1,4 +1,4 @@
-//! Commands about services, apps and builds: what they send and print.
+//! Commands for services, apps, builds and variables.
 
 use fleet_client::Exit;
 

@@ -1,4 +1,4 @@
-//! `--wait`: what is told, how it ends, and that it survives a lost stream.
+//! `--wait`: progress lines, exit codes, and resuming a broken stream.
 
 use fleet_client::Exit;
 use fleet_proto::v1::{Instant, ProgressLine, ProgressOutcome};
@@ -136,7 +136,7 @@ async fn json_is_one_document_after_the_wait() {
 async fn the_timeout_of_the_line_bounds_the_wait() {
     let fake = Fake::default();
     let address = fake.serve().await;
-    // Every stream ends at once, so without a bound this would go on until patience is over.
+    // Every stream ends at once, so without `--timeout` the client would reconnect for 30 s.
     let ended = line(
         "env activate prod 8ef9d2f -a shop -w --timeout 5s",
         &[&address],

@@ -1,4 +1,4 @@
-//! The certificates and private keys of a file, without whatever else it contains.
+//! Extracts the certificates and private keys from a file and ignores other content.
 
 use fleet_trust::{parted_lines, pem_section};
 

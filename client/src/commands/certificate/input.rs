@@ -31,7 +31,7 @@ pub(super) fn file(
     parse(session, Some(path), bytes, password_file)
 }
 
-/// The certificates of a file, as PEM.
+/// Returns the certificates of a file as PEM.
 pub(super) fn authorities(session: &mut Session, path: &Path) -> Result<String, Failure> {
     let certificates = file(session, path, None)?.certificates;
     if certificates.is_empty() {

@@ -1,4 +1,4 @@
-//! `cluster restore` and `cluster recover`: asked of the daemon of this machine.
+//! `cluster restore` and `cluster recover`, which the local daemon performs.
 
 use std::path::Path;
 
@@ -13,7 +13,7 @@ use crate::failure::Failure;
 use crate::session::Session;
 use crate::view::{RecoveredView, RestoredView};
 
-/// Bytes in one message.
+/// The size of the chunks in which a backup is sent.
 const CHUNK: usize = 256 * 1024;
 
 pub(super) async fn restore(
@@ -43,7 +43,7 @@ pub(super) async fn restore(
     });
     let head = futures::stream::once(async move { request(head) });
     let sent = meter.clone();
-    // A file that cannot be read further ends early, and is refused for what it lacks.
+    // A read error ends the stream early, and the daemon rejects the incomplete backup.
     let chunks = futures::stream::unfold(file, move |mut file| {
         let sent = sent.clone();
         async move {

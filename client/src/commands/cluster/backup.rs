@@ -1,4 +1,4 @@
-//! `cluster backup`: the file appears under its name when the last byte is durable, or not at all.
+//! `cluster backup`. The file gets its final name only when it is complete and synced.
 
 use std::fs::File;
 use std::io::{self, BufWriter, Write as _};
@@ -46,7 +46,7 @@ pub(super) async fn take(
     );
     let taken = tokio::select! {
         taken = taking => taken,
-        // Else the process would end at once, and leave what it has written: secrets.
+        // The default action of SIGINT would leave a temporary file with secrets behind.
         Ok(()) = tokio::signal::ctrl_c() => Err(Failure::new(
             Exit::TimedOut,
             "INTERRUPTED",
@@ -62,7 +62,7 @@ pub(super) async fn take(
     session.console.result(&view, BackupView::text)
 }
 
-/// A file on its way in. Dropped unpublished, it leaves nothing.
+/// A backup that is being downloaded. Dropping it removes the temporary file.
 struct Copy {
     path: PathBuf,
     temporary: PathBuf,
@@ -88,14 +88,14 @@ impl Copy {
             hash: Sha256::new(),
             bytes: 0,
         };
-        // Found out before the cluster is asked.
+        // Report an unwritable path before contacting the cluster.
         copy.begin()?;
         Ok(copy)
     }
 
-    /// Begins with an empty file: also when a stream broke and another node begins its own.
+    /// Truncates the file. After a broken stream, the next node sends its backup from the start.
     fn begin(&mut self) -> Result<(), Failure> {
-        // Secrets of every environment are in it: for its owner alone, from its first byte on.
+        // The backup contains the secrets of all environments, so it is created with mode 0600.
         let file = File::options()
             .write(true)
             .create(true)
@@ -141,7 +141,7 @@ impl Copy {
         Ok(Next::Stop((head, tail)))
     }
 
-    /// Makes the file durable and gives it its name.
+    /// Syncs the file and renames it to its final name.
     fn publish(mut self) -> Result<(), Failure> {
         let Some(out) = self.out.take() else {
             return Ok(());
@@ -166,7 +166,7 @@ impl Copy {
 
 impl Drop for Copy {
     fn drop(&mut self) {
-        // Published, it has another name by now.
+        // After `publish` the temporary file no longer exists.
         let _ = std::fs::remove_file(&self.temporary);
     }
 }

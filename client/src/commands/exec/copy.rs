@@ -118,7 +118,7 @@ fn remote(text: &str) -> Option<(&str, String)> {
     (!name.is_empty() && !name.contains(['/', '.'])).then(|| (name, path.to_owned()))
 }
 
-/// The name of the copy in a directory. `.` copies the contents of the source.
+/// Returns the name that the copy gets in a directory. `.` copies the contents of the source.
 fn base_name(path: &str) -> String {
     let last = path.rsplit('/').find(|part| !part.is_empty());
     last.filter(|&part| !matches!(part, ".." | "~"))

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use fleet_exec::client::{Input, Output};
 use tokio::sync::{mpsc, oneshot};
 
-/// Messages that wait between a thread and its session.
+/// The capacity of the channels between a thread and its session.
 pub(super) const QUEUE_LENGTH: usize = 4;
 
 /// Unlike a task of `spawn_blocking`, this thread does not delay the exit of the process.
@@ -74,7 +74,7 @@ impl Messages {
         String::from_utf8_lossy(&self.0).trim_end().to_owned()
     }
 
-    /// Why the tool failed.
+    /// Returns why the tool failed.
     pub(super) fn reason(&self, code: u32) -> String {
         match self.text().lines().last() {
             Some(last) => last.to_owned(),

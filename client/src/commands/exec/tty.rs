@@ -54,7 +54,7 @@ pub(super) enum Escape {
 }
 
 impl Escape {
-    /// The keys to send, or `None` to disconnect.
+    /// Returns the keys to send, or `None` to disconnect.
     pub(super) fn filter(&mut self, keys: &[u8]) -> Option<Vec<u8>> {
         let mut passed = Vec::with_capacity(keys.len() + 1);
         for &key in keys {

@@ -38,7 +38,7 @@ struct Login {
     identitytoken: String,
 }
 
-/// One request for each usable login, and one warning for each of the others.
+/// Returns a request for each usable login, and adds a warning for each of the others.
 pub(super) fn logins(
     surroundings: &Surroundings,
     file: Option<&Path>,

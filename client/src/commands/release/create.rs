@@ -1,4 +1,4 @@
-//! `release create`: pack, upload once, enter into the library, wait until it is AVAILABLE.
+//! `release create`: packs and uploads the source, creates a build and waits until it is AVAILABLE.
 
 use fleet_package::Source;
 use fleet_proto::v1::builds_client::BuildsClient;
@@ -49,7 +49,7 @@ pub(super) async fn run(session: &mut Session, options: ReleaseCreate) -> Result
     receipt::settle(session, Some(receipt), message, wait).await
 }
 
-/// A name must read as a git name, or no command could refer to it.
+/// The name must have the form of a git name, because commands could not refer to it otherwise.
 fn check_name(name: &str) -> Result<(), Failure> {
     let hex = name.bytes().all(|b| matches!(b, b'0'..=b'9' | b'a'..=b'f'));
     if hex && (7..=40).contains(&name.len()) {

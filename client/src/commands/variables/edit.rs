@@ -1,4 +1,4 @@
-//! `env edit`: the variables as a text in the user's editor; what was changed there is sent.
+//! `env edit`: opens the variables in the user's editor and sends the changes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -33,7 +33,7 @@ pub(super) async fn run(session: &mut Session, change: ChangeOptions) -> Result<
             return Err(kept_at(&file, failure));
         }
     };
-    // Secrets do not lie about while a promotion is watched.
+    // Remove the file with the secrets before the promotion, which can take long.
     drop(directory);
     match answer {
         Some(answer) => finish(session, answer, change).await,
@@ -46,7 +46,7 @@ pub(super) async fn run(session: &mut Session, change: ChangeOptions) -> Result<
     }
 }
 
-/// Asks for what was changed in the file; `None` when nothing was.
+/// Sends the changes in the file. Returns `None` if there are none.
 async fn sent(
     session: &mut Session,
     before: &BTreeMap<String, String>,
@@ -75,7 +75,7 @@ async fn sent(
     send(session, command, &step).await.map(Some)
 }
 
-/// Says where the text is that came to nothing, beside what would help.
+/// Adds the path of the edited file to the hint.
 fn kept_at(file: &Path, mut failure: Failure) -> Failure {
     let place = format!("your text is kept in {}", file.display());
     failure.hint = Some(match failure.printed_hint() {
@@ -85,7 +85,7 @@ fn kept_at(file: &Path, mut failure: Failure) -> Failure {
     failure
 }
 
-/// The text to edit, and the variables of several lines; they stay as they are.
+/// Returns the text to edit, and the multi-line variables, which cannot be edited.
 fn written(variables: &BTreeMap<String, String>) -> (String, BTreeMap<String, String>) {
     let mut text = String::new();
     let mut kept = BTreeMap::new();
@@ -100,8 +100,8 @@ fn written(variables: &BTreeMap<String, String>) -> (String, BTreeMap<String, St
     (text, kept)
 }
 
-/// What turns `before` into `after`; `None` when nothing does. Only that is sent, so what others
-/// changed meanwhile stays changed.
+/// Returns the changes from `before` to `after`, if any. Sending only these preserves concurrent
+/// changes by other users.
 fn difference(
     before: &BTreeMap<String, String>,
     after: BTreeMap<String, String>,
@@ -122,8 +122,8 @@ fn difference(
     })
 }
 
-/// Runs the editor. Its words are split at spaces (`code --wait`); no shell is asked, so nothing in
-/// a path or a value can be taken for a command.
+/// Runs the editor. The command is split at spaces (`code --wait`) and run without a shell, so no
+/// part of a path or value can be executed.
 fn edit(editor: &str, file: &Path) -> Result<(), Failure> {
     let mut words = editor.split_whitespace();
     let program = words

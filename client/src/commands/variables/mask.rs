@@ -1,4 +1,4 @@
-//! `env mask`: whose values terminals show as `****`.
+//! `env mask`: the variables whose values are printed as `****` on a terminal.
 
 use fleet_proto::v1::MaskVariablesRequest;
 use fleet_proto::v1::variables_client::VariablesClient;

@@ -1,4 +1,4 @@
-//! Variables as people write them: `NAME=VALUE`, as words of a line or as lines of a text.
+//! Parses `NAME=VALUE` from arguments and from `.env` files.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use crate::failure::Failure;
 use crate::grammar::is_environment_name;
 use crate::output::Console;
 
-/// Words `NAME=VALUE`; of a name given twice the last counts.
+/// Parses arguments. If a name is repeated, the last value is used.
 pub(super) fn pairs(words: &[String]) -> Result<BTreeMap<String, String>, Failure> {
     let numbered = words.iter().enumerate();
     numbered
@@ -35,7 +35,7 @@ fn pair(text: &str) -> Option<(String, String)> {
     dotenv::is_name(name).then(|| (name.to_owned(), value.to_owned()))
 }
 
-/// Gives only the position: the word may be part of a secret.
+/// Reports only the position, because the argument may be part of a secret.
 fn odd_word(index: usize, word: &str) -> Failure {
     let failure = Failure::usage(format!("pair {} is no NAME=VALUE", index + 1));
     match index {

@@ -1,4 +1,4 @@
-//! One service: its counts, its signals, its past and its next step.
+//! The autoscaling state of one service: counts, signals, history and the next step.
 
 use fleet_proto::v1::{
     AutoscalingDecision, AutoscalingPoint, AutoscalingSignal, ScaledService, SignalAim,
@@ -8,7 +8,7 @@ use serde::Serialize;
 use super::settings::SettingsView;
 use crate::output::{Align, Columns, escape, rfc3339, sparkline, to_the_second};
 
-/// Bars of a history: it fits a terminal of 80 columns with its legend.
+/// The number of bars that fit in 80 columns together with the legend.
 const BARS: usize = 48;
 
 #[derive(Debug, Serialize)]
@@ -16,7 +16,7 @@ pub(super) struct ServiceView {
     name: String,
     pinned: bool,
     from_manifest: bool,
-    /// Missing for a pinned one.
+    /// Absent for a service with a fixed count.
     #[serde(flatten)]
     settings: Option<SettingsView>,
     min: u32,
@@ -38,7 +38,7 @@ struct SignalView {
     unit: String,
     value: Option<f64>,
     target: Option<f64>,
-    /// `near`, `above`, `below`, or nothing for a signal that decides nothing.
+    /// `near`, `above` or `below`. Absent for a signal that does not affect scaling.
     aim: Option<&'static str>,
     window: u32,
     age_ms: Option<u64>,
@@ -66,7 +66,7 @@ struct PointView {
 }
 
 impl ServiceView {
-    /// `release` is how the release is called on this page.
+    /// `release` is the label of the service's release.
     pub(super) fn text(&self, release: &str, drawn: bool) -> String {
         let Self { name, min, max, .. } = self;
         let counts = format!(
@@ -156,13 +156,13 @@ impl SignalView {
     }
 }
 
-/// Without what was before anything was known: the leader is young, or the service is.
+/// Skips the points before the first measurement, which a new leader or a new service has.
 fn known(history: &[PointView]) -> &[PointView] {
     let first = history.iter().position(|point| point.load.is_some());
     first.map_or(&[], |first| &history[first..])
 }
 
-/// Load and count side by side: as bars, or in numbers.
+/// Returns one line for the load and one for the count, as bars or as numbers.
 fn history_lines(history: &[PointView], drawn: bool) -> String {
     let columns = thinned(history);
     let loads: Vec<Option<f64>> = columns.iter().map(|column| column.0).collect();
@@ -182,7 +182,8 @@ fn history_lines(history: &[PointView], drawn: bool) -> String {
     rows.map(line).concat()
 }
 
-/// At most [`BARS`] columns; one that stands for several points shows the most of each.
+/// Reduces the points to at most [`BARS`] columns, each with the maximum load and count of its
+/// points.
 fn thinned(points: &[PointView]) -> Vec<(Option<f64>, Option<f64>)> {
     let each = points.len().div_ceil(BARS).max(1);
     let most = |values: &mut dyn Iterator<Item = f64>| values.reduce(f64::max);
@@ -196,7 +197,7 @@ fn thinned(points: &[PointView]) -> Vec<(Option<f64>, Option<f64>)> {
         .collect()
 }
 
-/// As many digits as say something: `0.25`, `3.4`, `120`.
+/// Formats a number with two or three significant digits: `0.25`, `3.4`, `120`.
 fn number(value: f64) -> String {
     let digits = match value.abs() {
         v if v >= 100.0 || v.fract() == 0.0 => 0,
@@ -235,7 +236,7 @@ impl From<&ScaledService> for ServiceView {
 
 impl From<&AutoscalingSignal> for SignalView {
     fn from(signal: &AutoscalingSignal) -> Self {
-        // What is not finite cannot be written as JSON, and says nothing.
+        // JSON cannot represent numbers that are not finite.
         let finite = |value: Option<f64>| value.filter(|value| value.is_finite());
         Self {
             name: signal.name.clone(),

@@ -3,7 +3,7 @@ use serde::Serialize;
 
 use crate::output::Block;
 
-/// What decides counts, under the predecessor's names where it had one.
+/// The autoscaling settings, under Anchor's names where it has them.
 #[derive(Debug, Serialize)]
 pub(in crate::view) struct SettingsView {
     /// `step`, `target`, `unknown`.
@@ -11,9 +11,9 @@ pub(in crate::view) struct SettingsView {
     /// Percent.
     scale_down_threshold: u32,
     scale_up_threshold: u32,
-    /// Frontends at a time.
+    /// Frontends per step.
     scale_down_rate: u32,
-    /// Percent of the count at a time.
+    /// Percent of the count per step.
     scale_up_rate: u32,
     /// Seconds, like `cooldown`.
     grace_period: u32,
@@ -32,7 +32,7 @@ struct TargetsView {
 }
 
 impl SettingsView {
-    /// Adds what counts under the policy that is set; the numbers of the other wait.
+    /// Adds the rows that apply to the current policy.
     pub(in crate::view) fn rows(&self, block: &mut Block) {
         block.row("autoscaling policy", self.autoscaling_policy);
         if self.autoscaling_policy == "target" {
@@ -47,7 +47,7 @@ impl SettingsView {
         block.row("grace period", seconds(self.grace_period));
     }
 
-    /// The same on one line, for a service that has its own.
+    /// Returns the settings as one line, for a service whose manifest overrides them.
     pub(super) fn line(&self) -> String {
         let cooldown = seconds(self.cooldown);
         match self.autoscaling_policy {
@@ -63,7 +63,7 @@ impl SettingsView {
         }
     }
 
-    /// Whether they are anything but what every new environment has.
+    /// Returns whether any setting differs from its default.
     pub(in crate::view) fn out_of_the_ordinary(&self) -> bool {
         !self.as_created
     }

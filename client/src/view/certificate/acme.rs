@@ -1,4 +1,4 @@
-//! How far it is with a certificate that an authority gives.
+//! The state of an ACME order.
 
 use fleet_proto::v1::{Acme, AcmeMethod, AcmeState, Certificate};
 use serde::Serialize;
@@ -18,7 +18,7 @@ pub(super) struct AcmeView {
     last_error: String,
     #[serde(skip)]
     next: String,
-    /// What would lead to the first order.
+    /// The condition for the first order.
     #[serde(skip)]
     wants: String,
 }
@@ -57,7 +57,7 @@ impl AcmeView {
         }
     }
 
-    /// What is done or waited for, and what went wrong last.
+    /// Returns the state and the last error as one line.
     pub(super) fn line(&self) -> String {
         let state = match self.state {
             "unasked" => format!("waits for {}", self.wants),

@@ -1,4 +1,4 @@
-//! Autoscaling as it is shown, and the log of its decisions.
+//! Snapshot tests of the autoscaling views.
 
 use super::*;
 
@@ -150,7 +150,7 @@ fn scaled() -> DescribeAutoscalingResponse {
         count: 2 + u32::try_from(n / 40).unwrap(),
         unit: "requests/s".to_owned(),
     };
-    // More points than bars; a gap, and a beginning at which nothing was known.
+    // More points than bars, with a gap and no measurements at the start.
     let history = (0..120).map(|n| {
         (
             n,

@@ -60,7 +60,7 @@ impl OutputLine<'_> {
         } else {
             self.service
         };
-        // Green to cyan; consecutive frontends differ.
+        // ANSI colours from green to cyan, so that consecutive frontends differ.
         let code = 32 + self.frontend.bytes().map(u32::from).sum::<u32>() % 5;
         let label = paint(code, escape(&format!("{service} {}", self.frontend)));
         let mut line = format!("{label} {} ", self.at);

@@ -1,4 +1,4 @@
-//! A cluster that is backed up, and a daemon that restores.
+//! Backup, restore and recovery of the fake node.
 
 use std::pin::Pin;
 
@@ -12,7 +12,7 @@ use super::Fake;
 
 type Answer<T> = Result<Response<T>, Status>;
 
-/// What every backup holds: two chunks.
+/// The content of every backup.
 pub(crate) const CHUNKS: [&[u8]; 2] = [b"FLEETBAK and ", b"the rest"];
 
 #[tonic::async_trait]

@@ -1,4 +1,4 @@
-//! Certificates of the fake node: it takes everything and judges nothing.
+//! Certificates of the fake node, which validates nothing.
 
 use fleet_proto::v1::*;
 use tonic::{Request, Response, Status};
@@ -14,7 +14,7 @@ fn certificate(name: &str) -> Certificate {
         organization: "Shop \x1bLtd".to_owned(),
         names: vec!["*.shop.test".to_owned(), "shop.test".to_owned()],
         begins: at(1_433_000_000_000),
-        // Nine days and a bit after now, as tests have it.
+        // A little more than nine days after the fixed time of the tests.
         expires: at(1_434_600_000_000),
         uploaded: at(1_433_814_925_000),
         environments: vec!["shop/prod".to_owned()],
@@ -23,7 +23,6 @@ fn certificate(name: &str) -> Certificate {
     }
 }
 
-/// Of one that is ordered.
 fn ordered(state: AcmeState, failures: u32, last_error: &str) -> Acme {
     Acme {
         directory: "https://ca.test/dir".to_owned(),

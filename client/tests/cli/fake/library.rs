@@ -63,7 +63,8 @@ impl blobs_server::Blobs for Fake {
 }
 
 impl Fake {
-    /// What the script says about the next upload: a refusal, where it breaks, what is here of it.
+    /// Returns the scripted error and break position of the next upload, and the bytes received
+    /// earlier.
     fn begin_upload(&self, header: &UploadBlobHeader) -> (Option<Status>, Option<usize>, Vec<u8>) {
         let mut script = self.script.lock().unwrap();
         script.offsets.push(header.offset);
@@ -80,7 +81,7 @@ impl Fake {
     }
 }
 
-/// The build of the seed.
+/// The build in Convox's documentation.
 fn build(name: &str) -> Build {
     Build {
         id: "BABCDEFGHI".to_owned(),

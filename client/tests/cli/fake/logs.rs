@@ -1,4 +1,5 @@
-//! The logs of the fake node: pages as scripted, then the end or what refuses it.
+//! Logs of the fake node. It returns the scripted pages, and then an empty page or the scripted
+//! error.
 
 use fleet_proto::v1::*;
 use tonic::{Request, Response, Status};

@@ -1,4 +1,4 @@
-//! Releases and services of the fake node: those of the seed.
+//! Releases and services of the fake node, with the values in Convox's documentation.
 
 use fleet_proto::v1::*;
 use tonic::{Request, Response};
@@ -6,7 +6,7 @@ use tonic::{Request, Response};
 use super::services::{Answer, seen};
 use super::{Fake, Seen};
 
-/// Milliseconds of the moment at which lines are run in these tests.
+/// The fixed time of the tests, in milliseconds.
 const NOW: u64 = 1_433_814_925_000;
 
 fn release(id: &str, active: bool, age_s: u64, description: &str) -> Release {
@@ -33,7 +33,7 @@ impl releases_server::Releases for Fake {
             &request,
             seen("list_releases", "", &asked.app, &asked.environment),
         )?;
-        // Two pages, however many rows are wanted.
+        // Always two pages, regardless of the page size.
         let (row, next_page_token) = match asked.page_token.as_str() {
             "" => (release("RCDEFGHIJK", false, 61, "env add:FOO"), "more"),
             _ => {
@@ -112,7 +112,7 @@ impl releases_server::Releases for Fake {
 }
 
 impl Fake {
-    /// The receipt of a rollout towards a release.
+    /// Returns the receipt of a rollout of `release`.
     fn begun(&self, seen: &Seen, release: &str) -> Receipt {
         let mut receipt = self.receipt(seen, WaitGoal::Promoted);
         receipt.release_id = release.to_owned();

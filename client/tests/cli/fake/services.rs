@@ -1,4 +1,4 @@
-//! The services of the fake node; each mutation answers with a receipt that names what was asked.
+//! Apps, progress and the local daemon of the fake node.
 
 use std::pin::Pin;
 
@@ -12,7 +12,7 @@ pub(super) type Answer<T> = Result<Response<T>, Status>;
 pub(super) type Lines<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
 impl Fake {
-    /// Remembers a call and refuses it if that is next in the script.
+    /// Records a call and returns the next scripted error, if any.
     pub(super) fn note<T>(&self, request: &Request<T>, mut seen: Seen) -> Result<(), Status> {
         let token = request.metadata().get("authorization");
         seen.authorization = token.map_or("", |t| t.to_str().unwrap()).to_owned();

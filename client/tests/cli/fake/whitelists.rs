@@ -1,4 +1,4 @@
-//! Whitelists of the fake node: it takes everything and judges nothing.
+//! Whitelists of the fake node, which validates nothing.
 
 use fleet_proto::v1::*;
 use tonic::{Request, Response};
@@ -58,7 +58,7 @@ impl whitelists_server::Whitelists for Fake {
             &request,
             seen("allow", &asked.request_id, "", &asked.network),
         )?;
-        // As a node canonicalises an address.
+        // A real node also returns the address in CIDR form.
         Ok(response(&asked.name, &format!("{}/32", asked.network)))
     }
 

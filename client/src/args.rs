@@ -16,20 +16,25 @@ mod registry;
 mod release;
 mod run;
 mod service;
+mod setting;
 mod timer;
 mod whitelist;
+
+use std::sync::LazyLock;
 
 use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 
 pub use autoscaling::{AutoscalingVerb, Policy, Target, TargetOptions};
 pub use certificate::{CertificateAdd, CertificateVerb, Challenge};
-pub use cluster::{BackupArgs, BackupVerb, CaVerb, ClusterVerb, Copy, Every};
-pub use environment::{ChangeOptions, EnvironmentVerb, MaskVerb, OnOff, SetArgs, VariableVerb};
+pub use cluster::{BackupArgs, BackupVerb, CaVerb, ClusterVerb, Every, RecoverFrom};
+pub use environment::{
+    ChangeOptions, CreateArgs, EnvironmentVerb, MaskVerb, SetArgs, UnloadArgs, VariableVerb,
+};
 pub use exec::{CopyArgs, ExecArgs, Forward, ProxyArgs};
 pub use git::{GitVerb, TrackArgs};
 pub use key::{KeyAdd, KeyVerb};
 pub use log::{LogSettingsArgs, LogTime, LogVerb, LogsArgs, ViewArgs};
-pub use node::{LabelsVerb, NodeVerb, Role, TokenVerb};
+pub use node::{JoinArgs, LabelsVerb, NodeVerb, Role, TokenVerb};
 pub use overview::{TopArgs, WhyArgs};
 pub use registry::{RegistryAdd, RegistryVerb};
 pub use release::{
@@ -38,6 +43,7 @@ pub use release::{
 };
 pub use run::RunArgs;
 pub use service::{ProcessArgs, ProcessVerb, ScaleArgs, ScaleTarget, ServiceVerb};
+pub use setting::SettingArgs;
 pub use timer::TimerVerb;
 pub use whitelist::{LimitOptions, Rate, WhitelistVerb};
 
@@ -127,7 +133,7 @@ pub enum Noun {
     /// Manage the releases of an environment (builds with variables)
     #[command(subcommand)]
     Releases(ReleasesVerb),
-    /// Logins and mirrors for image registries
+    /// Manage logins and mirrors for image registries
     #[command(subcommand)]
     Registries(RegistryVerb),
     /// Environments (typed as: env)
@@ -142,10 +148,10 @@ pub enum Noun {
     /// Manage lists of allowed client addresses
     #[command(subcommand)]
     Whitelist(WhitelistVerb),
-    /// Public keys for SSH and git push
+    /// Manage public keys for SSH and git push
     #[command(subcommand)]
     Key(KeyVerb),
-    /// Settings of the cluster
+    /// Show or change the settings of the cluster
     #[command(subcommand)]
     Config(ConfigVerb),
     /// Show or change the counts of services
@@ -155,7 +161,7 @@ pub enum Noun {
         /// Default: all services
         service: Option<String>,
     },
-    /// Commands that run on a schedule
+    /// Manage commands that run on a schedule
     #[command(subcommand)]
     Timers(TimerVerb),
     /// List or restart services
@@ -213,7 +219,7 @@ pub enum AppVerb {
     /// Delete an app and its environments
     Delete {
         name: String,
-        /// Do not ask for the name to be typed
+        /// Do not ask for confirmation
         #[arg(long)]
         no_confirm: bool,
     },
@@ -286,6 +292,9 @@ pub enum ContextVerb {
     Remove { name: String },
 }
 
+/// The canonical commands, without examples. The grammar looks up verbs and options in it.
+pub(crate) static COMMANDS: LazyLock<clap::Command> = LazyLock::new(Cli::command);
+
 /// Returns the command tree, including `env` in the form that users type.
 #[must_use]
 pub fn tree() -> clap::Command {
@@ -301,7 +310,7 @@ pub fn tree() -> clap::Command {
         .filter(|verb| verb.get_name() != "list")
         .cloned();
     let typed = EnvironmentVerb::augment_subcommands(typed).subcommands(variables);
-    let root = Cli::command();
+    let root = COMMANDS.clone();
     // The grammar turns it into `releases rollback`; this copy is for help and completion.
     let releases = root.find_subcommand("releases");
     let rollback = releases.and_then(|releases| releases.find_subcommand("rollback"));
@@ -331,7 +340,7 @@ pub(crate) fn parse_duration(text: &str) -> Result<std::time::Duration, String> 
     let digits = text.trim_end_matches(|c: char| c.is_ascii_alphabetic());
     let number: u64 = digits
         .parse()
-        .map_err(|_| "not a time like 90s or 10m".to_owned())?;
+        .map_err(|_| "expected a time such as 90s or 10m".to_owned())?;
     let factor_ms: u64 = match &text[digits.len()..] {
         "" | "s" => 1_000,
         "ms" => 1,
@@ -344,7 +353,7 @@ pub(crate) fn parse_duration(text: &str) -> Result<std::time::Duration, String> 
         .filter(|&ms| ms > 0 && ms <= 604_800_000);
     millis
         .map(std::time::Duration::from_millis)
-        .ok_or_else(|| "not within 1ms and 168h".to_owned())
+        .ok_or_else(|| "must be between 1ms and 168h".to_owned())
 }
 
 #[cfg(test)]

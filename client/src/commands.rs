@@ -31,11 +31,11 @@ mod whitelist;
 
 use crate::args::Noun;
 use crate::completion;
-use crate::failure::Failure;
+use crate::failure::Result;
 use crate::session::Session;
 
 /// Runs a parsed command.
-pub(crate) async fn run(session: &mut Session, noun: Noun) -> Result<(), Failure> {
+pub(crate) async fn run(session: &mut Session, noun: Noun) -> Result {
     // The futures are boxed because each is large and only one runs.
     match noun {
         Noun::Status => Box::pin(overview::status(session)).await,
@@ -75,11 +75,8 @@ pub(crate) async fn run(session: &mut Session, noun: Noun) -> Result<(), Failure
     }
 }
 
-fn version(session: &mut Session) -> Result<(), Failure> {
+fn version(session: &mut Session) -> Result {
     let version = env!("CARGO_PKG_VERSION");
-    session
-        .console
-        .result(&serde_json::json!({ "version": version }), |_| {
-            format!("fleet {version}\n")
-        })
+    let text = format!("fleet {version}");
+    session.console.print_field("version", version, &text)
 }

@@ -10,9 +10,9 @@ use clap_complete::Shell;
 use self::position::Position;
 use crate::args::{Format, tree};
 use crate::exit::Exit;
+use crate::invocation::Invocation;
 use crate::output::Console;
 use crate::session::Session;
-use crate::surroundings::Surroundings;
 
 /// The command that the scripts call. The last of its arguments is the word under the cursor.
 pub const COMPLETE: &str = "__complete";
@@ -38,15 +38,15 @@ pub(crate) fn script(shell: Shell) -> String {
 }
 
 /// Prints one candidate per line, and never an error.
-pub(crate) async fn run(words: &[String], mut surroundings: Surroundings) -> Exit {
+pub(crate) async fn run(words: &[String], mut invocation: Invocation) -> Exit {
     let position = Position::find(words);
-    let console = Console::new(&mut surroundings, Format::Text);
-    let mut session = Session::new(position.globals, console, surroundings);
+    let console = Console::new(&mut invocation, Format::Text);
+    let mut session = Session::new(position.globals, console, invocation);
     let mut candidates = position.words;
     if let Some(kind) = position.names {
         let names = tokio::time::timeout(TIMEOUT, names::list(&mut session, kind)).await;
         let names = names.ok().and_then(Result::ok).unwrap_or_default();
-        candidates.extend(names.into_iter().filter(|name| is_inert(name)));
+        candidates.extend(names.into_iter().filter(|name| is_shell_safe(name)));
     }
     candidates.retain(|candidate| candidate.starts_with(&position.prefix));
     candidates.sort();
@@ -63,7 +63,7 @@ pub(crate) async fn run(words: &[String], mut surroundings: Surroundings) -> Exi
 }
 
 /// Bash inserts a candidate without quoting it, so it must have no meaning to a shell.
-fn is_inert(name: &str) -> bool {
+fn is_shell_safe(name: &str) -> bool {
     name.starts_with(|c: char| c.is_ascii_alphanumeric())
         && name
             .chars()

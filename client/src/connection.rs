@@ -1,74 +1,68 @@
-//! Calls to a cluster: several addresses, one answer.
+//! Calls to a cluster, with retries and failover between its nodes.
 //!
-//! Any node answers, so a call goes to the first address that works and moves on when a node
-//! cannot be reached, is too slow, or says that it is unavailable. Every attempt carries the same
-//! request, hence the same request id, so a repeated write takes effect once. What cannot be
-//! settled is whether a write whose answer was lost was done: that is exit 6, never exit 5.
+//! Every node serves the API. A call goes to the current address, and moves to the next one if the
+//! node is unreachable, too slow or unavailable. All attempts carry the same request id, so a
+//! repeated write takes effect once. If the response to a write is lost, its outcome is unknown:
+//! that is exit code 6, never 5.
 
 mod attempt;
 mod dial;
 mod exec;
+mod method;
 mod stream;
 mod upload;
 
-use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
 use fleet_trust::{ClientConfig, Fingerprint, pinned};
 use tokio::sync::Mutex;
 use tokio::time::Instant;
+use tonic::Request;
 use tonic::metadata::{Ascii, MetadataValue};
 use tonic::transport::Channel;
-use tonic::{Request, Response, Status};
 
-use crate::exit::Exit;
-use crate::failure::Failure;
-use attempt::{Outcome, judge};
+use crate::failure::{Failure, Result};
+use attempt::{AttemptError, FailedAttempts, with_deadline};
 
 pub(crate) use dial::unix;
 pub(crate) use exec::ExecTransport;
+pub(crate) use method::Method;
 pub(crate) use stream::Next;
 pub(crate) use upload::Artefact;
 
-/// For responses that carry variables or list their names. A release stored by fleet 0.1.0 can have
-/// 32 MiB of variables; the default of gRPC is 4 MiB.
-pub(crate) const MAX_RESPONSE_BYTES: usize = 64 << 20;
+/// The default limit for a call, including its retries.
+const CALL_TIMEOUT: Duration = Duration::from_secs(15);
+/// The time that one node has to respond before the next one is tried.
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
+/// The default time within which a new round over the addresses may start. It is short because a
+/// node already waits for an election before it reports that it is unavailable.
+const RETRY_WINDOW: Duration = Duration::from_secs(2);
+const MIN_BACKOFF: Duration = Duration::from_millis(50);
+const MAX_BACKOFF: Duration = Duration::from_millis(800);
 
-/// How long a call may take in all, unless --timeout says otherwise.
-const CALL_TIME: Duration = Duration::from_secs(15);
-/// How long one node may take to answer before the next is asked as well.
-const ATTEMPT_TIME: Duration = Duration::from_secs(5);
-/// New rounds over the addresses begin only within this time, unless --timeout says otherwise:
-/// nodes already wait for an election themselves before they say that they are unavailable.
-const ROUNDS_TIME: Duration = Duration::from_secs(2);
-/// Pauses between rounds: the first, and the longest.
-const PAUSES: (Duration, Duration) = (Duration::from_millis(50), Duration::from_millis(800));
-
-/// A cluster to speak to.
-#[derive(Debug, Clone)]
+/// The addresses and credentials of a cluster.
+#[derive(Debug, Clone, Default)]
 pub(crate) struct Target {
     /// host:port, or a URI.
     pub(crate) addresses: Vec<String>,
-    /// The operator's token.
+    /// The operator token.
     pub(crate) token: String,
-    /// Fingerprints of the authorities whose nodes are believed.
+    /// The fingerprints of the trusted CAs.
     pub(crate) ca_fingerprints: Vec<String>,
-    /// App of commands that name none.
+    /// The default app.
     pub(crate) app: Option<String>,
-    /// Where this came from, for messages.
+    /// The source of these values, for error messages.
     pub(crate) origin: String,
 }
 
-/// Whether repeating a call could matter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Kind {
+enum CallKind {
     Read,
-    /// Carries a request id.
     Write,
 }
 
-/// Connections to the nodes of one cluster, opened when needed.
+/// A connection to one node of a cluster at a time, opened on first use.
 pub(crate) struct Connection {
     addresses: Vec<String>,
     bearer: MetadataValue<Ascii>,
@@ -78,222 +72,160 @@ pub(crate) struct Connection {
     state: Mutex<State>,
 }
 
-/// The address that worked last and the channel to it.
 #[derive(Default)]
 struct State {
-    preferred: usize,
+    /// The index of the current address.
+    current: usize,
     channel: Option<Channel>,
 }
 
+/// Returns a new request id of 128 random bits.
+pub(crate) fn request_id() -> String {
+    format!("{:032x}", rand::random::<u128>())
+}
+
 impl Connection {
-    /// Opens nothing yet. `timeout` bounds each call.
-    pub(crate) fn new(
-        target: &Target,
-        user: &str,
-        timeout: Option<Duration>,
-    ) -> Result<Self, Failure> {
+    /// `timeout` replaces the default limit of each call.
+    pub(crate) fn new(target: &Target, user: &str, timeout: Option<Duration>) -> Result<Self> {
         let bearer = format!("Bearer {}", target.token.trim());
         let mut bearer: MetadataValue<Ascii> = bearer.parse().map_err(|_| {
-            Failure::usage(format!("the token of {} has odd characters", target.origin))
+            Failure::usage(format!(
+                "the token of {} has invalid characters",
+                target.origin
+            ))
         })?;
         bearer.set_sensitive(true);
-        let state = Mutex::new(State::default());
         Ok(Self {
             addresses: target.addresses.clone(),
             bearer,
             user: user.parse().ok(),
-            tls: tls(target)?,
+            tls: tls_config(target)?,
             timeout,
-            state,
+            state: Mutex::default(),
         })
     }
 
-    /// A fresh request id: 128 random bits.
-    pub(crate) fn request_id() -> String {
-        format!("{:032x}", rand::random::<u128>())
-    }
-
     /// Connects to a node without making a call.
-    pub(crate) async fn establish(&self) -> Result<(), Failure> {
-        self.read((), |_, _| async { Ok(Response::new(())) }).await
+    pub(crate) async fn establish(&self) -> Result {
+        let connect = async |deadline| self.channel(deadline).await.map(drop);
+        self.retry(CallKind::Read, connect).await
     }
 
-    /// Asks; may be asked of several nodes.
-    pub(crate) async fn read<Q, A, F, R>(&self, question: Q, send: F) -> Result<A, Failure>
-    where
-        Q: Clone,
-        F: Fn(Channel, Request<Q>) -> R,
-        R: Future<Output = Result<Response<A>, Status>>,
-    {
-        self.call(Kind::Read, question, send).await
+    /// Sends a query, to several nodes if necessary.
+    pub(crate) async fn read<C, Q: Clone, A>(
+        &self,
+        method: impl Method<C, Q, A>,
+        request: Q,
+    ) -> Result<A> {
+        let attempt = async |deadline| self.attempt(deadline, &method, request.clone()).await;
+        self.retry(CallKind::Read, attempt).await
     }
 
-    /// Commands; the message must carry a request id.
-    pub(crate) async fn write<Q, A, F, R>(&self, command: Q, send: F) -> Result<A, Failure>
-    where
-        Q: Clone,
-        F: Fn(Channel, Request<Q>) -> R,
-        R: Future<Output = Result<Response<A>, Status>>,
-    {
-        self.call(Kind::Write, command, send).await
+    /// Sends a mutation. It must be idempotent or carry a [`request_id`].
+    pub(crate) async fn write<C, Q: Clone, A>(
+        &self,
+        method: impl Method<C, Q, A>,
+        request: Q,
+    ) -> Result<A> {
+        let attempt = async |deadline| self.attempt(deadline, &method, request.clone()).await;
+        self.retry(CallKind::Write, attempt).await
     }
 
-    async fn call<Q, A, F, R>(&self, kind: Kind, message: Q, send: F) -> Result<A, Failure>
-    where
-        Q: Clone,
-        F: Fn(Channel, Request<Q>) -> R,
-        R: Future<Output = Result<Response<A>, Status>>,
-    {
+    /// Runs `attempt` on each address in turn, with a backoff between rounds.
+    async fn retry<A>(
+        &self,
+        kind: CallKind,
+        attempt: impl AsyncFn(Instant) -> Result<A, AttemptError>,
+    ) -> Result<A> {
         let start = Instant::now();
-        let deadline = start + self.timeout.unwrap_or(CALL_TIME);
-        let last_round = start + self.timeout.unwrap_or(ROUNDS_TIME);
-        let mut tally = Tally::default();
-        let mut pause = PAUSES.0;
+        let deadline = start + self.timeout.unwrap_or(CALL_TIMEOUT);
+        let last_round = start + self.timeout.unwrap_or(RETRY_WINDOW);
+        let mut failed = FailedAttempts::default();
+        let mut backoff = MIN_BACKOFF;
         loop {
             for _ in 0..self.addresses.len() {
-                match self.attempt(deadline, message.clone(), &send).await {
-                    Outcome::Answer(answer) => return Ok(answer),
-                    Outcome::Refusal(failure) => return Err(*failure),
-                    Outcome::Retry { why, sent } => {
-                        tally.note(why, sent);
-                        self.advance().await;
-                    }
+                match attempt(deadline).await {
+                    Ok(response) => return Ok(response),
+                    Err(error) => failed.record(error)?,
                 }
+                self.next_address().await;
                 if Instant::now() >= deadline {
-                    return Err(tally.give_up(kind, &self.addresses));
+                    return Err(failed.into_failure(kind, &self.addresses));
                 }
             }
-            if Instant::now() + pause >= last_round.min(deadline) {
-                return Err(tally.give_up(kind, &self.addresses));
+            if Instant::now() + backoff >= last_round.min(deadline) {
+                return Err(failed.into_failure(kind, &self.addresses));
             }
-            tokio::time::sleep(pause).await;
-            pause = (pause * 2).min(PAUSES.1);
+            tokio::time::sleep(backoff).await;
+            backoff = (backoff * 2).min(MAX_BACKOFF);
         }
     }
 
-    /// One call to the address in favour.
-    async fn attempt<Q, A, F, R>(&self, deadline: Instant, message: Q, send: &F) -> Outcome<A>
-    where
-        F: Fn(Channel, Request<Q>) -> R,
-        R: Future<Output = Result<Response<A>, Status>>,
-    {
-        let channel = match self.channel(deadline).await {
-            Ok(channel) => channel,
-            Err(why) => return Outcome::Retry { why, sent: false },
-        };
-        let until = deadline.min(Instant::now() + ATTEMPT_TIME);
+    /// Makes one unary call to the current address.
+    async fn attempt<C, Q, A>(
+        &self,
+        deadline: Instant,
+        method: &impl Method<C, Q, A>,
+        message: Q,
+    ) -> Result<A, AttemptError> {
+        let channel = self.channel(deadline).await?;
         let mut request = self.request(message);
-        // The node must not go on with what nobody waits for any more.
+        // Lets the node cancel the work when the client has stopped waiting.
         request.set_timeout(deadline.saturating_duration_since(Instant::now()));
-        match tokio::time::timeout_at(until, send(channel, request)).await {
-            Ok(Ok(response)) => Outcome::Answer(response.into_inner()),
-            Ok(Err(status)) => judge(&status),
-            Err(_) => Outcome::Retry {
-                why: "no answer in time".to_owned(),
-                sent: true,
-            },
-        }
+        let until = deadline.min(Instant::now() + ATTEMPT_TIMEOUT);
+        with_deadline(until, method.invoke(channel, request)).await
     }
 
-    /// A message with the token beside it.
+    /// Adds the token and the user name to a message.
     fn request<Q>(&self, message: Q) -> Request<Q> {
         let mut request = Request::new(message);
-        request
-            .metadata_mut()
-            .insert("authorization", self.bearer.clone());
+        let metadata = request.metadata_mut();
+        metadata.insert("authorization", self.bearer.clone());
         if let Some(user) = &self.user {
-            request
-                .metadata_mut()
-                .insert(fleet_proto::USER_METADATA, user.clone());
+            metadata.insert(fleet_proto::USER_METADATA, user.clone());
         }
         request
     }
 
-    /// The channel to the address in favour, opened if need be.
-    async fn channel(&self, deadline: Instant) -> Result<Channel, String> {
+    /// Returns the channel to the current address, and opens it if necessary.
+    async fn channel(&self, deadline: Instant) -> Result<Channel, AttemptError> {
         let mut state = self.state.lock().await;
         if let Some(channel) = &state.channel {
             return Ok(channel.clone());
         }
-        let address = &self.addresses[state.preferred % self.addresses.len()];
-        let channel = dial::tcp(address, &self.tls, deadline).await?;
+        let address = &self.addresses[state.current % self.addresses.len()];
+        let channel = dial::tcp(address, &self.tls, deadline).await;
+        let channel = channel.map_err(AttemptError::NotDelivered)?;
         state.channel = Some(channel.clone());
         Ok(channel)
     }
 
-    /// Stays with the address in favour, over a connection of its own: the present one broke.
-    async fn reopen(&self) {
+    /// Drops a broken channel and keeps the current address.
+    async fn drop_channel(&self) {
         self.state.lock().await.channel = None;
     }
 
-    /// Leaves the address in favour for the next.
-    async fn advance(&self) {
+    async fn next_address(&self) {
         let mut state = self.state.lock().await;
-        state.preferred = (state.preferred + 1) % self.addresses.len();
+        state.current = (state.current + 1) % self.addresses.len();
         state.channel = None;
     }
 }
 
-/// TLS with nobody but nodes of the cluster that is meant.
-fn tls(target: &Target) -> Result<Arc<ClientConfig>, Failure> {
-    let fingerprints = target.ca_fingerprints.iter();
-    let parsed: Result<Vec<Fingerprint>, _> = fingerprints.map(|text| text.parse()).collect();
-    let authorities = parsed.map_err(|error| {
-        Failure::usage(format!(
-            "the CA fingerprint of {} is {error}",
-            target.origin
-        ))
-    })?;
+/// Returns a TLS configuration that accepts only the CAs of `target`.
+fn tls_config(target: &Target) -> Result<Arc<ClientConfig>> {
+    let origin = &target.origin;
+    let fingerprints = target.ca_fingerprints.iter().map(|text| text.parse());
+    let authorities = fingerprints
+        .collect::<Result<Vec<Fingerprint>, _>>()
+        .map_err(|error| Failure::usage(format!("the CA fingerprint of {origin} is {error}")))?;
     if authorities.is_empty() {
-        let what = format!(
-            "{} does not say which cluster is to be believed",
-            target.origin
-        );
-        return Err(Failure::usage(what).hint(
-            "FLEET_CA_FINGERPRINT, or fleet context add --ca-fingerprint; \
+        return Err(
+            Failure::usage(format!("{origin} has no CA fingerprint")).hint(
+                "set FLEET_CA_FINGERPRINT, or use fleet context add --ca-fingerprint; \
              fleet node status prints it on every node",
-        ));
-    }
-    pinned(&authorities).map_err(|error| Failure::failed(format!("no TLS: {error}")))
-}
-
-/// What the failed attempts of one call add up to.
-#[derive(Debug, Default)]
-struct Tally {
-    /// Some node may have got the request without an answer to us.
-    maybe_sent: bool,
-    /// Why the last attempts failed, without repetition.
-    reasons: Vec<String>,
-}
-
-impl Tally {
-    fn note(&mut self, why: String, sent: bool) {
-        self.maybe_sent |= sent;
-        if !self.reasons.contains(&why) {
-            self.reasons.push(why);
-        }
-    }
-
-    fn give_up(&self, kind: Kind, addresses: &[String]) -> Failure {
-        let reasons = self.reasons.join("; ");
-        let asked = addresses.join(", ");
-        match (kind, self.maybe_sent) {
-            (Kind::Write, true) => Failure::new(
-                Exit::TimedOut,
-                "OUTCOME_UNKNOWN",
-                format!("no answer from {asked}: it may have been done or not ({reasons})"),
-            )
-            .hint("look before repeating it: fleet env describe ENV, fleet events"),
-            (Kind::Read, true) => Failure::new(
-                Exit::TimedOut,
-                "TIMED_OUT",
-                format!("no answer from {asked}: {reasons}"),
             ),
-            (_, false) => Failure::new(
-                Exit::Unreachable,
-                "UNAVAILABLE",
-                format!("no node could handle the request at {asked}: {reasons}"),
-            ),
-        }
+        );
     }
+    pinned(&authorities).map_err(|error| Failure::failed(format!("cannot set up TLS: {error}")))
 }

@@ -23,7 +23,7 @@ const SINGLE_QUOTED: Escapes = &[("'\\''", '\''), ("\\'", '\'')];
 
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Error {
-    #[error("line {0} is no NAME=VALUE")]
+    #[error("line {0} is not NAME=VALUE")]
     NoPair(usize),
     #[error("the quote in line {0} is not closed at the end of a line")]
     Unclosed(usize),

@@ -8,47 +8,57 @@ use prost::Message as _;
 use tonic::{Code, Status};
 
 use crate::exit::Exit;
-use crate::grammar::Misuse;
+use crate::nearest::nearest;
+
+pub(crate) type Result<T = (), E = Failure> = std::result::Result<T, E>;
 
 /// The maximum number of problems that one failure lists.
 const MAX_PROBLEMS: usize = 50;
 
 /// An error with its message, hint and exit code.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{what}")]
+#[error("{message}")]
 pub struct Failure {
     pub exit: Exit,
     /// Machine-readable, upper snake case.
     pub reason: String,
     /// In lowercase, without a full stop.
-    pub what: String,
+    pub message: String,
     pub hint: Option<String>,
     /// Similar names, or the matches of an ambiguous reference.
     pub candidates: Vec<String>,
 }
 
 impl Failure {
-    pub(crate) fn new(exit: Exit, reason: &str, what: impl Into<String>) -> Self {
+    pub(crate) fn new(exit: Exit, reason: &str, message: impl Into<String>) -> Self {
         Self {
             exit,
             reason: reason.to_owned(),
-            what: what.into(),
+            message: message.into(),
             hint: None,
             candidates: Vec::new(),
         }
     }
 
-    pub(crate) fn usage(what: impl Into<String>) -> Self {
-        Self::new(Exit::Usage, "USAGE", what)
+    pub(crate) fn usage(message: impl Into<String>) -> Self {
+        Self::new(Exit::Usage, "USAGE", message)
     }
 
-    pub(crate) fn failed(what: impl Into<String>) -> Self {
-        Self::new(Exit::Failed, "FAILED", what)
+    pub(crate) fn failed(message: impl Into<String>) -> Self {
+        Self::new(Exit::Failed, "FAILED", message)
+    }
+
+    pub(crate) fn timed_out(message: impl Into<String>) -> Self {
+        Self::new(Exit::TimedOut, "TIMED_OUT", message)
+    }
+
+    pub(crate) fn not_found(reason: &str, message: impl Into<String>) -> Self {
+        Self::new(Exit::NotFound, reason, message)
     }
 
     /// Input that the cluster would refuse, with the cluster's exit code and reason.
-    pub(crate) fn invalid(what: impl Into<String>) -> Self {
-        Self::new(Exit::Usage, "INVALID_VALUE", what)
+    pub(crate) fn invalid(message: impl Into<String>) -> Self {
+        Self::new(Exit::Usage, "INVALID_VALUE", message)
     }
 
     pub(crate) fn unreadable(path: &Path, error: &impl Display) -> Self {
@@ -57,20 +67,20 @@ impl Failure {
 
     /// Lists problems with their hints. The first one sets the exit code and the reason.
     pub(crate) fn combine(problems: &[Self]) -> Self {
-        let mut what = format!("found {} problems", problems.len());
+        let mut message = format!("found {} problems", problems.len());
         for problem in problems.iter().take(MAX_PROBLEMS) {
-            what += &format!("\n- {}", problem.what.replace('\n', "\n    "));
+            message += &format!("\n- {}", problem.message.replace('\n', "\n    "));
             if let Some(hint) = problem.printed_hint() {
-                what += &format!("\n  hint: {hint}");
+                message += &format!("\n  hint: {hint}");
             }
         }
         if problems.len() > MAX_PROBLEMS {
-            what += &format!("\nand {} more", problems.len() - MAX_PROBLEMS);
+            message += &format!("\nand {} more", problems.len() - MAX_PROBLEMS);
         }
         match problems {
-            [] => Self::failed(what),
+            [] => Self::failed(message),
             [only] => only.clone(),
-            [first, ..] => Self::new(first.exit, &first.reason, what),
+            [first, ..] => Self::new(first.exit, &first.reason, message),
         }
     }
 
@@ -79,20 +89,24 @@ impl Failure {
         self
     }
 
+    /// Suggests the one of `names` that is most similar to `misspelt`.
+    pub(crate) fn suggest<'a>(
+        mut self,
+        misspelt: &str,
+        names: impl Iterator<Item = &'a String>,
+    ) -> Self {
+        let similar = nearest(misspelt, names.map(String::as_str));
+        self.candidates.extend(similar.map(str::to_owned));
+        self
+    }
+
     /// Returns the hint together with the candidates.
     #[must_use]
     pub fn printed_hint(&self) -> Option<String> {
         let names = self.candidates.join(", ");
+        let names_all = |hint: &str| self.candidates.iter().all(|name| hint.contains(name));
         match &self.hint {
-            Some(hint) if self.candidates.is_empty() => Some(hint.clone()),
-            Some(hint)
-                if self
-                    .candidates
-                    .iter()
-                    .all(|name| hint.contains(name.as_str())) =>
-            {
-                Some(hint.clone())
-            }
+            Some(hint) if names_all(hint) => Some(hint.clone()),
             Some(hint) => Some(format!("{hint} ({names})")),
             None if self.candidates.is_empty() => None,
             None if self.exit == Exit::NotFound => Some(format!("did you mean: {names}")),
@@ -104,24 +118,18 @@ impl Failure {
 impl From<fleet_package::Error> for Failure {
     fn from(error: fleet_package::Error) -> Self {
         use fleet_package::{Error, ErrorKind};
-        let Error { kind, what, hint } = error;
+        let Error {
+            kind,
+            what: message,
+            hint,
+        } = error;
         let failure = match kind {
-            ErrorKind::Usage => Self::usage(what),
-            ErrorKind::NotFound => Self::new(Exit::NotFound, "UNKNOWN_SOURCE", what),
-            ErrorKind::Invalid => Self::invalid(what),
-            ErrorKind::Failed => Self::failed(what),
+            ErrorKind::Usage => Self::usage(message),
+            ErrorKind::NotFound => Self::new(Exit::NotFound, "UNKNOWN_SOURCE", message),
+            ErrorKind::Invalid => Self::invalid(message),
+            ErrorKind::Failed => Self::failed(message),
         };
         Self { hint, ..failure }
-    }
-}
-
-impl From<Misuse> for Failure {
-    fn from(misuse: Misuse) -> Self {
-        let failure = Self::usage(misuse.to_string());
-        match misuse.hint() {
-            Some(hint) => failure.hint(hint),
-            None => failure,
-        }
     }
 }
 
@@ -129,9 +137,9 @@ impl From<&clap::Error> for Failure {
     /// Takes the first paragraph of clap's text as the message, and its usage line as the hint.
     fn from(error: &clap::Error) -> Self {
         let page = error.render().to_string();
-        let what = page.split("\n\n").next().unwrap_or_default().trim_end();
-        let what = what.strip_prefix("error: ");
-        let failure = Self::usage(what.unwrap_or("the command is not complete"));
+        let message = page.split("\n\n").next().unwrap_or_default().trim_end();
+        let message = message.strip_prefix("error: ");
+        let failure = Self::usage(message.unwrap_or("the command is not complete"));
         match page.lines().find_map(|line| line.strip_prefix("Usage: ")) {
             Some(usage) => failure.hint(format!("usage: {usage}")),
             None => failure,
@@ -162,7 +170,7 @@ impl From<&Status> for Failure {
         } else {
             detail.reason
         };
-        let what = match status.message() {
+        let message = match status.message() {
             "" => status.code().description().to_lowercase(),
             message => message.to_owned(),
         };
@@ -172,14 +180,14 @@ impl From<&Status> for Failure {
                     .to_owned(),
             ),
             Code::Unimplemented if detail.hint.is_empty() => {
-                Some("the cluster's version does not have it yet".to_owned())
+                Some("the version of the cluster does not support this command".to_owned())
             }
             _ => (!detail.hint.is_empty()).then_some(detail.hint),
         };
         Self {
             exit,
             reason,
-            what,
+            message,
             hint,
             candidates: detail.candidates,
         }
@@ -262,8 +270,8 @@ mod tests {
     }
 
     #[test]
-    fn details_that_are_no_message_are_ignored() {
+    fn undecodable_details_are_ignored() {
         let odd = Status::with_details(Code::NotFound, "gone", vec![0xff, 0xff].into());
-        assert_eq!(Failure::from(&odd).what, "gone");
+        assert_eq!(Failure::from(&odd).message, "gone");
     }
 }

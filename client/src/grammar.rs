@@ -1,6 +1,6 @@
 //! Rewrites a command line into the canonical word order that clap parses.
 //!
-//! fleet accepts the commands of two earlier tools. `env` means environments in Anchor and
+//! fleet accepts the commands of two other tools. `env` means environments in Anchor Fleet and
 //! variables in Convox, and a name can stand before or after the verb. This module resolves that
 //! without contacting a cluster, so the meaning of a line does not depend on which environments
 //! exist. The result uses the nouns `envs` and `vars`, with global flags first and the verb before
@@ -11,9 +11,8 @@
 
 mod command;
 mod environment;
+mod error;
 mod flags;
-mod misuse;
-mod nearest;
 mod nouns;
 mod positionals;
 mod quote;
@@ -22,31 +21,29 @@ mod words;
 #[cfg(test)]
 mod properties;
 #[cfg(test)]
-mod table;
+mod tests;
 
-pub use misuse::Misuse;
-pub use nearest::nearest;
+pub use error::SyntaxError;
 pub(crate) use words::is_app_name;
 pub use words::{is_environment_name, is_release_reference};
 
 pub(crate) use flags::needs_next_word;
-#[cfg(test)]
-pub(crate) use positionals::takes_value;
+
 pub(crate) use quote::quoted;
 
-use flags::Lifted;
+use flags::GlobalFlags;
 use positionals::Line;
 
 /// Returns the arguments (without the program name) in canonical order.
 ///
 /// # Errors
 /// The command line is not valid.
-pub fn canonical(argv: &[String]) -> Result<Vec<String>, Misuse> {
-    let (mut flags, rest) = Lifted::from(&command::separate(argv))?;
+pub fn canonical(argv: &[String]) -> Result<Vec<String>, SyntaxError> {
+    let (mut flags, rest) = GlobalFlags::from(&command::separate(argv))?;
     let line = Line::new(rest);
     let words = match line.first() {
         None => line.into_tokens(),
-        Some("help") => asked_help(line)?,
+        Some("help") => help(line)?,
         Some("env") => environment::dispatch(line.without_first(), &mut flags)?,
         Some("envs") => environment::verb_first(line.without_first(), &flags)?,
         Some(_) => nouns::dispatch(line)?,
@@ -58,7 +55,7 @@ pub fn canonical(argv: &[String]) -> Result<Vec<String>, Misuse> {
 
 /// Rewrites `help env load` to `env load --help`. The help tree has `env` as users type it, and all
 /// other nouns under their canonical names.
-fn asked_help(line: Line) -> Result<Vec<String>, Misuse> {
+fn help(line: Line) -> Result<Vec<String>, SyntaxError> {
     let mut words = line.without_first().into_tokens();
     words.push("--help".to_owned());
     let line = Line::new(words);

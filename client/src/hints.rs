@@ -13,7 +13,8 @@ use self::fault::Fault;
 use self::translate::Match;
 use self::words::Words;
 use crate::args::tree;
-use crate::grammar::{self, nearest};
+use crate::grammar;
+use crate::nearest::nearest;
 
 /// The maximum number of mistakes that are corrected in one line.
 const MAX_CORRECTIONS: u32 = 3;

@@ -10,15 +10,18 @@ mod commands;
 mod completion;
 mod connection;
 mod context;
+mod daemon;
 mod dotenv;
 mod exit;
 mod failure;
 pub mod grammar;
 mod hints;
+mod invocation;
+mod nearest;
 mod output;
 mod progress;
 mod session;
-mod surroundings;
+mod settings;
 mod user;
 mod view;
 
@@ -27,34 +30,34 @@ use std::io::Write as _;
 pub use completion::COMPLETE;
 pub use exit::Exit;
 pub use failure::Failure;
+pub use invocation::Invocation;
 pub use output::sparkline;
-pub use surroundings::Surroundings;
 
 use args::Format;
 use output::Console;
 
 /// Runs one command. `argv` does not include the program name.
-pub async fn run(argv: &[String], mut surroundings: Surroundings) -> Exit {
+pub async fn run(argv: &[String], mut invocation: Invocation) -> Exit {
     if let [first, words @ ..] = argv
         && first == COMPLETE
     {
-        return Box::pin(completion::run(words, surroundings)).await;
+        return Box::pin(completion::run(words, invocation)).await;
     }
     let words = match grammar::canonical(argv) {
         Ok(words) => words,
-        Err(misuse) => {
-            let mut failure = Failure::from(misuse);
+        Err(error) => {
+            let mut failure = Failure::from(error);
             failure.hint = hints::hint(argv).or(failure.hint);
-            Console::new(&mut surroundings, format_of(argv)).failure(&failure);
+            Console::new(&mut invocation, format_of(argv)).failure(&failure);
             return Exit::Usage;
         }
     };
     let cli = match args::parse(&words) {
         Ok(cli) => cli,
-        Err(error) => return show_page(&error, argv, &mut surroundings),
+        Err(error) => return print_clap_error(&error, argv, &mut invocation),
     };
-    let console = Console::new(&mut surroundings, cli.globals.output);
-    let mut session = session::Session::new(cli.globals, console, surroundings);
+    let console = Console::new(&mut invocation, cli.globals.output);
+    let mut session = session::Session::new(cli.globals, console, invocation);
     match commands::run(&mut session, cli.noun).await {
         Ok(()) => Exit::Done,
         Err(failure) => {
@@ -77,19 +80,19 @@ fn format_of(argv: &[String]) -> Format {
 }
 
 /// Prints a help page to standard output, or a parse error to standard error.
-fn show_page(error: &clap::Error, argv: &[String], surroundings: &mut Surroundings) -> Exit {
+fn print_clap_error(error: &clap::Error, argv: &[String], invocation: &mut Invocation) -> Exit {
     let (format, hint) = (format_of(argv), hints::hint(argv));
     if error.use_stderr() && (format == Format::Json || hint.is_some()) {
         let mut failure = Failure::from(error);
         failure.hint = hint.or(failure.hint);
-        Console::new(surroundings, format).failure(&failure);
+        Console::new(invocation, format).failure(&failure);
         return Exit::Usage;
     }
     let text = error.render();
     let written = if error.use_stderr() {
-        write!(surroundings.errors, "{text}")
+        write!(invocation.stderr, "{text}")
     } else {
-        write!(surroundings.output, "{text}")
+        write!(invocation.stdout, "{text}")
     };
     match (written, error.use_stderr()) {
         (_, true) => Exit::Usage,

@@ -2,21 +2,21 @@
 
 use std::process::ExitCode;
 
-use fleet_client::{COMPLETE, Exit, Surroundings, run};
+use fleet_client::{COMPLETE, Exit, Invocation, run};
 
 fn main() -> ExitCode {
-    let exit = match (arguments(), Surroundings::of_this_process(), runtime()) {
-        (Some(argv), Ok(surroundings), Ok(runtime)) => {
-            let exit = runtime.block_on(run(&argv, surroundings));
+    let exit = match (arguments(), Invocation::current(), runtime()) {
+        (Some(argv), Ok(invocation), Ok(runtime)) => {
+            let exit = runtime.block_on(run(&argv, invocation));
             // Dropping the runtime would keep the shell waiting for a DNS lookup that timed out.
             if argv.first().is_some_and(|word| word == COMPLETE) {
                 runtime.shutdown_background();
             }
             exit
         }
-        (None, ..) => complain("arguments must be UTF-8", Exit::Usage),
-        (_, Err(error), _) => complain(&format!("no working directory: {error}"), Exit::Failed),
-        (_, _, Err(error)) => complain(&format!("cannot start: {error}"), Exit::Failed),
+        (None, ..) => fail("arguments must be UTF-8", Exit::Usage),
+        (_, Err(error), _) => fail(&format!("no working directory: {error}"), Exit::Failed),
+        (_, _, Err(error)) => fail(&format!("cannot start: {error}"), Exit::Failed),
     };
     ExitCode::from(exit.code())
 }
@@ -36,7 +36,7 @@ fn runtime() -> std::io::Result<tokio::runtime::Runtime> {
 }
 
 #[allow(clippy::print_stderr, reason = "there is no console yet")]
-fn complain(what: &str, exit: Exit) -> Exit {
-    eprintln!("error: {what}");
+fn fail(message: &str, exit: Exit) -> Exit {
+    eprintln!("error: {message}");
     exit
 }

@@ -14,19 +14,16 @@ use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use self::summary::Summary;
 use crate::connection::Next;
 use crate::exit::Exit;
-use crate::failure::Failure;
-use crate::output::{escape, to_the_second};
+use crate::failure::{Failure, Result};
+use crate::output::{Time, escape};
 use crate::session::Session;
 
 /// Waits until the goal is reached, and returns the last line.
 ///
 /// # Errors
 /// Exit code 1 if the goal can no longer be reached, or 6 on a timeout.
-pub(crate) async fn wait(
-    session: &mut Session,
-    target: WaitTarget,
-) -> Result<ProgressLine, Failure> {
-    follow(session, target, Manner::Waiting).await
+pub(crate) async fn wait(session: &mut Session, target: WaitTarget) -> Result<ProgressLine> {
+    follow(session, target, Style::Waiting).await
 }
 
 /// Waits for the end of a promotion. With `verbose` it prints the time, subject and text of every
@@ -35,28 +32,28 @@ pub(crate) async fn wait(
 /// # Errors
 /// As for [`wait`]. Ctrl-C, a lost connection and `--timeout` detach from the rollout with exit
 /// code 6, and the hint shows `reattach`. The rollout continues.
-pub(crate) async fn story(
+pub(crate) async fn rollout(
     session: &mut Session,
     target: WaitTarget,
-    rest: &str,
+    reattach: &str,
     verbose: bool,
-) -> Result<ProgressLine, Failure> {
-    let manner = if verbose {
-        Manner::Story
+) -> Result<ProgressLine> {
+    let style = if verbose {
+        Style::Steps
     } else {
-        Manner::Summary
+        Style::Summary
     };
-    let told = tokio::select! {
-        told = follow(session, target, manner) => told,
+    let result = tokio::select! {
+        result = follow(session, target, style) => result,
         Ok(()) = tokio::signal::ctrl_c() => Err(Failure::new(
             Exit::TimedOut,
             "INTERRUPTED",
             "Detached. The deploy continues.",
         )),
     };
-    told.map_err(|mut failure| {
+    result.map_err(|mut failure| {
         if failure.exit == Exit::TimedOut {
-            failure.hint = Some(format!("to follow it: {rest}"));
+            failure.hint = Some(format!("to follow it: {reattach}"));
         }
         failure
     })
@@ -71,22 +68,18 @@ pub(crate) async fn log(
     session: &mut Session,
     target: WaitTarget,
     verbose: bool,
-) -> Result<ProgressLine, Failure> {
-    let manner = if verbose {
-        Manner::Log
-    } else {
-        Manner::LastLine
-    };
-    follow(session, target, manner).await
+) -> Result<ProgressLine> {
+    let style = if verbose { Style::Log } else { Style::LastLine };
+    follow(session, target, style).await
 }
 
 /// How progress is printed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Manner {
+enum Style {
     /// The pending conditions, on standard error.
     Waiting,
     /// Every step of a rollout, on standard output.
-    Story,
+    Steps,
     /// Every line of a build log, on standard output.
     Log,
     /// The last line of a build, below the current task.
@@ -94,125 +87,106 @@ enum Manner {
     Summary,
 }
 
-async fn follow(
-    session: &mut Session,
-    target: WaitTarget,
-    manner: Manner,
-) -> Result<ProgressLine, Failure> {
+async fn follow(session: &mut Session, target: WaitTarget, style: Style) -> Result<ProgressLine> {
     let connection = session.connection().await?;
-    let mut teller = Teller::new(session, manner, &target);
+    let mut printer = Printer::new(session, style, &target);
+    let request = WaitRequest {
+        target: Some(target),
+    };
+    let receive = |request: &mut WaitRequest, line: ProgressLine| {
+        printer.print(&line)?;
+        printer.set_resume_position(request.target.get_or_insert_default(), &line);
+        Ok(match line.r#final {
+            true => Next::Stop(line),
+            false => Next::More,
+        })
+    };
     let last = connection
-        .follow(
-            &mut teller,
-            |teller: &Teller<'_>| {
-                let mut target = target.clone();
-                target.since_index = target.since_index.max(teller.resume_at());
-                target.log_offset = teller.log_offset;
-                WaitRequest {
-                    target: Some(target),
-                }
-            },
-            |channel, request| async move { ProgressClient::new(channel).wait(request).await },
-            |teller, line: ProgressLine| {
-                teller.tell(&line)?;
-                Ok(if line.r#final {
-                    Next::Stop(line)
-                } else {
-                    Next::More
-                })
-            },
-        )
+        .follow(ProgressClient::wait, request, receive)
         .await;
-    teller.stop();
+    printer.stop();
     let line = last?;
     match line.outcome() {
         ProgressOutcome::Ok => Ok(line),
-        ProgressOutcome::Timeout => Err(Failure::new(Exit::TimedOut, "TIMED_OUT", line.text)),
-        ProgressOutcome::Failed | ProgressOutcome::Unspecified => {
-            Err(Failure::new(Exit::Failed, "FAILED", line.text))
-        }
+        ProgressOutcome::Timeout => Err(Failure::timed_out(line.text)),
+        ProgressOutcome::Failed | ProgressOutcome::Unspecified => Err(Failure::failed(line.text)),
     }
 }
 
-/// Prints progress lines and records where to resume a broken stream.
-struct Teller<'a> {
+/// Prints progress lines in one [`Style`].
+struct Printer<'a> {
     session: &'a mut Session,
-    manner: Manner,
+    style: Style,
     bar: Option<ProgressBar>,
-    /// The last log index received.
-    seen: u64,
-    told: String,
-    /// The number of bytes of the build log received.
-    log_offset: u64,
+    /// The last printed text, to suppress repetitions.
+    last_text: String,
     /// The source and text of the printed steps. Each occurs once in a rollout.
     steps: BTreeSet<(String, String)>,
     summary: Summary,
 }
 
-impl<'a> Teller<'a> {
-    fn new(session: &'a mut Session, manner: Manner, target: &WaitTarget) -> Self {
+impl<'a> Printer<'a> {
+    fn new(session: &'a mut Session, style: Style, target: &WaitTarget) -> Self {
         let console = &session.console;
-        let in_task = matches!(manner, Manner::LastLine | Manner::Summary);
-        let bar = (console.errors_are_terminal && !console.is_json() && !in_task).then(spinner);
+        let in_task = matches!(style, Style::LastLine | Style::Summary);
+        let bar = (console.stderr_is_terminal && !console.is_json() && !in_task).then(spinner);
         Self {
             session,
-            manner,
+            style,
             bar,
-            seen: 0,
-            told: String::new(),
-            log_offset: 0,
+            last_text: String::new(),
             steps: BTreeSet::new(),
             summary: Summary::new(target),
         }
     }
 
-    /// Returns the index at which a new stream starts. One log entry can produce several steps, and
-    /// only some may have arrived. So the last entry is requested again, and printed steps are
-    /// skipped.
-    fn resume_at(&self) -> u64 {
-        match self.manner {
-            Manner::Story => self.seen.saturating_sub(1),
-            _ => self.seen,
-        }
+    /// Advances `target` past `line`, for a stream that must be reopened.
+    fn set_resume_position(&self, target: &mut WaitTarget, line: &ProgressLine) {
+        let index = match self.style {
+            // One log entry can produce several steps, of which only some may have arrived.
+            // So the entry is requested again, and `steps` suppresses the repeated ones.
+            Style::Steps => line.log_index.saturating_sub(1),
+            _ => line.log_index,
+        };
+        target.since_index = target.since_index.max(index);
+        target.log_offset = target.log_offset.max(line.log_offset);
     }
 
-    fn tell(&mut self, line: &ProgressLine) -> Result<(), Failure> {
-        self.seen = self.seen.max(line.log_index);
-        self.log_offset = self.log_offset.max(line.log_offset);
+    fn print(&mut self, line: &ProgressLine) -> Result {
         // The last line of a failure is printed as the error message.
         let failed = line.r#final && line.outcome() != ProgressOutcome::Ok;
-        match self.manner {
-            Manner::Summary => self.summary.show(&mut self.session.console, line),
+        match self.style {
+            Style::Summary => self.summary.show(&mut self.session.console, line),
             _ if self.session.console.is_json() || failed => Ok(()),
-            Manner::LastLine => {
+            Style::LastLine => {
                 let console = &self.session.console;
                 console.task_details(&[format!("  {:.76}", line.text)]);
                 console.task_waits_for(Some(format!("{:.76}", line.text)));
                 Ok(())
             }
-            Manner::Story | Manner::Log => self.tell_step(line),
-            Manner::Waiting => {
-                self.tell_wait(line);
+            Style::Steps | Style::Log => self.print_step(line),
+            Style::Waiting => {
+                self.print_pending(line);
                 Ok(())
             }
         }
     }
 
     /// Prints one step. Only a terminal shows the pending conditions between steps.
-    fn tell_step(&mut self, line: &ProgressLine) -> Result<(), Failure> {
+    fn print_step(&mut self, line: &ProgressLine) -> Result {
         if let Some(bar) = &self.bar {
-            bar.set_message(escape(&waiting(line)));
+            bar.set_message(escape(&pending(line)));
         }
         if line.source.is_empty() {
             return Ok(());
         }
         let step = (line.source.clone(), line.text.clone());
-        if self.manner == Manner::Story && !self.steps.insert(step) {
+        if self.style == Style::Steps && !self.steps.insert(step) {
             return Ok(());
         }
-        let text = match self.manner {
-            Manner::Log => line.text.clone(),
-            _ => stamped(line, &what_happened(line)),
+        let text = match self.style {
+            Style::Log => line.text.clone(),
+            _ => with_time(line, &source_and_text(line)),
         };
         match &self.bar {
             Some(bar) => bar.suspend(|| self.session.console.line(&text)),
@@ -220,25 +194,25 @@ impl<'a> Teller<'a> {
         }
     }
 
-    fn tell_wait(&mut self, line: &ProgressLine) {
-        let waits = waiting(line);
+    fn print_pending(&mut self, line: &ProgressLine) {
+        let waits = pending(line);
         if let Some(bar) = &self.bar {
             bar.set_message(escape(&waits));
-            if !line.text.is_empty() && line.text != self.told {
-                let text = stamped(line, &what_happened(line));
-                bar.suspend(|| self.session.console.remark(&text));
+            if !line.text.is_empty() && line.text != self.last_text {
+                let text = with_time(line, &source_and_text(line));
+                bar.suspend(|| self.session.console.eprintln(&text));
             }
-            self.told.clone_from(&line.text);
+            self.last_text.clone_from(&line.text);
             return;
         }
         let text = if line.text.is_empty() {
             waits
         } else {
-            what_happened(line)
+            source_and_text(line)
         };
-        if !text.is_empty() && text != self.told {
-            self.session.console.remark(&stamped(line, &text));
-            self.told = text;
+        if !text.is_empty() && text != self.last_text {
+            self.session.console.eprintln(&with_time(line, &text));
+            self.last_text = text;
         }
     }
 
@@ -250,7 +224,7 @@ impl<'a> Teller<'a> {
 }
 
 /// Returns the source of a line followed by its text.
-fn what_happened(line: &ProgressLine) -> String {
+fn source_and_text(line: &ProgressLine) -> String {
     if line.source.is_empty() {
         line.text.clone()
     } else {
@@ -258,15 +232,15 @@ fn what_happened(line: &ProgressLine) -> String {
     }
 }
 
-fn stamped(line: &ProgressLine, text: &str) -> String {
-    match to_the_second(line.at.as_ref()).as_str() {
+fn with_time(line: &ProgressLine, text: &str) -> String {
+    match Time(line.at).to_the_second().as_str() {
         "" => text.to_owned(),
         at => format!("{at} {text}"),
     }
 }
 
 /// Returns the phase and the pending conditions as one line.
-fn waiting(line: &ProgressLine) -> String {
+fn pending(line: &ProgressLine) -> String {
     let mut parts = Vec::new();
     if !line.phase.is_empty() {
         parts.push(line.phase.clone());

@@ -1,16 +1,14 @@
 //! The name that events and releases show for the caller.
 
-use crate::surroundings::Surroundings;
+use crate::invocation::Invocation;
 
 /// The maximum length of the user name and of the host name. The server accepts 128 bytes in total.
 const MAX_PART: usize = 63;
 
 /// Returns `user@host` in visible ASCII.
-pub(crate) fn name(surroundings: &Surroundings) -> String {
+pub(crate) fn name(invocation: &Invocation) -> String {
     let variables = ["FLEET_USER", "SUDO_USER", "USER", "LOGNAME"];
-    let user = variables
-        .iter()
-        .find_map(|name| surroundings.variable(name));
+    let user = variables.iter().find_map(|name| invocation.variable(name));
     let uid = match rustix::process::getuid().as_raw() {
         0 => "root".to_owned(),
         uid => uid.to_string(),

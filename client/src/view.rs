@@ -44,7 +44,7 @@ pub(crate) use disk::DiskUsageView;
 pub(crate) use environment::EnvironmentList;
 pub(crate) use event::EventView;
 pub(crate) use key::{HostKey, KeyList, KeyView};
-pub(crate) use local::{FoundedView, JoinedView, LocalView};
+pub(crate) use local::{InitView, JoinedView, LocalView};
 pub(crate) use log::{LogLineView, LogList, LogSettingsView, OutputLine};
 pub(crate) use masking::Masking;
 pub(crate) use node::{NodeDescriptionView, NodeList};
@@ -59,14 +59,35 @@ pub(crate) use token::{CreatedTokenView, TokenList};
 pub(crate) use variables::{VariableChangeView, VariablesView};
 pub(crate) use whitelist::{WhitelistList, WhitelistView};
 
-/// Returns the API name of an enum value without its prefix, or `UNKNOWN` for a value that only a
-/// newer cluster knows.
-fn word<E: TryFrom<i32>>(value: i32, prefix: &str, name: impl Fn(&E) -> &'static str) -> String {
-    let full = E::try_from(value).map_or("UNKNOWN", |known| name(&known));
-    match full.strip_prefix(prefix) {
-        Some("UNSPECIFIED") | None => "UNKNOWN".to_owned(),
-        Some(word) => word.to_owned(),
+/// A JSON array of views. Each kind of list defines its own table.
+#[derive(Debug, serde::Serialize)]
+#[serde(transparent)]
+pub(crate) struct List<V>(Vec<V>);
+
+impl<V> List<V> {
+    pub(crate) fn new<'a, M>(messages: &'a [M]) -> Self
+    where
+        V: From<&'a M>,
+    {
+        Self(messages.iter().map(V::from).collect())
     }
+}
+
+/// Strips the prefix from the API name of an enum value. A value that only a newer cluster knows is
+/// decoded as `UNSPECIFIED`, and shown as `UNKNOWN`.
+fn enum_name(name: &str, prefix: &str) -> String {
+    match name.strip_prefix(prefix) {
+        Some("UNSPECIFIED") | None => "UNKNOWN".to_owned(),
+        Some(name) => name.to_owned(),
+    }
+}
+
+fn role_names(roles: &[i32]) -> Vec<String> {
+    let name = |&role: &i32| {
+        let role = fleet_proto::v1::NodeRole::try_from(role).unwrap_or_default();
+        enum_name(role.as_str_name(), "NODE_ROLE_").to_lowercase()
+    };
+    roles.iter().map(name).collect()
 }
 
 /// Returns the id and git name of a release, as in `RBCDEFGHIJK (8ef9d2f)`. Either may be empty.
@@ -87,10 +108,15 @@ fn release_cell(id: &str, name: &str, wide: bool, narrow: &str) -> String {
     }
 }
 
+fn yes_no(yes: bool) -> &'static str {
+    if yes { "yes" } else { "no" }
+}
+
 fn on_off(on: bool) -> &'static str {
     if on { "ON" } else { "OFF" }
 }
 
-fn left<const N: usize>(names: [&'static str; N]) -> [(&'static str, crate::output::Align); N] {
-    names.map(|name| (name, crate::output::Align::Left))
+/// Formats an optional cell.
+fn or_empty(value: Option<impl ToString>) -> String {
+    value.map(|value| value.to_string()).unwrap_or_default()
 }

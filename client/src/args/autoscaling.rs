@@ -79,7 +79,7 @@ pub enum AutoscalingVerb {
 pub enum Policy {
     /// Scale by a fixed step when the mean CPU crosses a threshold
     Step,
-    /// The count at which each frontend has the target load
+    /// Scale to the count at which each frontend has the target load
     Target,
 }
 
@@ -115,7 +115,7 @@ impl Target {
         let number = text.parse().ok().filter(|&number| number > 0);
         number
             .map(Self::At)
-            .ok_or_else(|| "not a number from 1, nor none".to_owned())
+            .ok_or_else(|| "expected a positive number, or none".to_owned())
     }
 
     /// Returns the value for the API, where 0 removes the target.

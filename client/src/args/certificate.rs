@@ -73,10 +73,10 @@ pub struct CertificateAdd {
 /// The ACME challenge types of RFC 8555 and RFC 8737.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub enum Challenge {
-    /// A page on port 80
+    /// Serve a token on port 80
     #[value(name = "http-01")]
     Http,
-    /// A certificate on port 443
+    /// Serve a challenge certificate on port 443
     #[value(name = "tls-alpn-01")]
     TlsAlpn,
 }

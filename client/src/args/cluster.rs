@@ -18,7 +18,7 @@ pub enum ClusterVerb {
     /// Create a cluster on this machine from a backup
     #[command(
         after_help = "The cluster gets a new id and this machine a new node id; the old \
-                            nodes are not members. See docs/backup.md."
+                            nodes are not members. See docs/operating.md."
     )]
     Restore {
         file: PathBuf,
@@ -28,13 +28,13 @@ pub enum ClusterVerb {
     },
     /// Recover the cluster from this node after losing the majority
     #[command(
-        after_help = "Refused while a quorum answers. What only the lost nodes had received \
-                            is lost. See docs/backup.md."
+        after_help = "Refused while a quorum responds. Changes that only the lost nodes had received \
+                            are lost. See docs/operating.md."
     )]
     Recover {
         /// The node whose data is kept
         #[arg(long, required = true)]
-        from: Copy,
+        from: RecoverFrom,
         /// Do not ask for confirmation
         #[arg(long)]
         no_confirm: bool,
@@ -60,7 +60,7 @@ pub enum CaVerb {
 
 /// The node whose data `cluster recover` keeps.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-pub enum Copy {
+pub enum RecoverFrom {
     ThisNode,
 }
 
@@ -109,7 +109,7 @@ fn parse_every(text: &str) -> Result<Every, String> {
     let digits = text.trim_end_matches(|c: char| c.is_ascii_alphabetic());
     let number: u64 = digits
         .parse()
-        .map_err(|_| "not a time like 12h or 1d, nor off".to_owned())?;
+        .map_err(|_| "expected a time such as 12h or 1d, or off".to_owned())?;
     let seconds = match &text[digits.len()..] {
         "" | "s" => 1,
         "m" => 60,

@@ -5,35 +5,13 @@ use clap::{Args, Subcommand};
 use super::autoscaling::AutoscalingVerb;
 use super::whitelist::LimitOptions;
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-pub enum OnOff {
-    #[value(name = "ON")]
-    On,
-    #[value(name = "OFF")]
-    Off,
-}
-
 #[derive(Debug, Subcommand)]
 pub enum EnvironmentVerb {
     /// List all environments
     List,
     /// Create an empty environment
-    Create {
-        #[arg(value_name = "ENV")]
-        environment: String,
-        /// Name of a whitelist; default: allow-all
-        #[arg(long, value_name = "WHITELIST")]
-        whitelist: Option<String>,
-        /// Name of a certificate; default: self-signed
-        #[arg(long, value_name = "CERT")]
-        ssl_certificate: Option<String>,
-        /// Refuse destroy, deactivate, and unload of the active release
-        #[arg(long)]
-        protected: bool,
-        #[command(flatten)]
-        clone: CloneOptions,
-    },
-    /// Show everything about one environment
+    Create(CreateArgs),
+    /// Show the details of one environment
     Describe {
         #[arg(value_name = "ENV")]
         environment: String,
@@ -42,7 +20,7 @@ pub enum EnvironmentVerb {
     Destroy {
         #[arg(value_name = "ENV")]
         environment: String,
-        /// Do not ask for the name to be typed
+        /// Do not ask for confirmation
         #[arg(long)]
         no_confirm: bool,
         #[arg(long, hide = true)]
@@ -71,17 +49,7 @@ pub enum EnvironmentVerb {
         environment: String,
     },
     /// Stop a release's frontends
-    Unload {
-        #[arg(value_name = "ENV")]
-        environment: String,
-        release: String,
-        /// Also remove its lines from the logs
-        #[arg(long)]
-        delete_logs: bool,
-        /// Do not ask before unloading the active release
-        #[arg(long)]
-        no_confirm: bool,
-    },
+    Unload(UnloadArgs),
     /// Cancel the current rollout and roll back
     Cancel {
         #[arg(value_name = "ENV")]
@@ -90,40 +58,8 @@ pub enum EnvironmentVerb {
     /// Configure autoscaling and show its decisions
     #[command(subcommand)]
     Autoscaling(AutoscalingVerb),
-    /// ON: replace unhealthy frontends. OFF: only take them out of routing
-    Recycling {
-        #[arg(value_name = "ENV")]
-        environment: String,
-        #[arg(ignore_case = true)]
-        switch: OnOff,
-    },
-    /// Roll back automatically if a release fails within SECONDS of a deploy (0 = off)
-    Guard {
-        #[arg(value_name = "ENV")]
-        environment: String,
-        seconds: u32,
-    },
-    /// Use a certificate (fleet cert list) for the environment's hosts
-    Cert {
-        #[arg(value_name = "ENV")]
-        environment: String,
-        #[arg(value_name = "CERT")]
-        certificate: String,
-    },
-    /// ON: redirect HTTP to HTTPS for hosts whose certificate is not self-signed
-    Redirect {
-        #[arg(value_name = "ENV")]
-        environment: String,
-        #[arg(ignore_case = true)]
-        switch: OnOff,
-    },
-    /// Allow only the clients of a whitelist (fleet whitelist list)
-    Whitelist {
-        #[arg(value_name = "ENV")]
-        environment: String,
-        #[arg(value_name = "WHITELIST")]
-        whitelist: String,
-    },
+    #[command(flatten)]
+    Setting(super::SettingArgs),
     /// Limit requests on each ingress; excess requests get status 429
     Limits {
         #[arg(value_name = "ENV")]
@@ -133,23 +69,39 @@ pub enum EnvironmentVerb {
     },
     /// Show or change the retention and forwarding of logs
     Logs(super::LogSettingsArgs),
-    /// ON: answer 503 instead of the app
-    Maintenance {
-        #[arg(value_name = "ENV")]
-        environment: String,
-        #[arg(ignore_case = true)]
-        switch: OnOff,
-    },
-    /// ON: refuse destroy, deactivate, and unload of the active release
-    Protected {
-        #[arg(value_name = "ENV")]
-        environment: String,
-        #[arg(ignore_case = true)]
-        switch: OnOff,
-    },
 }
 
-/// Anchor's options for cloning, which is not implemented. A new environment is always empty, so
+#[derive(Debug, Args)]
+pub struct CreateArgs {
+    #[arg(value_name = "ENV")]
+    pub environment: String,
+    /// Name of a whitelist; default: allow-all
+    #[arg(long, value_name = "WHITELIST")]
+    pub whitelist: Option<String>,
+    /// Name of a certificate; default: self-signed
+    #[arg(long, value_name = "CERT")]
+    pub ssl_certificate: Option<String>,
+    /// Refuse destroy, deactivate, and unload of the active release
+    #[arg(long)]
+    pub protected: bool,
+    #[command(flatten)]
+    pub clone: CloneOptions,
+}
+
+#[derive(Debug, Args)]
+pub struct UnloadArgs {
+    #[arg(value_name = "ENV")]
+    pub environment: String,
+    pub release: String,
+    /// Also remove its lines from the logs
+    #[arg(long)]
+    pub delete_logs: bool,
+    /// Do not ask before unloading the active release
+    #[arg(long)]
+    pub no_confirm: bool,
+}
+
+/// Anchor Fleet's options for cloning, which is not implemented. A new environment is always empty, so
 /// the `--no-` forms are accepted.
 #[derive(Debug, Args)]
 pub struct CloneOptions {
@@ -178,7 +130,7 @@ pub struct CloneOptions {
 impl CloneOptions {
     /// Returns the first option that this version does not support.
     #[must_use]
-    pub fn asked(&self) -> Option<&'static str> {
+    pub fn unsupported(&self) -> Option<&'static str> {
         [
             (self.ha, "--ha"),
             (self.snapshot.is_some(), "--snapshot"),
@@ -188,7 +140,7 @@ impl CloneOptions {
             (!self.sql_scripts.is_empty(), "--sql-scripts"),
         ]
         .into_iter()
-        .find_map(|(asked, option)| asked.then_some(option))
+        .find_map(|(is_given, option)| is_given.then_some(option))
     }
 }
 
@@ -210,7 +162,7 @@ pub enum VariableVerb {
         #[arg(long, value_name = "RELEASE")]
         release: Option<String>,
     },
-    /// Set variables; without any, or with --replace, also from lines NAME=VALUE on standard input
+    /// Set variables; without arguments, or with --replace, also read NAME=VALUE lines from standard input
     Set(SetArgs),
     /// Remove variables
     Unset {

@@ -2,12 +2,19 @@
 
 use clap::Command;
 
+use crate::settings::SETTINGS;
+
 /// A line with the words of a command, then its examples, indented.
 const EXAMPLES: &str = include_str!("examples.txt");
 
 pub(super) fn add(root: Command) -> Command {
+    let mut text = EXAMPLES.to_owned();
+    for setting in SETTINGS {
+        let (verb, [first, second]) = (setting.verb, setting.examples);
+        text += &format!("fleet env {verb}\n  fleet env {first}\n  fleet env {second}\n");
+    }
     let mut entries: Vec<(&str, Vec<&str>)> = Vec::new();
-    for line in EXAMPLES.lines() {
+    for line in text.lines() {
         match entries.last_mut() {
             Some((_, examples)) if line.starts_with(' ') => examples.push(line),
             _ => entries.push((line, Vec::new())),

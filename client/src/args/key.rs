@@ -40,10 +40,10 @@ pub struct KeyAdd {
     /// Do not allow git push
     #[arg(long, alias = "restrict-fleet")]
     pub no_push: bool,
-    /// Anchor's form: no shell, except in --ssh-allow-environments
+    /// Anchor Fleet's form: no shell, except in --ssh-allow-environments
     #[arg(long, hide = true)]
     pub restrict_ssh: bool,
-    /// Anchor's form, in which the name of the key can follow the list
+    /// Anchor Fleet's form, in which the name of the key can follow the list
     #[arg(long, hide = true, num_args = 1..)]
     pub ssh_allow_environments: Vec<String>,
 }

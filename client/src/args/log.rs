@@ -26,10 +26,10 @@ pub struct ViewArgs {
     #[arg(num_args = 2..=3, required = true, value_names = ["ENV", "RELEASE", "GROUP"])]
     pub words: Vec<String>,
     /// Start at this time; default: 24 hours ago
-    #[arg(long, value_name = "YYYY-MM-DDTHH:MM:SS+ZZZZ", value_parser = moment)]
+    #[arg(long, value_name = "YYYY-MM-DDTHH:MM:SS+ZZZZ", value_parser = timestamp)]
     pub start_time: Option<Timestamp>,
     /// Stop at this time
-    #[arg(long, value_name = "YYYY-MM-DDTHH:MM:SS+ZZZZ", value_parser = moment, conflicts_with = "follow")]
+    #[arg(long, value_name = "YYYY-MM-DDTHH:MM:SS+ZZZZ", value_parser = timestamp, conflicts_with = "follow")]
     pub end_time: Option<Timestamp>,
     /// Keep printing new lines
     #[arg(short, long)]
@@ -128,7 +128,7 @@ fn log_time(text: &str) -> Result<LogTime, &'static str> {
             .to_timestamp(text.parse::<DateTime>().ok()?)
             .ok()
     };
-    let absolute = moment(text).ok().or_else(utc).map(LogTime::At);
+    let absolute = timestamp(text).ok().or_else(utc).map(LogTime::At);
     let time = absolute.or_else(|| duration(text).ok().map(LogTime::Ago));
     time.ok_or("expected a time such as 10m, 2d or 2026-01-31T13:00:00Z")
 }
@@ -144,12 +144,12 @@ fn size(text: &str) -> Result<u64, &'static str> {
     super::whitelist::size(text).map_err(|_| "expected a size such as 500M or 1G")
 }
 
-/// Parses a time in Anchor's format (`+0000`) or in RFC 3339.
-fn moment(text: &str) -> Result<Timestamp, String> {
+/// Parses a time in Anchor Fleet's format (`+0000`) or in RFC 3339.
+fn timestamp(text: &str) -> Result<Timestamp, String> {
     strtime::parse("%Y-%m-%dT%H:%M:%S%z", text)
         .and_then(|parsed| parsed.to_timestamp())
         .or_else(|_| text.parse())
-        .map_err(|_| "not a moment like 2026-01-31T13:00:00+0000".to_owned())
+        .map_err(|_| "expected a time such as 2026-01-31T13:00:00+0000".to_owned())
 }
 
 #[cfg(test)]
@@ -159,13 +159,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn moments_have_an_offset() {
-        let noon = moment("2026-01-31T12:00:00+0000").unwrap();
-        assert_eq!(moment("2026-01-31T13:00:00+0100").unwrap(), noon);
-        assert_eq!(moment("2026-01-31T12:00:00Z").unwrap(), noon);
-        assert_eq!(moment("2026-01-31T10:30:00-01:30").unwrap(), noon);
+    fn timestamps_need_an_offset() {
+        let noon = timestamp("2026-01-31T12:00:00+0000").unwrap();
+        assert_eq!(timestamp("2026-01-31T13:00:00+0100").unwrap(), noon);
+        assert_eq!(timestamp("2026-01-31T12:00:00Z").unwrap(), noon);
+        assert_eq!(timestamp("2026-01-31T10:30:00-01:30").unwrap(), noon);
         for bad in ["", "yesterday", "2026-01-31", "2026-01-31T12:00:00"] {
-            assert!(moment(bad).is_err(), "{bad}");
+            assert!(timestamp(bad).is_err(), "{bad}");
         }
     }
 }

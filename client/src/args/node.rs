@@ -1,6 +1,6 @@
 //! `node`.
 
-use clap::Subcommand;
+use clap::{Args, Subcommand};
 
 /// Some of these commands go to the cluster, and others to the local daemon.
 #[derive(Debug, Subcommand)]
@@ -15,37 +15,18 @@ pub enum NodeVerb {
         domain: Option<String>,
     },
     /// Add this machine to a cluster
-    Join {
-        /// host:port of control nodes
-        #[arg(required = true, value_name = "HOST:PORT")]
-        addresses: Vec<String>,
-        /// Token from fleet node token create; default: FLEET_JOIN_TOKEN
-        #[arg(long, value_name = "TOKEN")]
-        token: Option<String>,
-        /// File with the token, - for standard input
-        #[arg(long, value_name = "FILE", conflicts_with = "token")]
-        token_file: Option<String>,
-        /// Name of this node; default: the host name
-        #[arg(long, value_name = "NAME")]
-        name: Option<String>,
-        /// Repeat for several; default: all
-        #[arg(long = "role", value_name = "ROLE")]
-        roles: Vec<Role>,
-        /// Label of this node, such as zone=a
-        #[arg(long = "label", value_name = "KEY=VALUE")]
-        labels: Vec<String>,
-    },
+    Join(JoinArgs),
     /// Manage join tokens
     #[command(subcommand)]
     Token(TokenVerb),
     /// List all nodes
     List,
-    /// Show everything about one node
+    /// Show the details of one node
     Describe {
         /// Id or name
         node: String,
     },
-    /// Move the frontends of a node elsewhere, replacements first
+    /// Move the frontends of a node to other nodes; replacements start first
     Drain {
         /// Id or name
         node: String,
@@ -85,13 +66,13 @@ pub enum NodeVerb {
         #[arg(long)]
         no_confirm: bool,
     },
-    /// Limit rebalancing to N frontends per minute
+    /// Limit how many frontends rebalancing moves per minute
     Moves {
         /// 0 turns rebalancing off
         #[arg(value_name = "PER_MINUTE")]
         per_minute: u32,
     },
-    /// Labels of a node, such as zone=a
+    /// Manage the labels of a node, such as zone=a
     #[command(subcommand)]
     Labels(LabelsVerb),
     /// Take this machine out of its cluster
@@ -115,6 +96,28 @@ pub enum NodeVerb {
         #[arg(required = true, value_name = "HOST:PORT")]
         addresses: Vec<String>,
     },
+}
+
+#[derive(Debug, Args)]
+pub struct JoinArgs {
+    /// host:port of control nodes
+    #[arg(required = true, value_name = "HOST:PORT")]
+    pub addresses: Vec<String>,
+    /// Token from fleet node token create; default: FLEET_JOIN_TOKEN
+    #[arg(long, value_name = "TOKEN")]
+    pub token: Option<String>,
+    /// File with the token, - for standard input
+    #[arg(long, value_name = "FILE", conflicts_with = "token")]
+    pub token_file: Option<String>,
+    /// Name of this node; default: the host name
+    #[arg(long, value_name = "NAME")]
+    pub name: Option<String>,
+    /// Repeat for several; default: all
+    #[arg(long = "role", value_name = "ROLE")]
+    pub roles: Vec<Role>,
+    /// Label of this node, such as zone=a
+    #[arg(long = "label", value_name = "KEY=VALUE")]
+    pub labels: Vec<String>,
 }
 
 #[derive(Debug, Subcommand)]

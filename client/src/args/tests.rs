@@ -114,7 +114,7 @@ fn canonical_words_parse() {
 }
 
 #[test]
-fn half_a_source_makes_no_release() {
+fn create_from_needs_exactly_one_source_for_each_part() {
     for line in [
         "releases create-from --build-from RABCDEFGHI",
         "releases create-from --use-active-release-env",
@@ -125,7 +125,7 @@ fn half_a_source_makes_no_release() {
 }
 
 #[test]
-fn what_makes_no_number_of_anything_is_refused() {
+fn invalid_values_are_refused() {
     for line in [
         "env autoscaling thresholds prod low high",
         "env autoscaling policy prod magic",
@@ -146,7 +146,7 @@ fn what_makes_no_number_of_anything_is_refused() {
 }
 
 #[test]
-fn help_pages_exist_for_what_is_typed() {
+fn aliases_have_help_pages() {
     for line in [
         "env --help",
         "help env load",
@@ -163,38 +163,6 @@ fn help_pages_exist_for_what_is_typed() {
             "{line}: {got}"
         );
     }
-}
-
-#[test]
-fn grammar_knows_every_option_with_a_value() {
-    fn visit(command: &clap::Command, unknown: &mut Vec<String>) {
-        for arg in command
-            .get_opts()
-            .filter(|arg| arg.get_action().takes_values() && !arg.is_require_equals_set())
-        {
-            let globals = ["app", "rack", "env", "output", "timeout"];
-            let long = arg.get_long().unwrap();
-            if globals.contains(&long) {
-                continue;
-            }
-            for flag in [
-                Some(format!("--{long}")),
-                arg.get_short().map(|s| format!("-{s}")),
-            ] {
-                if let Some(flag) = flag
-                    && !grammar::takes_value(&flag)
-                {
-                    unknown.push(flag);
-                }
-            }
-        }
-        command
-            .get_subcommands()
-            .for_each(|sub| visit(sub, unknown));
-    }
-    let mut unknown = Vec::new();
-    visit(&tree(), &mut unknown);
-    assert_eq!(unknown, Vec::<String>::new());
 }
 
 #[test]

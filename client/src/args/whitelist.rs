@@ -42,7 +42,7 @@ pub struct LimitOptions {
     /// Requests per second of each client address, or OFF
     #[arg(long, value_name = "N[,BURST]")]
     pub address_rate: Option<Rate>,
-    /// Bytes of a request's body, as 500K, 10M or 2G; or OFF
+    /// Maximum size of a request body, such as 500K, 10M or 2G; or OFF
     #[arg(long, value_name = "SIZE", value_parser = size)]
     pub body: Option<u64>,
 }
@@ -87,7 +87,7 @@ pub(super) fn size(text: &str) -> Result<u64, String> {
     let number: Option<u64> = digits.parse().ok().filter(|number| *number > 0);
     let bytes = number.zip(shift);
     let bytes = bytes.and_then(|(number, shift)| number.checked_mul(1 << shift));
-    bytes.ok_or_else(|| "not a size, as 500K, 10M or 2G, nor OFF".to_owned())
+    bytes.ok_or_else(|| "expected a size such as 500K, 10M or 2G, or OFF".to_owned())
 }
 
 /// Parses a limit. The API represents OFF as 0.
@@ -96,5 +96,5 @@ fn number(text: &str) -> Result<u32, String> {
         return Ok(0);
     }
     let number = text.parse().ok().filter(|number| *number > 0);
-    number.ok_or_else(|| "not a number of at least 1, nor OFF".to_owned())
+    number.ok_or_else(|| "expected a positive number, or OFF".to_owned())
 }

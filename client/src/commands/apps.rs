@@ -1,20 +1,20 @@
-//! `apps`: the things that are released.
+//! `apps`.
 
 use fleet_proto::v1::apps_client::AppsClient;
 use fleet_proto::v1::{
     CancelRolloutRequest, CreateAppRequest, DeleteAppRequest, GetAppRequest, ListAppsRequest,
-    SetLockedRequest,
+    ListAppsResponse, Receipt, SetLockedRequest,
 };
 
 use super::receipt;
 use crate::args::AppVerb;
-use crate::connection::Connection;
-use crate::failure::Failure;
+use crate::connection::request_id;
+use crate::failure::{Failure, Result};
 use crate::progress;
 use crate::session::Session;
 use crate::view::{AppList, AppView};
 
-pub(super) async fn run(session: &mut Session, verb: AppVerb) -> Result<(), Failure> {
+pub(super) async fn run(session: &mut Session, verb: AppVerb) -> Result {
     match verb {
         AppVerb::List => list(session).await,
         AppVerb::Create { name } => create(session, name).await,
@@ -26,129 +26,94 @@ pub(super) async fn run(session: &mut Session, verb: AppVerb) -> Result<(), Fail
     }
 }
 
-async fn list(session: &mut Session) -> Result<(), Failure> {
+async fn list(session: &mut Session) -> Result {
     let stale = session.globals.stale;
-    let question = |page_size, page_token| ListAppsRequest {
+    let request = |page_size, page_token| ListAppsRequest {
         stale,
         page_size,
         page_token,
     };
-    let apps = session
-        .pages(
-            None,
-            question,
-            |c, r| async move { AppsClient::new(c).list(r).await },
-            |page| (page.apps, page.next_page_token),
-        )
-        .await?;
-    let wide = session.console.is_wide();
-    session
-        .console
-        .result(&AppList::new(&apps), |list| list.text(wide))
+    let split = |page: ListAppsResponse| (page.apps, page.next_page_token);
+    let apps = session.pages(AppsClient::list, request, split, None);
+    let (list, wide) = (AppList::new(&apps.await?), session.console.is_wide());
+    session.console.print(&list, |list| list.text(wide))
 }
 
-async fn create(session: &mut Session, name: Option<String>) -> Result<(), Failure> {
-    let named = name
-        .or_else(|| session.explicit_app())
-        .or_else(|| session.directory_name());
-    let name = named.ok_or_else(|| {
-        Failure::usage("this directory's name cannot name an app").hint("fleet apps create NAME")
+async fn create(session: &mut Session, name: Option<String>) -> Result {
+    let name = name.or_else(|| session.explicit_app());
+    let name = name.or_else(|| session.directory_name()).ok_or_else(|| {
+        Failure::usage("this directory's name is not a valid app name")
+            .hint("fleet apps create NAME")
     })?;
-    let command = CreateAppRequest {
-        request_id: Connection::request_id(),
-        name: name.clone(),
+    let message = format!("Creating {name}... OK");
+    let request = CreateAppRequest {
+        request_id: request_id(),
+        name,
     };
-    let answer = session
-        .write(
-            command,
-            |c, r| async move { AppsClient::new(c).create(r).await },
-        )
-        .await?;
-    let message = |_: &_| format!("Creating {name}... OK");
-    receipt::tell(session, answer.receipt, message).await
+    let response = session.write(AppsClient::create, request).await?;
+    receipt::report(session, response.receipt, &message).await
 }
 
-async fn delete(session: &mut Session, app: String, no_confirm: bool) -> Result<(), Failure> {
+async fn delete(session: &mut Session, app: String, no_confirm: bool) -> Result {
     if !no_confirm {
-        let view = described(session, Some(app.clone())).await?;
-        session.console.tell(&view.text(true))?;
+        let view = get(session, Some(app.clone())).await?;
+        session.console.status(&view.text(true))?;
         session.confirm(&app, "Type the name of the app to delete it")?;
     }
-    let command = DeleteAppRequest {
-        request_id: Connection::request_id(),
-        app: app.clone(),
+    let task = format!("Deleting {app}");
+    let request = DeleteAppRequest {
+        request_id: request_id(),
+        app,
     };
-    let answer = session
-        .write(
-            command,
-            |c, r| async move { AppsClient::new(c).delete(r).await },
-        )
-        .await?;
-    let receipt = answer.receipt.unwrap_or_default();
-    session.console.begin_task(&format!("Deleting {app}"));
-    // The name is free only when the frontends have stopped.
+    let response = session.write(AppsClient::delete, request).await?;
+    let receipt = response.receipt.unwrap_or_default();
+    session.console.begin_task(&task);
+    // The name can be reused only after the frontends have stopped.
     if let Some(target) = receipt.wait.clone() {
         progress::log(session, target, false).await?;
     }
     session.console.end_task("OK");
-    receipt::finish(session, receipt, format!("Deleting {app}... OK"), false).await
+    receipt::finish(session, receipt, format!("{task}... OK"), false).await
 }
 
-async fn info(session: &mut Session, name: Option<String>) -> Result<(), Failure> {
-    let view = described(session, name).await?;
-    let wide = session.console.is_wide();
-    session.console.result(&view, |view| view.text(wide))
+async fn info(session: &mut Session, name: Option<String>) -> Result {
+    let (view, wide) = (get(session, name).await?, session.console.is_wide());
+    session.console.print(&view, |view| view.text(wide))
 }
 
-async fn described(session: &mut Session, name: Option<String>) -> Result<AppView, Failure> {
-    let question = GetAppRequest {
-        app: app_or(session, name).await?,
+async fn get(session: &mut Session, name: Option<String>) -> Result<AppView> {
+    let request = GetAppRequest {
+        app: name_or_default(session, name).await?,
         stale: session.globals.stale,
     };
-    let answer = session
-        .read(
-            question,
-            |c, r| async move { AppsClient::new(c).get(r).await },
-        )
-        .await?;
-    Ok(AppView::from(&answer.app.unwrap_or_default()))
+    let response = session.read(AppsClient::get, request).await?;
+    Ok(AppView::from(&response.app.unwrap_or_default()))
 }
 
-async fn cancel(session: &mut Session, name: Option<String>) -> Result<(), Failure> {
-    let command = CancelRolloutRequest {
-        request_id: Connection::request_id(),
-        app: app_or(session, name).await?,
+async fn cancel(session: &mut Session, name: Option<String>) -> Result {
+    let request = CancelRolloutRequest {
+        request_id: request_id(),
+        app: name_or_default(session, name).await?,
         environment: session.environment(),
     };
-    let answer = session
-        .write(
-            command,
-            |c, r| async move { AppsClient::new(c).cancel(r).await },
-        )
-        .await?;
-    let message =
-        |r: &fleet_proto::v1::Receipt| format!("Cancelling deployment of {}... OK", r.app);
-    receipt::tell(session, answer.receipt, message).await
+    let response = session.write(AppsClient::cancel, request).await?;
+    let message = |r: &Receipt| format!("Cancelling deployment of {}... OK", r.app);
+    receipt::report_with(session, response.receipt, message).await
 }
 
-async fn lock(session: &mut Session, name: Option<String>, on: bool) -> Result<(), Failure> {
-    let command = SetLockedRequest {
-        request_id: Connection::request_id(),
-        app: app_or(session, name).await?,
+async fn lock(session: &mut Session, name: Option<String>, on: bool) -> Result {
+    let request = SetLockedRequest {
+        request_id: request_id(),
+        app: name_or_default(session, name).await?,
         on,
     };
-    let answer = session
-        .write(command, |c, r| async move {
-            AppsClient::new(c).set_locked(r).await
-        })
-        .await?;
+    let response = session.write(AppsClient::set_locked, request).await?;
     let verb = if on { "Locking" } else { "Unlocking" };
-    let message = |r: &fleet_proto::v1::Receipt| format!("{verb} {}... OK", r.app);
-    receipt::tell(session, answer.receipt, message).await
+    let message = |r: &Receipt| format!("{verb} {}... OK", r.app);
+    receipt::report_with(session, response.receipt, message).await
 }
 
-/// The app that is named here, or the one in question.
-async fn app_or(session: &mut Session, name: Option<String>) -> Result<String, Failure> {
+async fn name_or_default(session: &mut Session, name: Option<String>) -> Result<String> {
     match name {
         Some(name) => Ok(name),
         None => session.app().await,

@@ -7,29 +7,28 @@ use fleet_proto::v1::CreateBuildRequest;
 use fleet_proto::v1::builds_client::BuildsClient;
 
 use super::promotion;
-use super::receipt::notices;
+use super::receipt::print_notices;
 use super::source::{self, BuildSource};
 use super::upload::Steps;
 use crate::args::{BuildArgs, DeployArgs};
-use crate::exit::Exit;
-use crate::failure::Failure;
+use crate::failure::{Failure, Result};
 use crate::progress;
 use crate::session::Session;
 use crate::view::BuiltView;
 
-pub(super) async fn build(session: &mut Session, options: BuildArgs) -> Result<(), Failure> {
-    let built = made(session, options, Purpose::Build).await?;
-    session.console.document(&built)
+pub(super) async fn build(session: &mut Session, options: BuildArgs) -> Result {
+    let built = create(session, options, Purpose::Build).await?;
+    session.console.print_json(&built)
 }
 
-pub(super) async fn deploy(session: &mut Session, options: DeployArgs) -> Result<(), Failure> {
+pub(super) async fn deploy(session: &mut Session, options: DeployArgs) -> Result {
     let verbose = options.verbose;
-    let built = made(session, options.build, Purpose::Deploy { verbose }).await;
+    let built = create(session, options.build, Purpose::Deploy { verbose }).await;
     let mut built = promotion::with_live_release(session, built).await?;
     let release = built.release_id.clone();
     let promoted = promotion::promote(session, release, options.promote, verbose);
     built.promotion = Some(promoted.await?);
-    session.console.document(&built)
+    session.console.print_json(&built)
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -42,20 +41,13 @@ enum Purpose {
 }
 
 /// Packs, uploads and builds, and prints the two ids.
-async fn made(
-    session: &mut Session,
-    options: BuildArgs,
-    purpose: Purpose,
-) -> Result<BuiltView, Failure> {
+async fn create(session: &mut Session, options: BuildArgs, purpose: Purpose) -> Result<BuiltView> {
     session.console.id_only = options.id;
-    let directory = session.surroundings.directory.join(&options.dir);
+    let directory = session.invocation.directory.join(&options.dir);
     if !directory.is_dir() {
-        return Err(Failure::new(
-            Exit::NotFound,
-            "UNKNOWN_SOURCE",
-            format!("{} is no directory", options.dir),
-        )
-        .hint("a git object or an archive: fleet release create OBJECT|FILE"));
+        let message = format!("{} is not a directory", options.dir);
+        return Err(Failure::not_found("UNKNOWN_SOURCE", message)
+            .hint("for a git object or an archive: fleet release create OBJECT|FILE"));
     }
     let build = BuildSource {
         revision: commit_of(session, &directory),
@@ -66,57 +58,47 @@ async fn made(
         deploy: purpose != Purpose::Build,
     };
     let verbose = purpose != Purpose::Deploy { verbose: false };
-    let steps = if verbose { Steps::Result } else { Steps::Task };
+    let steps = if verbose { Steps::Stdout } else { Steps::Task };
     if !verbose {
         session.console.begin_task("Building");
     }
     let uploaded = source::upload(session, build, steps).await?;
-    let command = described(uploaded.request, options.description);
+    let request = with_description(uploaded.request, options.description);
     steps.begin(session, "Starting build... ")?;
-    let answer = session
-        .write(command, |c, r| async move {
-            BuildsClient::new(c).create(r).await
-        })
-        .await;
-    steps.end(session, &answer, "")?;
-    let mut answer = answer?;
-    let receipt = answer.receipt.get_or_insert_default();
+    let response = session.write(BuildsClient::create, request).await;
+    steps.end(session, &response, "")?;
+    let mut response = response?;
+    let receipt = response.receipt.get_or_insert_default();
     receipt.notices.extend(uploaded.notices);
-    if !session.console.is_json() {
-        notices(session, receipt);
-    }
+    print_notices(session, receipt);
     if let Some(target) = receipt.wait.clone() {
         // A release may be promoted only once its artefact can survive the loss of a machine.
         progress::log(session, target, verbose).await?;
     }
     session.console.end_task("OK");
-    let built = BuiltView::from(&answer);
-    session
-        .console
-        .line(&format!("Build: {}", built.build_id))?;
-    session
-        .console
-        .line(&format!("Release: {}", built.release_id))?;
-    session.console.id(&built.release_id)?;
+    let built = BuiltView::from(&response);
+    let console = &mut session.console;
+    console.line(&format!("Build: {}", built.build_id))?;
+    console.release_id(&built.release_id)?;
     Ok(built)
 }
 
 /// Returns the commit that describes a directory. Packing does not need git, so an error from git
 /// is only a note.
 fn commit_of(session: &mut Session, directory: &Path) -> Option<Revision> {
-    Revision::at(directory).unwrap_or_else(|refusal| {
+    Revision::at(directory).unwrap_or_else(|error| {
         if !session.console.is_json() {
-            let note = format!("note: the build names no commit: {refusal}");
-            session.console.remark(&note);
-            if let Some(hint) = refusal.hint {
-                session.console.remark(&format!("hint: {hint}"));
+            let note = format!("note: the build is not linked to a commit: {error}");
+            session.console.eprintln(&note);
+            if let Some(hint) = error.hint {
+                session.console.eprintln(&format!("hint: {hint}"));
             }
         }
         None
     })
 }
 
-fn described(mut request: CreateBuildRequest, text: Option<String>) -> CreateBuildRequest {
+fn with_description(mut request: CreateBuildRequest, text: Option<String>) -> CreateBuildRequest {
     let description = match (&text, request.commit.as_str(), request.message.as_str()) {
         (Some(text), ..) => format!("build {text}"),
         (None, "", "") => String::new(),

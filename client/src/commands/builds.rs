@@ -1,121 +1,75 @@
-//! `builds`: the library by id, in the words of the predecessor that had ids.
+//! `builds`: the library of builds by id, as in Convox.
 
 use fleet_proto::v1::builds_client::BuildsClient;
-use fleet_proto::v1::{BuildLogsRequest, BuildLogsResponse, GetBuildRequest, ListBuildsRequest};
+use fleet_proto::v1::{
+    BuildLogsRequest, BuildLogsResponse, GetBuildRequest, ListBuildsRequest, ListBuildsResponse,
+};
 
 use crate::args::BuildVerb;
 use crate::connection::Next;
-use crate::failure::Failure;
+use crate::failure::Result;
 use crate::output::escape;
 use crate::session::Session;
 use crate::view::{BuildList, BuildLogView, BuildView};
 
-pub(super) async fn run(session: &mut Session, verb: BuildVerb) -> Result<(), Failure> {
+pub(super) async fn run(session: &mut Session, verb: BuildVerb) -> Result {
     match verb {
         BuildVerb::List { limit } => {
-            let builds = list(session, Some(limit)).await?;
-            let now_ms = session.surroundings.now_ms;
-            let wide = session.console.is_wide();
-            session
-                .console
-                .result(&builds, |view| view.table(now_ms, wide))
+            let list = list(session, Some(limit)).await?;
+            let (now, wide) = (session.invocation.now_ms, session.console.is_wide());
+            session.console.print(&list, |list| list.table(now, wide))
         }
         BuildVerb::Info { build } => info(session, build).await,
         BuildVerb::Logs { build } => logs(session, build).await,
     }
 }
 
-/// The newest builds, or all.
-pub(super) async fn list(session: &mut Session, most: Option<u32>) -> Result<BuildList, Failure> {
-    let app = session.app().await?;
-    let stale = session.globals.stale;
-    let question = |page_size, page_token| ListBuildsRequest {
+/// Returns the builds of the app, newest first.
+pub(super) async fn list(session: &mut Session, limit: Option<u32>) -> Result<BuildList> {
+    let (app, stale) = (session.app().await?, session.globals.stale);
+    let request = |page_size, page_token| ListBuildsRequest {
         app: app.clone(),
         stale,
         page_size,
         page_token,
     };
-    let builds = session
-        .pages(
-            most,
-            question,
-            |c, r| async move { BuildsClient::new(c).list(r).await },
-            |page| (page.builds, page.next_page_token),
-        )
-        .await?;
-    Ok(BuildList::new(&builds))
+    let split = |page: ListBuildsResponse| (page.builds, page.next_page_token);
+    let builds = session.pages(BuildsClient::list, request, split, limit);
+    Ok(BuildList::new(&builds.await?))
 }
 
-async fn info(session: &mut Session, build: String) -> Result<(), Failure> {
-    let question = question(session, build).await?;
-    let answer = session
-        .read(
-            question,
-            |c, r| async move { BuildsClient::new(c).get(r).await },
-        )
-        .await?;
-    let view = BuildView::from(&answer.build.unwrap_or_default());
-    session.console.result(&view, BuildView::text)
+async fn info(session: &mut Session, build: String) -> Result {
+    let (app, stale) = (session.app().await?, session.globals.stale);
+    let request = GetBuildRequest { app, build, stale };
+    let response = session.read(BuildsClient::get, request).await?;
+    let view = BuildView::from(&response.build.unwrap_or_default());
+    session.console.print(&view, BuildView::text)
 }
 
-/// What making it said, and goes on to say until it is made.
-async fn logs(session: &mut Session, build: String) -> Result<(), Failure> {
-    let app = session.app().await?;
-    let stale = session.globals.stale;
-    let connection = session.connection().await?;
-    let mut told = Told {
-        session,
-        offset: 0,
-        all: BuildLogView::default(),
-    };
-    connection
-        .follow(
-            &mut told,
-            |told: &Told<'_>| BuildLogsRequest {
-                app: app.clone(),
-                build: build.clone(),
-                stale,
-                offset: told.offset,
-            },
-            |c, r| async move { BuildsClient::new(c).logs(r).await },
-            |told, answer: BuildLogsResponse| told.tell(answer),
-        )
-        .await?;
-    let Told { session, all, .. } = told;
-    session.console.document(&all)
-}
-
-/// Lines that have come: printed at once for people, gathered for programs.
-struct Told<'a> {
-    session: &'a mut Session,
-    offset: u64,
-    all: BuildLogView,
-}
-
-impl Told<'_> {
-    fn tell(&mut self, answer: BuildLogsResponse) -> Result<Next<()>, Failure> {
-        self.offset = self.offset.max(answer.offset);
-        if self.session.console.is_json() {
-            self.all.add(&answer);
-        } else {
-            for line in &answer.lines {
-                // Not told on the way: the build goes on without a reader, and this need not.
-                let text = escape(&line.text) + "\n";
-                self.session.console.write(&text)?;
-            }
-        }
-        Ok(if answer.r#final {
-            Next::Stop(())
-        } else {
-            Next::More
-        })
-    }
-}
-
-async fn question(session: &mut Session, build: String) -> Result<GetBuildRequest, Failure> {
-    Ok(GetBuildRequest {
+/// Prints the log until the build has ended. JSON is printed as one document at the end.
+async fn logs(session: &mut Session, build: String) -> Result {
+    let request = BuildLogsRequest {
         app: session.app().await?,
         build,
         stale: session.globals.stale,
-    })
+        offset: 0,
+    };
+    let connection = session.connection().await?;
+    let mut log = BuildLogView::default();
+    let receive = |request: &mut BuildLogsRequest, response: BuildLogsResponse| {
+        request.offset = request.offset.max(response.offset);
+        if session.console.is_json() {
+            log.add(&response);
+        } else {
+            // Unlike a status line, `write` ends the command when the pipe is closed.
+            for line in &response.lines {
+                session.console.write(&(escape(&line.text) + "\n"))?;
+            }
+        }
+        Ok(Next::stop_if(response.r#final))
+    };
+    connection
+        .follow(BuildsClient::logs, request, receive)
+        .await?;
+    session.console.print_json(&log)
 }

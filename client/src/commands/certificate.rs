@@ -12,134 +12,115 @@ use fleet_proto::v1::{
 };
 
 use self::blocks::Blocks;
-use super::receipt::notices;
+use super::receipt::always_print_notices;
 use crate::args::{CertificateAdd, CertificateVerb, Challenge};
-use crate::connection::Connection;
-use crate::failure::Failure;
+use crate::connection::request_id;
+use crate::failure::{Failure, Result};
 use crate::output::escape;
 use crate::session::Session;
 use crate::view::{CertificateList, CertificateView};
 
-pub(super) async fn run(session: &mut Session, verb: CertificateVerb) -> Result<(), Failure> {
+pub(super) async fn run(session: &mut Session, verb: CertificateVerb) -> Result {
     match verb {
         CertificateVerb::List => list(session).await,
-        CertificateVerb::Add(asked) => add(session, asked).await,
+        CertificateVerb::Add(options) => add(session, options).await,
         CertificateVerb::Show { name } => show(session, name).await,
         CertificateVerb::Remove { name } => remove(session, name).await,
     }
 }
 
-async fn list(session: &mut Session) -> Result<(), Failure> {
-    let question = ListCertificatesRequest {
+async fn list(session: &mut Session) -> Result {
+    let request = ListCertificatesRequest {
         stale: session.globals.stale,
     };
-    let answer = session
-        .read(question, |c, r| async move {
-            CertificatesClient::new(c).list(r).await
-        })
-        .await?;
-    let list = CertificateList::new(&answer.certificates, session.surroundings.now_ms);
-    session.console.result(&list, CertificateList::text)
+    let response = session.read(CertificatesClient::list, request).await?;
+    let list = CertificateList::at(&response.certificates, session.invocation.now_ms);
+    session.console.print(&list, CertificateList::text)
 }
 
-async fn add(session: &mut Session, asked: CertificateAdd) -> Result<(), Failure> {
-    let (blocks, acme) = match asked.acme {
-        true => (Blocks::default(), Some(ordered(session, &asked)?)),
-        false => (blocks::read(session, &asked)?, None),
+async fn add(session: &mut Session, options: CertificateAdd) -> Result {
+    let (blocks, acme) = match options.acme {
+        true => (Blocks::default(), Some(acme_order(session, &options)?)),
+        false => (blocks::read(session, &options)?, None),
     };
-    let name = asked.name;
-    let command = AddCertificateRequest {
-        request_id: Connection::request_id(),
+    let name = options.name;
+    let request = AddCertificateRequest {
+        request_id: request_id(),
         name: name.clone(),
         certificate: blocks.certificate.into(),
         chain: blocks.chain.into(),
         private_key: blocks.key.into(),
-        replace: asked.replace,
-        force: asked.force,
+        replace: options.replace,
+        force: options.force,
         acme,
     };
-    let answer = session
-        .write(command, |c, r| async move {
-            CertificatesClient::new(c).add(r).await
-        })
-        .await?;
-    notices(session, &answer.receipt.unwrap_or_default());
-    let added = answer.certificate.unwrap_or_default();
-    let view = CertificateView::new(&added, session.surroundings.now_ms);
-    session.console.result(&view, |view| {
-        format!(
-            "Certificate {} is added: {}\n",
-            escape(&name),
-            view.summary()
-        )
-    })
+    let response = session.write(CertificatesClient::add, request).await?;
+    always_print_notices(session, &response.receipt.unwrap_or_default());
+    let added = response.certificate.unwrap_or_default();
+    let view = CertificateView::new(&added, session.invocation.now_ms);
+    let text = format!(
+        "Certificate {} is added: {}\n",
+        escape(&name),
+        view.summary()
+    );
+    session.console.print(&view, |_| text)
 }
 
 /// Returns the ACME order. The cluster validates it.
-fn ordered(session: &mut Session, asked: &CertificateAdd) -> Result<OrderedCertificate, Failure> {
-    let directory_ca = match &asked.directory_ca {
+fn acme_order(session: &mut Session, options: &CertificateAdd) -> Result<OrderedCertificate> {
+    let directory_ca = match &options.directory_ca {
         Some(path) => input::authorities(session, path)?,
         None => String::new(),
     };
-    let method = match asked.challenge {
+    let method = match options.challenge {
         Challenge::Http => AcmeMethod::Http,
         Challenge::TlsAlpn => AcmeMethod::TlsAlpn,
     };
     Ok(OrderedCertificate {
-        directory: asked.directory.clone().unwrap_or_default(),
-        email: asked.email.clone(),
+        directory: options.directory.clone().unwrap_or_default(),
+        email: options.email.clone(),
         directory_ca: directory_ca.into(),
-        domains: asked.domains.clone(),
+        domains: options.domains.clone(),
         method: method.into(),
     })
 }
 
 /// Prints the certificate and its chain as PEM.
-async fn show(session: &mut Session, name: String) -> Result<(), Failure> {
-    let question = GetCertificateRequest {
+async fn show(session: &mut Session, name: String) -> Result {
+    let request = GetCertificateRequest {
         name: name.clone(),
         stale: session.globals.stale,
     };
-    let answer = session
-        .read(question, |c, r| async move {
-            CertificatesClient::new(c).get(r).await
-        })
-        .await?;
-    let certificate = answer.certificate.unwrap_or_default();
-    let view = CertificateView::new(&certificate, session.surroundings.now_ms);
-    let ordered = view.ordered();
+    let response = session.read(CertificatesClient::get, request).await?;
+    let certificate = response.certificate.unwrap_or_default();
+    let view = CertificateView::new(&certificate, session.invocation.now_ms);
+    let order = view.order_status();
     // The state of an order is useful even before the certificate exists.
-    if session.console.is_json() && (ordered.is_some() || !answer.chain.is_empty()) {
-        return session.console.document(&view.with_chain(answer.chain));
+    if session.console.is_json() && (order.is_some() || !response.chain.is_empty()) {
+        return session.console.print_json(&view.with_chain(response.chain));
     }
-    match (answer.chain.is_empty(), ordered) {
-        (true, Some(ordered)) => Err(Failure::failed(format!(
-            "certificate {name} is not issued yet: {ordered}"
+    match (response.chain.is_empty(), order) {
+        (true, Some(order)) => Err(Failure::failed(format!(
+            "certificate {name} is not issued yet: {order}"
         ))),
         (true, None) => Err(
-            Failure::failed(format!("certificate {name} is not made yet"))
-                .hint("its cluster makes it within seconds of its first leader"),
+            Failure::failed(format!("certificate {name} is not created yet"))
+                .hint("the cluster creates it a few seconds after it has elected its first leader"),
         ),
-        (false, ordered) => {
+        (false, order) => {
             // Standard output may be redirected to a PEM file.
-            ordered.iter().for_each(|line| session.console.remark(line));
-            session.console.write_file(&answer.chain)
+            order.iter().for_each(|line| session.console.eprintln(line));
+            session.console.write_file(&response.chain)
         }
     }
 }
 
-async fn remove(session: &mut Session, name: String) -> Result<(), Failure> {
-    let command = RemoveCertificateRequest {
-        request_id: Connection::request_id(),
+async fn remove(session: &mut Session, name: String) -> Result {
+    let request = RemoveCertificateRequest {
+        request_id: request_id(),
         name: name.clone(),
     };
-    session
-        .write(command, |c, r| async move {
-            CertificatesClient::new(c).remove(r).await
-        })
-        .await?;
-    let view = serde_json::json!({ "certificate": name });
-    session.console.result(&view, |_| {
-        format!("Certificate {} is removed\n", escape(&name))
-    })
+    session.write(CertificatesClient::remove, request).await?;
+    let text = format!("Certificate {name} is removed");
+    session.console.print_field("certificate", name, &text)
 }

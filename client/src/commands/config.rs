@@ -1,69 +1,65 @@
-//! `config`: settings of the cluster.
+//! `config`: the settings of the cluster.
 
 use fleet_proto::v1::cluster_client::ClusterClient;
-use fleet_proto::v1::{ClusterConfig, GetConfigRequest, Receipt, SetConfigRequest};
+use fleet_proto::v1::{ClusterConfig, GetConfigRequest, SetConfigRequest};
 
-use super::receipt;
+use super::{git, receipt};
 use crate::args::ConfigVerb;
-use crate::connection::Connection;
-use crate::failure::Failure;
-use crate::output::escape;
+use crate::connection::request_id;
+use crate::failure::Result;
 use crate::session::Session;
 use crate::view::ConfigView;
 
-pub(super) async fn run(session: &mut Session, verb: ConfigVerb) -> Result<(), Failure> {
-    let mut command = SetConfigRequest {
-        request_id: Connection::request_id(),
-        app: session.app().await?,
-        ..Default::default()
-    };
+pub(super) async fn run(session: &mut Session, verb: ConfigVerb) -> Result {
     match verb {
-        ConfigVerb::Git(verb) => return super::git::config(session, verb).await,
+        ConfigVerb::Git(verb) => git::config(session, verb).await,
         ConfigVerb::Show => {
-            let config = asked(session).await?;
-            return session
-                .console
-                .result(&ConfigView::from(&config), ConfigView::text);
+            let view = ConfigView::from(&get(session).await?);
+            session.console.print(&view, ConfigView::text)
         }
         ConfigVerb::DefaultEnv { environment: None } => {
-            let config = asked(session).await?;
-            return one(session, "default_environment", config.default_environment);
+            let name = get(session).await?.default_environment;
+            session
+                .console
+                .print_field("default_environment", &name, &name)
         }
         ConfigVerb::Domain { domain: None } => {
-            let config = asked(session).await?;
-            return one(session, "domain", config.domain);
+            let domain = get(session).await?.domain;
+            session.console.print_field("domain", &domain, &domain)
         }
-        ConfigVerb::DefaultEnv { environment } => command.default_environment = environment,
-        ConfigVerb::Domain { domain } => command.domain = domain,
+        ConfigVerb::DefaultEnv {
+            environment: Some(name),
+        } => {
+            let message = format!("The default environment is now {name}");
+            set(session, Some(name), None, &message).await
+        }
+        ConfigVerb::Domain {
+            domain: Some(domain),
+        } => {
+            let message = format!("The domain is now {domain}");
+            set(session, None, Some(domain), &message).await
+        }
     }
-    let message = match (&command.default_environment, &command.domain) {
-        (Some(name), _) => format!("The default environment is now {name}"),
-        (None, domain) => format!("The domain is now {}", domain.clone().unwrap_or_default()),
-    };
-    let answer = session
-        .write(command, |c, r| async move {
-            ClusterClient::new(c).set_config(r).await
-        })
-        .await?;
-    receipt::tell(session, answer.receipt, |_: &Receipt| message).await
 }
 
-async fn asked(session: &mut Session) -> Result<ClusterConfig, Failure> {
-    let question = GetConfigRequest {
+async fn get(session: &mut Session) -> Result<ClusterConfig> {
+    let (app, stale) = (session.app().await?, session.globals.stale);
+    let response = session.read(ClusterClient::get_config, GetConfigRequest { app, stale });
+    Ok(response.await?.config.unwrap_or_default())
+}
+
+async fn set(
+    session: &mut Session,
+    default_environment: Option<String>,
+    domain: Option<String>,
+    message: &str,
+) -> Result {
+    let request = SetConfigRequest {
+        request_id: request_id(),
         app: session.app().await?,
-        stale: session.globals.stale,
+        default_environment,
+        domain,
     };
-    let answer = session
-        .read(question, |c, r| async move {
-            ClusterClient::new(c).get_config(r).await
-        })
-        .await?;
-    Ok(answer.config.unwrap_or_default())
-}
-
-fn one(session: &mut Session, name: &str, value: String) -> Result<(), Failure> {
-    let view = serde_json::json!({ name: value });
-    session
-        .console
-        .result(&view, |_| format!("{}\n", escape(&value)))
+    let response = session.write(ClusterClient::set_config, request).await?;
+    receipt::report(session, response.receipt, message).await
 }

@@ -5,10 +5,10 @@ use serde::Serialize;
 use crate::args::ContextVerb;
 use crate::context::{Context, ContextsFile, from_daemon};
 use crate::failure::Failure;
-use crate::output::{Align, Columns, escape};
+use crate::output::Table;
 use crate::session::Session;
 
-pub(super) async fn run(session: &mut Session, verb: ContextVerb) -> Result<(), Failure> {
+pub(super) async fn run(session: &mut Session, verb: ContextVerb) -> Result {
     match verb {
         ContextVerb::List => list(session),
         ContextVerb::Add {
@@ -20,7 +20,7 @@ pub(super) async fn run(session: &mut Session, verb: ContextVerb) -> Result<(), 
         } => {
             let app = session.globals.app.clone();
             let context = if local {
-                let target = from_daemon(&session.surroundings).await?;
+                let target = from_daemon(&session.invocation).await?;
                 Context {
                     name,
                     addresses: target.addresses,
@@ -57,17 +57,15 @@ pub(super) fn token(
     session: &mut Session,
     file: Option<&str>,
     variable: &str,
-) -> Result<Option<String>, Failure> {
+) -> Result<Option<String>> {
     let text = match file {
         Some("-") => session.console.read_all()?,
         Some(path) => {
-            let path = session.surroundings.directory.join(path);
-            std::fs::read_to_string(&path).map_err(|error| {
-                Failure::failed(format!("cannot read {}: {error}", path.display()))
-            })?
+            let path = session.invocation.directory.join(path);
+            std::fs::read_to_string(&path).map_err(|error| Failure::unreadable(&path, &error))?
         }
         None => {
-            return Ok(session.surroundings.variable(variable).map(str::to_owned));
+            return Ok(session.invocation.variable(variable).map(str::to_owned));
         }
     };
     Ok(Some(text.trim().to_owned()))
@@ -83,8 +81,8 @@ struct ContextView {
     app: Option<String>,
 }
 
-fn list(session: &mut Session) -> Result<(), Failure> {
-    let file = ContextsFile::read(&session.surroundings)?;
+fn list(session: &mut Session) -> Result {
+    let file = ContextsFile::read(&session.invocation)?;
     let view = |context: &Context| ContextView {
         name: context.name.clone(),
         in_use: file.current() == Some(context.name.as_str()),
@@ -93,20 +91,13 @@ fn list(session: &mut Session) -> Result<(), Failure> {
         app: context.app.clone(),
     };
     let views: Vec<ContextView> = file.all().iter().map(view).collect();
-    session.console.result(&views, |views| {
-        let left = |name| (name, Align::Left);
-        let mut table = Columns::new(&["name", "in use", "addresses", "app"].map(left));
-        for view in views {
-            let mark = if view.in_use { "*" } else { "" };
-            let app = view.app.clone().unwrap_or_default();
-            table.row(vec![
-                view.name.clone(),
-                mark.to_owned(),
-                view.addresses.join(", "),
-                app,
-            ]);
-        }
-        table.render()
+    session.console.print(&views, |views| {
+        Table::ruled(views)
+            .column("name", |view| &view.name)
+            .column("in use", |view| if view.in_use { "*" } else { "" })
+            .column("addresses", |view| view.addresses.join(", "))
+            .column("app", |view| view.app.as_deref().unwrap_or_default())
+            .render()
     })
 }
 
@@ -114,13 +105,11 @@ fn change(
     session: &mut Session,
     done: &str,
     name: String,
-    act: impl FnOnce(&mut ContextsFile) -> Result<(), Failure>,
-) -> Result<(), Failure> {
-    let mut file = ContextsFile::read(&session.surroundings)?;
+    act: impl FnOnce(&mut ContextsFile) -> Result,
+) -> Result {
+    let mut file = ContextsFile::read(&session.invocation)?;
     act(&mut file)?;
     file.write()?;
-    let view = serde_json::json!({ "context": name });
-    session
-        .console
-        .result(&view, |_| format!("Context {} {done}\n", escape(&name)))
+    let text = format!("Context {name} {done}");
+    session.console.print_field("context", name, &text)
 }

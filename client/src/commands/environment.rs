@@ -1,217 +1,170 @@
-//! `env` verbs about environments: what is in them, what runs, and their settings.
+//! The verbs of `env` that manage environments.
 
-mod access;
 mod autoscaling;
-mod destroy;
 mod release;
-mod settings;
 
 use fleet_proto::v1::environments_client::EnvironmentsClient;
 use fleet_proto::v1::{
     CreateEnvironmentRequest, DescribeEnvironmentRequest, EnvironmentDescription,
-    EnvironmentRequest, ListEnvironmentsRequest, Receipt,
+    EnvironmentRequest, EnvironmentResponse, ListEnvironmentsRequest, ListEnvironmentsResponse,
+    Receipt, RequestLimit, RequestRate, SetRequestLimitsRequest,
 };
 
-use super::receipt;
-use crate::args::{EnvironmentVerb, OnOff};
-use crate::connection::Connection;
-use crate::failure::Failure;
+use super::{git, log, receipt};
+use crate::args::{CreateArgs, EnvironmentVerb as Verb, LimitOptions, Rate, SettingArgs};
+use crate::connection::{Method, request_id};
+use crate::failure::{Failure, Result};
 use crate::session::Session;
 use crate::view::{DescriptionView, EnvironmentList};
-use settings::Switch;
 
-pub(super) async fn run(session: &mut Session, verb: EnvironmentVerb) -> Result<(), Failure> {
+pub(super) async fn run(session: &mut Session, verb: Verb) -> Result {
     match verb {
-        EnvironmentVerb::List => list(session).await,
-        EnvironmentVerb::Create {
-            clone,
-            environment,
-            whitelist,
-            ssl_certificate,
-            protected,
-        } => {
-            if let Some(option) = clone.asked() {
-                let what = format!("fleet env create {option} is not available yet");
-                return Err(Failure::usage(what));
-            }
-            let command = CreateEnvironmentRequest {
-                request_id: Connection::request_id(),
-                app: session.app().await?,
-                name: environment,
-                whitelist: whitelist.unwrap_or_default(),
-                certificate: ssl_certificate.unwrap_or_default(),
-                protected,
-            };
-            create(session, command).await
-        }
-        EnvironmentVerb::Describe { environment } => describe(session, environment).await,
-        EnvironmentVerb::Destroy {
+        Verb::List => list(session).await,
+        Verb::Create(options) => create(session, options).await,
+        Verb::Describe { environment } => describe(session, environment).await,
+        Verb::Destroy {
             environment,
             no_confirm,
             ..
-        } => destroy::run(session, environment, no_confirm).await,
-        EnvironmentVerb::Load {
+        } => destroy(session, environment, no_confirm).await,
+        Verb::Load {
             environment,
             release,
         } => release::load(session, environment, release).await,
-        EnvironmentVerb::Activate {
+        Verb::Activate {
             environment,
             release,
             now,
         } => release::activate(session, environment, release, now).await,
-        EnvironmentVerb::Track(args) => super::git::track(session, args).await,
-        EnvironmentVerb::Deactivate { environment } => deactivate(session, environment).await,
-        EnvironmentVerb::Unload {
-            environment,
-            release,
-            delete_logs,
-            no_confirm,
-        } => release::unload(session, environment, release, delete_logs, no_confirm).await,
-        EnvironmentVerb::Logs(options) => super::log::settings(session, options).await,
-        EnvironmentVerb::Cancel { environment } => cancel(session, environment).await,
-        EnvironmentVerb::Autoscaling(verb) => autoscaling::run(session, verb).await,
-        EnvironmentVerb::Recycling {
-            environment,
-            switch,
-        } => settings::switch(session, Switch::Recycling, environment, switch == OnOff::On).await,
-        EnvironmentVerb::Guard {
-            environment,
-            seconds,
-        } => settings::guard(session, environment, seconds).await,
-        EnvironmentVerb::Cert {
-            environment,
-            certificate,
-        } => settings::certificate(session, environment, certificate).await,
-        EnvironmentVerb::Whitelist {
-            environment,
-            whitelist,
-        } => access::whitelist(session, environment, whitelist).await,
-        EnvironmentVerb::Limits {
+        Verb::Unload(options) => release::unload(session, options).await,
+        Verb::Deactivate { environment } => deactivate(session, environment).await,
+        Verb::Cancel { environment } => cancel(session, environment).await,
+        Verb::Track(options) => git::track(session, options).await,
+        Verb::Logs(options) => log::settings(session, options).await,
+        Verb::Autoscaling(verb) => autoscaling::run(session, verb).await,
+        Verb::Setting(options) => set(session, options).await,
+        Verb::Limits {
             environment,
             limits,
-        } => access::limits(session, environment, limits).await,
-        EnvironmentVerb::Redirect {
-            environment,
-            switch,
-        } => settings::switch(session, Switch::Redirect, environment, switch == OnOff::On).await,
-        EnvironmentVerb::Maintenance {
-            environment,
-            switch,
-        } => {
-            settings::switch(
-                session,
-                Switch::Maintenance,
-                environment,
-                switch == OnOff::On,
-            )
-            .await
-        }
-        EnvironmentVerb::Protected {
-            environment,
-            switch,
-        } => settings::switch(session, Switch::Protected, environment, switch == OnOff::On).await,
+        } => set_limits(session, environment, limits).await,
     }
 }
 
-async fn list(session: &mut Session) -> Result<(), Failure> {
-    let app = session.app().await?;
-    let stale = session.globals.stale;
-    let question = |page_size, page_token| ListEnvironmentsRequest {
+/// Sends a mutation of an environment and reports its result.
+async fn mutate<C, Q: Clone>(
+    session: &mut Session,
+    method: impl Method<C, Q, EnvironmentResponse>,
+    request: Q,
+    message: impl FnOnce(&Receipt) -> String,
+) -> Result {
+    let response = session.write(method, request).await?;
+    receipt::report_with(session, response.receipt, message).await
+}
+
+/// Returns the fields that every mutation of an environment has.
+async fn target(session: &mut Session, environment: String) -> Result<EnvironmentRequest> {
+    Ok(EnvironmentRequest {
+        request_id: request_id(),
+        app: session.app().await?,
+        environment,
+    })
+}
+
+async fn list(session: &mut Session) -> Result {
+    let (app, stale) = (session.app().await?, session.globals.stale);
+    let request = |page_size, page_token| ListEnvironmentsRequest {
         app: app.clone(),
         stale,
         page_size,
         page_token,
     };
-    let environments = session
-        .pages(
-            None,
-            question,
-            |c, r| async move { EnvironmentsClient::new(c).list(r).await },
-            |page| (page.environments, page.next_page_token),
-        )
-        .await?;
+    let split = |page: ListEnvironmentsResponse| (page.environments, page.next_page_token);
+    let environments = session.pages(EnvironmentsClient::list, request, split, None);
+    let list = EnvironmentList::new(&environments.await?);
     let wide = session.console.is_wide();
-    let list = EnvironmentList::new(&environments);
-    session.console.result(&list, |list| list.text(wide))
+    session.console.print(&list, |list| list.text(wide))
 }
 
-async fn describe(session: &mut Session, environment: String) -> Result<(), Failure> {
-    let view = DescriptionView::from(&described(session, environment).await?);
+async fn describe(session: &mut Session, environment: String) -> Result {
+    let view = DescriptionView::from(&description(session, environment).await?);
     let wide = session.console.is_wide();
-    session.console.result(&view, |view| view.text(wide))
+    session.console.print(&view, |view| view.text(wide))
 }
 
-/// Asks for everything about an environment.
-pub(super) async fn described(
+async fn create(session: &mut Session, options: CreateArgs) -> Result {
+    if let Some(option) = options.clone.unsupported() {
+        let message = format!("fleet env create {option} is not available yet");
+        return Err(Failure::usage(message));
+    }
+    let request = CreateEnvironmentRequest {
+        request_id: request_id(),
+        app: session.app().await?,
+        name: options.environment,
+        whitelist: options.whitelist.unwrap_or_default(),
+        certificate: options.ssl_certificate.unwrap_or_default(),
+        protected: options.protected,
+    };
+    let message = |r: &Receipt| format!("Environment {} is now being created", r.environment);
+    mutate(session, EnvironmentsClient::create, request, message).await
+}
+
+async fn destroy(session: &mut Session, environment: String, no_confirm: bool) -> Result {
+    if !no_confirm {
+        let view = DescriptionView::from(&description(session, environment.clone()).await?);
+        session.console.status(&view.text(true))?;
+        let prompt = "Type the name of the environment to destroy it";
+        session.confirm(&environment, prompt)?;
+    }
+    let message = format!("Environment {environment} is now being destroyed");
+    let request = target(session, environment).await?;
+    mutate(session, EnvironmentsClient::destroy, request, |_| message).await
+}
+
+async fn deactivate(session: &mut Session, environment: String) -> Result {
+    let request = target(session, environment).await?;
+    let message = |receipt: &_| release::message(receipt, "deactivated in");
+    mutate(session, EnvironmentsClient::deactivate, request, message).await
+}
+
+async fn cancel(session: &mut Session, environment: String) -> Result {
+    let message = format!("The rollout in environment {environment} is now being reversed");
+    let request = target(session, environment).await?;
+    mutate(session, EnvironmentsClient::cancel, request, |_| message).await
+}
+
+async fn set(session: &mut Session, options: SettingArgs) -> Result {
+    let update = options.update(target(session, options.environment.clone()).await?);
+    let response = (update.send)(session.connection().await?).await?;
+    receipt::report(session, response.receipt, &update.message).await
+}
+
+async fn set_limits(session: &mut Session, environment: String, limits: LimitOptions) -> Result {
+    let limit = |in_flight, rate: Option<Rate>| RequestLimit {
+        in_flight,
+        rate: rate.map(|Rate { per_second, burst }| RequestRate { per_second, burst }),
+    };
+    let message = format!("Changed the request limits of environment {environment}");
+    let request = SetRequestLimitsRequest {
+        request_id: request_id(),
+        app: session.app().await?,
+        environment,
+        requests: Some(limit(limits.in_flight, limits.rate)),
+        address_requests: Some(limit(limits.address_in_flight, limits.address_rate)),
+        body_bytes: limits.body,
+    };
+    let method = EnvironmentsClient::set_request_limits;
+    mutate(session, method, request, |_| message).await
+}
+
+pub(super) async fn description(
     session: &mut Session,
     environment: String,
-) -> Result<EnvironmentDescription, Failure> {
-    let app = session.app().await?;
-    let question = DescribeEnvironmentRequest {
-        app,
+) -> Result<EnvironmentDescription> {
+    let request = DescribeEnvironmentRequest {
+        app: session.app().await?,
         environment,
         stale: session.globals.stale,
     };
-    let answer = session
-        .read(question, |c, r| async move {
-            EnvironmentsClient::new(c).describe(r).await
-        })
-        .await?;
-    Ok(answer.description.unwrap_or_default())
-}
-
-async fn create(session: &mut Session, command: CreateEnvironmentRequest) -> Result<(), Failure> {
-    let answer = session
-        .write(command, |c, r| async move {
-            EnvironmentsClient::new(c).create(r).await
-        })
-        .await?;
-    let message = |r: &_| format!("Environment {} is now being created", environment_of(r));
-    receipt::tell(session, answer.receipt, message).await
-}
-
-async fn deactivate(session: &mut Session, environment: String) -> Result<(), Failure> {
-    let command = named(session, environment).await?;
-    let answer = session
-        .write(command, |c, r| async move {
-            EnvironmentsClient::new(c).deactivate(r).await
-        })
-        .await?;
-    let message = |r: &Receipt| {
-        format!(
-            "Release {} is now being deactivated in environment {}",
-            r.release, r.environment
-        )
-    };
-    receipt::tell(session, answer.receipt, message).await
-}
-
-async fn cancel(session: &mut Session, environment: String) -> Result<(), Failure> {
-    let command = named(session, environment).await?;
-    let answer = session
-        .write(command, |c, r| async move {
-            EnvironmentsClient::new(c).cancel(r).await
-        })
-        .await?;
-    let message = |r: &_| {
-        format!(
-            "The rollout in environment {} is now being reversed",
-            environment_of(r)
-        )
-    };
-    receipt::tell(session, answer.receipt, message).await
-}
-
-/// A command that needs an environment and nothing else.
-async fn named(session: &mut Session, environment: String) -> Result<EnvironmentRequest, Failure> {
-    let app = session.app().await?;
-    Ok(EnvironmentRequest {
-        request_id: Connection::request_id(),
-        app,
-        environment,
-    })
-}
-
-fn environment_of(receipt: &Receipt) -> &str {
-    &receipt.environment
+    let response = session.read(EnvironmentsClient::describe, request).await?;
+    Ok(response.description.unwrap_or_default())
 }

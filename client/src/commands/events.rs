@@ -1,19 +1,15 @@
 //! `events`: prints the newest events, and follows new ones with `-f`.
 
-use std::convert::Infallible;
-
 use fleet_proto::v1::events_client::EventsClient;
 use fleet_proto::v1::{Event, EventFilter, ListEventsRequest, WatchEventsRequest};
 
 use crate::args::EventArgs;
-use crate::connection::MAX_RESPONSE_BYTES;
 use crate::connection::{Connection, Next};
-use crate::failure::Failure;
-use crate::output::to_json;
+use crate::failure::Result;
 use crate::session::Session;
 use crate::view::EventView;
 
-pub(super) async fn run(session: &mut Session, options: EventArgs) -> Result<(), Failure> {
+pub(super) async fn run(session: &mut Session, options: EventArgs) -> Result {
     // Without `-a`, show the whole cluster: events about nodes belong to no app.
     let filter = EventFilter {
         app: session.explicit_app().unwrap_or_default(),
@@ -25,12 +21,13 @@ pub(super) async fn run(session: &mut Session, options: EventArgs) -> Result<(),
         newest(&connection, &filter, options.limit, session.globals.stale).await?;
     if !options.follow {
         let views: Vec<EventView> = events.iter().map(EventView::from).collect();
-        return session
-            .console
-            .result(&views, |views| views.iter().map(EventView::line).collect());
+        let text = views.iter().map(EventView::line).collect();
+        return session.console.print(&views, |_| text);
     }
     for event in &events {
-        show(session, event)?;
+        session
+            .console
+            .print(&EventView::from(event), EventView::line)?;
     }
     follow(session, &connection, filter, log_index).await
 }
@@ -41,27 +38,20 @@ async fn newest(
     filter: &EventFilter,
     limit: u32,
     stale: bool,
-) -> Result<(Vec<Event>, u64), Failure> {
+) -> Result<(Vec<Event>, u64)> {
     let mut events: Vec<Event> = Vec::new();
-    let mut read_to = None;
+    let mut log_index = None;
     let mut page_token = String::new();
     loop {
         let missing = limit.saturating_sub(u32::try_from(events.len()).unwrap_or(u32::MAX));
-        let question = ListEventsRequest {
+        let request = ListEventsRequest {
             filter: Some(filter.clone()),
             stale,
             page_size: missing.max(1),
             page_token: page_token.clone(),
         };
-        let page = connection
-            .read(question, |c, r| async move {
-                EventsClient::new(c)
-                    .max_decoding_message_size(MAX_RESPONSE_BYTES)
-                    .list(r)
-                    .await
-            })
-            .await?;
-        read_to.get_or_insert(page.log_index);
+        let page = connection.read(EventsClient::list, request).await?;
+        log_index.get_or_insert(page.log_index);
         events.splice(0..0, page.events);
         let full = events.len() >= limit as usize;
         let older = page.previous_page_token;
@@ -72,52 +62,33 @@ async fn newest(
     }
     let surplus = events.len().saturating_sub(limit as usize);
     events.drain(..surplus);
-    Ok((events, read_to.unwrap_or_default()))
+    Ok((events, log_index.unwrap_or_default()))
 }
 
 async fn follow(
     session: &mut Session,
     connection: &Connection,
     filter: EventFilter,
-    after: u64,
-) -> Result<(), Failure> {
+    after_index: u64,
+) -> Result {
     // The index and ordinal of the last printed event, so that a reopened stream repeats none.
-    let mut seen = (session, (after, u32::MAX));
-    let never: Result<Infallible, Failure> = connection
-        .follow(
-            &mut seen,
-            |(_, last)| WatchEventsRequest {
-                filter: Some(filter.clone()),
-                // A log entry can cause several events, and only some may have been printed.
-                after_index: if last.1 == u32::MAX {
-                    last.0
-                } else {
-                    last.0.saturating_sub(1)
-                },
-            },
-            |channel, request| async move { EventsClient::new(channel).watch(request).await },
-            |(session, last), event: Event| {
-                let place = (event.log_index, event.ordinal);
-                if place > *last {
-                    *last = place;
-                    show(session, &event)?;
-                }
-                Ok(Next::More)
-            },
-        )
-        .await;
-    match never {
-        Ok(impossible) => match impossible {},
-        Err(failure) => Err(failure),
-    }
-}
-
-fn show(session: &mut Session, event: &Event) -> Result<(), Failure> {
-    let view = EventView::from(event);
-    let text = if session.console.is_json() {
-        to_json(&view)
-    } else {
-        view.line()
+    let mut last = (after_index, u32::MAX);
+    let receive = |request: &mut WatchEventsRequest, event: Event| {
+        if (event.log_index, event.ordinal) > last {
+            last = (event.log_index, event.ordinal);
+            // A log entry can cause several events, so a reopened stream must repeat this entry.
+            request.after_index = event.log_index.saturating_sub(1);
+            session
+                .console
+                .print(&EventView::from(&event), EventView::line)?;
+        }
+        Ok(Next::More)
     };
-    session.console.write(&text)
+    let request = WatchEventsRequest {
+        filter: Some(filter),
+        after_index,
+    };
+    connection
+        .follow(EventsClient::watch, request, receive)
+        .await
 }

@@ -14,9 +14,9 @@ use fleet_proto::v1::session_open::Mode;
 use fleet_proto::v1::{ExecTarget, SessionCommand, SessionMarker, TerminalSize};
 
 use crate::args::ExecArgs;
-use crate::connection::{Connection, ExecTransport};
+use crate::connection::{ExecTransport, request_id};
 use crate::exit::Exit;
-use crate::failure::Failure;
+use crate::failure::{Failure, Result};
 use crate::session::Session;
 
 /// Long enough for an election or the restart of an agent.
@@ -28,13 +28,13 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// After the exit status, `close` only has to reach the socket. Its confirmation would cost a round trip.
 const FLUSH_TIMEOUT: Duration = Duration::from_millis(5);
 
-pub(super) async fn run(session: &mut Session, options: ExecArgs) -> Result<(), Failure> {
+pub(super) async fn run(session: &mut Session, options: ExecArgs) -> Result {
     let mut command = SessionCommand {
         argv: argv(options.command),
         ..SessionCommand::default()
     };
     if options.tty || (terminal(session).is_some() && !options.no_tty) {
-        let name = session.surroundings.variable("TERM").unwrap_or("xterm");
+        let name = session.invocation.variable("TERM").unwrap_or("xterm");
         command.env.insert("TERM".to_owned(), name.to_owned());
         command.terminal = Some(tty::size());
     }
@@ -50,9 +50,9 @@ pub(super) async fn attach(
     app: &str,
     environment: &str,
     job: &str,
-) -> Result<(), Failure> {
+) -> Result {
     let target = ExecTarget {
-        request_id: Connection::request_id(),
+        request_id: request_id(),
         app: app.to_owned(),
         environment: environment.to_owned(),
         name: job.to_owned(),
@@ -65,7 +65,7 @@ pub(super) async fn attach(
 
 /// Returns the size of the terminal, if standard input and output are both terminals.
 pub(super) fn terminal(session: &Session) -> Option<TerminalSize> {
-    (session.console.input_is_terminal && session.console.output_is_terminal).then(tty::size)
+    (session.console.stdin_is_terminal && session.console.stdout_is_terminal).then(tty::size)
 }
 
 /// A single word with shell syntax is a command line. Several words are passed on unchanged.
@@ -77,14 +77,14 @@ pub(super) fn argv(words: Vec<String>) -> Vec<String> {
     }
 }
 
-async fn transport(session: &mut Session, name: &str) -> Result<ExecTransport, Failure> {
+async fn transport(session: &mut Session, name: &str) -> Result<ExecTransport> {
     let connection = session.connection().await?;
     let (app, preferred_app) = match session.explicit_app() {
         Some(app) => (app, None),
         None => (session.context_app(), session.directory_name()),
     };
     let target = ExecTarget {
-        request_id: Connection::request_id(),
+        request_id: request_id(),
         app,
         preferred_app: preferred_app.unwrap_or_default(),
         environment: session.environment(),
@@ -98,7 +98,7 @@ async fn open(
     session: &mut Session,
     transport: ExecTransport,
     mode: Mode,
-) -> Result<Client<ExecTransport>, Failure> {
+) -> Result<Client<ExecTransport>> {
     session.connection().await?.establish().await?;
     let within = session
         .globals
@@ -120,11 +120,7 @@ async fn close(client: Client<ExecTransport>, has_exited: bool) {
 
 async fn time_limit(limit: Option<Duration>) -> Failure {
     tokio::time::sleep(limit.unwrap_or(Duration::MAX)).await;
-    Failure::new(
-        Exit::TimedOut,
-        "TIMED_OUT",
-        "the command did not end within --timeout",
-    )
+    Failure::timed_out("the command did not end within --timeout")
 }
 
 /// Exits with `code` and prints nothing.

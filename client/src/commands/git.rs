@@ -10,12 +10,12 @@ use serde_json::{Value, json};
 
 use super::receipt;
 use crate::args::{GitVerb, TrackArgs};
-use crate::connection::Connection;
-use crate::failure::Failure;
+use crate::connection::request_id;
+use crate::failure::Result;
 use crate::output::escape_lines;
 use crate::session::Session;
 
-pub(super) async fn track(session: &mut Session, args: TrackArgs) -> Result<(), Failure> {
+pub(super) async fn track(session: &mut Session, args: TrackArgs) -> Result {
     let environment = args.environment;
     let action = match (args.load, args.deploy) {
         (true, _) => TrackAction::Load,
@@ -61,7 +61,7 @@ fn describe(tracking: &GitTracking) -> String {
     )
 }
 
-pub(super) async fn config(session: &mut Session, verb: GitVerb) -> Result<(), Failure> {
+pub(super) async fn config(session: &mut Session, verb: GitVerb) -> Result {
     let none = "No repository is configured";
     match verb {
         GitVerb::Repo {
@@ -71,12 +71,8 @@ pub(super) async fn config(session: &mut Session, verb: GitVerb) -> Result<(), F
         } => {
             let message = format!("The repository is now {url}");
             let host_key = host_key.unwrap_or_default();
-            set(
-                session,
-                Change::SetRemote(GitRemote { url, host_key }),
-                message,
-            )
-            .await
+            let remote = GitRemote { url, host_key };
+            set(session, Change::SetRemote(remote), message).await
         }
         GitVerb::Repo { unset: true, .. } => {
             set(session, Change::UnsetRemote(true), none.to_owned()).await
@@ -106,42 +102,32 @@ pub(super) async fn config(session: &mut Session, verb: GitVerb) -> Result<(), F
     }
 }
 
-fn show(session: &mut Session, view: &Value, text: &str) -> Result<(), Failure> {
+fn show(session: &mut Session, view: &Value, text: &str) -> Result {
     session
         .console
-        .result(view, |_| escape_lines(text).join("\n") + "\n")
+        .print(view, |_| escape_lines(text).join("\n") + "\n")
 }
 
-async fn get(session: &mut Session, environment: &str) -> Result<GetGitResponse, Failure> {
+async fn get(session: &mut Session, environment: &str) -> Result<GetGitResponse> {
     let request = GetGitRequest {
         app: session.app().await?,
         stale: session.globals.stale,
         environment: environment.to_owned(),
     };
-    session
-        .read(
-            request,
-            |c, r| async move { GitClient::new(c).get(r).await },
-        )
-        .await
+    session.read(GitClient::get, request).await
 }
 
-async fn set(session: &mut Session, change: Change, message: String) -> Result<(), Failure> {
+async fn set(session: &mut Session, change: Change, message: String) -> Result {
     let receipt = update(session, change).await?;
-    receipt::tell(session, receipt, |_: &Receipt| message).await
+    receipt::report(session, receipt, &message).await
 }
 
-async fn update(session: &mut Session, change: Change) -> Result<Option<Receipt>, Failure> {
+async fn update(session: &mut Session, change: Change) -> Result<Option<Receipt>> {
     let request = UpdateGitRequest {
-        request_id: Connection::request_id(),
+        request_id: request_id(),
         app: session.app().await?,
         change: Some(change),
     };
-    let response = session
-        .write(
-            request,
-            |c, r| async move { GitClient::new(c).update(r).await },
-        )
-        .await?;
+    let response = session.write(GitClient::update, request).await?;
     Ok(response.receipt)
 }

@@ -1,55 +1,47 @@
 //! `key`: public keys for SSH and `git push`.
 
-use fleet_proto::v1::{self, keys_client::KeysClient};
+use fleet_proto::v1::keys_client::KeysClient;
+use fleet_proto::v1::{
+    AddKeyRequest, DescribeKeyRequest, HostKeyRequest, ListKeysRequest, RemoveKeyRequest,
+};
 
 use super::receipt;
 use crate::args::{KeyAdd, KeyVerb};
-use crate::connection::Connection;
-use crate::failure::Failure;
+use crate::connection::request_id;
+use crate::failure::{Failure, Result};
 use crate::session::Session;
 use crate::view::{HostKey, KeyList, KeyView};
 
 const USAGE: &str = "fleet key add NAME < ~/.ssh/id_ed25519.pub";
 
-pub(super) async fn run(session: &mut Session, verb: KeyVerb) -> Result<(), Failure> {
+pub(super) async fn run(session: &mut Session, verb: KeyVerb) -> Result {
     let stale = session.globals.stale;
     match verb {
         KeyVerb::Add(options) => add(session, options).await,
         KeyVerb::List => {
-            let call = |c, r| async move { KeysClient::new(c).list(r).await };
-            let response = session.read(v1::ListKeysRequest { stale }, call).await?;
-            session
-                .console
-                .result(&KeyList::new(response.keys), KeyList::text)
+            let response = session.read(KeysClient::list, ListKeysRequest { stale });
+            let list = KeyList::new(&response.await?.keys);
+            session.console.print(&list, KeyList::text)
         }
         KeyVerb::Describe { name } => {
-            let call = |c, r| async move { KeysClient::new(c).describe(r).await };
-            let response = session
-                .read(v1::DescribeKeyRequest { name, stale }, call)
-                .await?;
-            let view = KeyView::new(response.key.unwrap_or_default());
-            session.console.result(&view, KeyView::text)
+            let response = session.read(KeysClient::describe, DescribeKeyRequest { name, stale });
+            let view = KeyView::from(&response.await?.key.unwrap_or_default());
+            session.console.print(&view, KeyView::text)
         }
         KeyVerb::Remove { name } => {
-            let message = format!("Removed key {name}");
-            let request_id = Connection::request_id();
-            let call = |c, r| async move { KeysClient::new(c).remove(r).await };
-            let response = session
-                .write(v1::RemoveKeyRequest { request_id, name }, call)
-                .await?;
-            receipt::tell(session, response.receipt, |_| message).await
+            let (request_id, message) = (request_id(), format!("Removed key {name}"));
+            let request = RemoveKeyRequest { request_id, name };
+            let response = session.write(KeysClient::remove, request).await?;
+            receipt::report(session, response.receipt, &message).await
         }
         KeyVerb::Host => {
-            let call = |c, r| async move { KeysClient::new(c).host(r).await };
-            let response = session.read(v1::HostKeyRequest {}, call).await?;
-            session
-                .console
-                .result(&HostKey::new(response), HostKey::text)
+            let view = HostKey::new(session.read(KeysClient::host, HostKeyRequest {}).await?);
+            session.console.print(&view, HostKey::text)
         }
     }
 }
 
-async fn add(session: &mut Session, options: KeyAdd) -> Result<(), Failure> {
+async fn add(session: &mut Session, options: KeyAdd) -> Result {
     let mut environments = options.ssh_allow_environments;
     let name = options
         .name
@@ -68,24 +60,22 @@ async fn add(session: &mut Session, options: KeyAdd) -> Result<(), Failure> {
     } else {
         format!("Added key {name} for {}", environments.join(", "))
     };
-    let request = v1::AddKeyRequest {
-        request_id: Connection::request_id(),
+    let request = AddKeyRequest {
+        request_id: request_id(),
         name,
         public_key: read_public_key(session)?,
         no_shell,
         no_push: options.no_push,
         environments,
     };
-    let call = |c, r| async move { KeysClient::new(c).add(r).await };
-    let response = session.write(request, call).await?;
-    receipt::tell(session, response.receipt, |_| message).await
+    let response = session.write(KeysClient::add, request).await?;
+    receipt::report(session, response.receipt, &message).await
 }
 
-fn read_public_key(session: &mut Session) -> Result<String, Failure> {
-    if session.console.input_is_terminal {
-        session
-            .console
-            .remark("Paste the public key, then press Enter and Ctrl-D:");
+fn read_public_key(session: &mut Session) -> Result<String> {
+    if session.console.stdin_is_terminal {
+        let prompt = "Paste the public key, then press Enter and Ctrl-D:";
+        session.console.eprintln(prompt);
     }
     let text = session.console.read_all()?;
     // Checked in the client, so that a private key never leaves this machine.

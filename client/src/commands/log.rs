@@ -7,11 +7,13 @@ use std::cell::Cell;
 use std::time::Duration;
 
 use fleet_proto::v1::logs_client::LogsClient;
-use fleet_proto::v1::{Instant, ListLogsRequest, LogLine, ReadLogsRequest, ViewLogRequest};
+use fleet_proto::v1::{
+    Instant, ListLogsRequest, ListLogsResponse, LogLine, ReadLogsRequest, ViewLogRequest,
+};
 
 use crate::args::{LogTime, LogVerb, ViewArgs};
-use crate::failure::Failure;
-use crate::output::{to_json, to_json_line};
+use crate::failure::{Failure, Result};
+use crate::output::to_json_line;
 use crate::session::Session;
 use crate::view::{LogLineView, LogList, OutputLine};
 
@@ -22,9 +24,9 @@ pub(super) use settings::{delete_release, settings};
 const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
 
 /// Short, so that `-f` shows an autoscaling decision while it takes effect.
-const LOOK: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
-pub(super) async fn run(session: &mut Session, verb: LogVerb) -> Result<(), Failure> {
+pub(super) async fn run(session: &mut Session, verb: LogVerb) -> Result {
     match verb {
         LogVerb::List {
             environment,
@@ -38,12 +40,12 @@ async fn list(
     session: &mut Session,
     environment: Option<String>,
     release: Option<String>,
-) -> Result<(), Failure> {
+) -> Result {
     let app = session.app().await?;
     let stale = session.globals.stale;
-    let environment = agreed(session, environment)?;
+    let environment = environment_argument(session, environment)?;
     let release = release.unwrap_or_default();
-    let question = |page_size, page_token| ListLogsRequest {
+    let request = |page_size, page_token| ListLogsRequest {
         app: app.clone(),
         environment: environment.clone(),
         release: release.clone(),
@@ -52,34 +54,27 @@ async fn list(
         page_token,
     };
     let missing = Cell::new(Vec::new());
-    let groups = session
-        .pages(
-            None,
-            question,
-            |c, r| async move { LogsClient::new(c).list_logs(r).await },
-            |page| {
-                missing.set(page.missing);
-                (page.groups, page.next_page_token)
-            },
-        )
-        .await?;
+    let split = |page: ListLogsResponse| {
+        missing.set(page.missing);
+        (page.groups, page.next_page_token)
+    };
+    let groups = session.pages(LogsClient::list_logs, request, split, None);
+    let list = LogList::new(&groups.await?);
     for source in missing.take() {
         read::warn_missing(&mut session.console, &source);
     }
-    session
-        .console
-        .result(&LogList::new(&groups), LogList::text)
+    session.console.print(&list, LogList::text)
 }
 
-async fn view(session: &mut Session, options: ViewArgs) -> Result<(), Failure> {
+async fn view(session: &mut Session, options: ViewArgs) -> Result {
     let mut words = options.words.into_iter().rev();
     let (group, release) = (words.next(), words.next());
-    let environment = agreed(session, words.next())?;
+    let environment = environment_argument(session, words.next())?;
     if environment.is_empty() {
         let usage = "fleet log view ENV RELEASE GROUP";
         return Err(Failure::usage("which environment?").hint(usage));
     }
-    let now = session.surroundings.now_ms;
+    let now = session.invocation.now_ms;
     let moment = |at| LogTime::At(at).instant(now);
     let end = options.end_time.map(moment);
     let day_before = Instant {
@@ -87,7 +82,7 @@ async fn view(session: &mut Session, options: ViewArgs) -> Result<(), Failure> {
             .map_or(now, |end| end.unix_ms.min(now))
             .saturating_sub(DAY_MS),
     };
-    let mut question = ViewLogRequest {
+    let mut request = ViewLogRequest {
         app: session.app().await?,
         environment,
         release: release.unwrap_or_default(),
@@ -98,30 +93,26 @@ async fn view(session: &mut Session, options: ViewArgs) -> Result<(), Failure> {
         page_size: 0,
         page_token: String::new(),
     };
-    if question.group != "autoscaling-logs" {
-        return view_output(session, question, options.follow).await;
+    if request.group != "autoscaling-logs" {
+        return view_output(session, request, options.follow).await;
     }
     if options.follow {
-        return follow(session, question).await;
+        return follow(session, request).await;
     }
     let mut views = Vec::new();
     loop {
-        let lines = next(session, &mut question).await?;
+        let lines = next_page(session, &mut request).await?;
         if lines.is_empty() {
             break;
         }
         views.extend(lines.iter().map(LogLineView::from));
     }
-    session.console.result(&views, |views| {
+    session.console.print(&views, |views| {
         views.iter().map(LogLineView::line).collect()
     })
 }
 
-async fn view_output(
-    session: &mut Session,
-    view: ViewLogRequest,
-    follow: bool,
-) -> Result<(), Failure> {
+async fn view_output(session: &mut Session, view: ViewLogRequest, follow: bool) -> Result {
     let request = ReadLogsRequest {
         app: view.app,
         environment: view.environment,
@@ -147,7 +138,7 @@ async fn view_output(
 }
 
 /// Returns the environment from the argument or from `-e`. If both are given, they must be equal.
-fn agreed(session: &Session, word: Option<String>) -> Result<String, Failure> {
+fn environment_argument(session: &Session, word: Option<String>) -> Result<String> {
     let flag = session.environment();
     match word {
         Some(word) if !flag.is_empty() && flag != word => Err(Failure::usage(format!(
@@ -159,34 +150,22 @@ fn agreed(session: &Session, word: Option<String>) -> Result<String, Failure> {
 }
 
 /// Reads the next page and advances the page token of `request`.
-async fn next(
-    session: &mut Session,
-    question: &mut ViewLogRequest,
-) -> Result<Vec<LogLine>, Failure> {
-    let answer = session
-        .read(question.clone(), |c, r| async move {
-            LogsClient::new(c).view_log(r).await
-        })
-        .await?;
-    question.page_token = answer.next_page_token;
-    Ok(answer.lines)
+async fn next_page(session: &mut Session, request: &mut ViewLogRequest) -> Result<Vec<LogLine>> {
+    let response = session.read(LogsClient::view_log, request.clone()).await?;
+    request.page_token = response.next_page_token;
+    Ok(response.lines)
 }
 
 /// Prints new lines until the user interrupts the command.
-async fn follow(session: &mut Session, mut question: ViewLogRequest) -> Result<(), Failure> {
+async fn follow(session: &mut Session, mut request: ViewLogRequest) -> Result {
     loop {
-        let lines = next(session, &mut question).await?;
+        let lines = next_page(session, &mut request).await?;
         for line in &lines {
             let view = LogLineView::from(line);
-            let text = if session.console.is_json() {
-                to_json(&view)
-            } else {
-                view.line()
-            };
-            session.console.write(&text)?;
+            session.console.print(&view, LogLineView::line)?;
         }
         if lines.is_empty() {
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 }

@@ -4,14 +4,15 @@ use std::time::Duration;
 
 use fleet_proto::v1::processes_client::ProcessesClient;
 use fleet_proto::v1::{
-    GetProcessRequest, ListProcessesRequest, Process, ProcessStatus, Receipt, StopProcessRequest,
+    GetProcessRequest, ListProcessesRequest, ListProcessesResponse, Process, ProcessStatus,
+    Receipt, StopProcessRequest,
 };
 
 use super::receipt;
 use crate::args::{ProcessArgs, ProcessVerb};
-use crate::connection::Connection;
+use crate::connection::request_id;
 use crate::exit::Exit;
-use crate::failure::Failure;
+use crate::failure::{Failure, Result};
 use crate::session::Session;
 use crate::view::{ProcessList, ProcessView};
 
@@ -21,7 +22,7 @@ const POLL: (Duration, Duration) = (Duration::from_millis(20), Duration::from_se
 /// Waiting continues through this many failed requests in a row, as during an election.
 const MAX_FAILED_POLLS: u32 = 15;
 
-pub(super) async fn run(session: &mut Session, options: ProcessArgs) -> Result<(), Failure> {
+pub(super) async fn run(session: &mut Session, options: ProcessArgs) -> Result {
     match &options.verb {
         None => list(session, options).await,
         Some(ProcessVerb::Info { id }) => info(session, id).await,
@@ -29,12 +30,12 @@ pub(super) async fn run(session: &mut Session, options: ProcessArgs) -> Result<(
     }
 }
 
-async fn list(session: &mut Session, options: ProcessArgs) -> Result<(), Failure> {
+async fn list(session: &mut Session, options: ProcessArgs) -> Result {
     let app = session.app().await?;
     let (environment, stale) = (session.environment(), session.globals.stale);
     let release = options.release.unwrap_or_default();
     let service = options.service.unwrap_or_default();
-    let question = |page_size, page_token| ListProcessesRequest {
+    let request = |page_size, page_token| ListProcessesRequest {
         app: app.clone(),
         environment: environment.clone(),
         release: release.clone(),
@@ -44,56 +45,39 @@ async fn list(session: &mut Session, options: ProcessArgs) -> Result<(), Failure
         page_size,
         page_token,
     };
-    let processes = session
-        .pages(
-            None,
-            question,
-            |c, r| async move { ProcessesClient::new(c).list(r).await },
-            |page| (page.processes, page.next_page_token),
-        )
-        .await?;
-    let now_ms = session.surroundings.now_ms;
-    let wide = session.console.is_wide();
-    session
-        .console
-        .result(&ProcessList::new(&processes), |view| {
-            view.text(now_ms, wide)
-        })
+    let split = |page: ListProcessesResponse| (page.processes, page.next_page_token);
+    let processes = session.pages(ProcessesClient::list, request, split, None);
+    let list = ProcessList::new(&processes.await?);
+    let (now, wide) = (session.invocation.now_ms, session.console.is_wide());
+    session.console.print(&list, |list| list.text(now, wide))
 }
 
-async fn info(session: &mut Session, id: &str) -> Result<(), Failure> {
+async fn info(session: &mut Session, id: &str) -> Result {
     let app = session.app().await?;
     let view = ProcessView::from(&get(session, &app, id).await?);
-    let now_ms = session.surroundings.now_ms;
-    let wide = session.console.is_wide();
-    session
-        .console
-        .result(&view, |view| view.text(now_ms, wide))
+    let (now, wide) = (session.invocation.now_ms, session.console.is_wide());
+    session.console.print(&view, |view| view.text(now, wide))
 }
 
-async fn stop(session: &mut Session, id: &str) -> Result<(), Failure> {
+async fn stop(session: &mut Session, id: &str) -> Result {
     let app = session.app().await?;
     let text = format!("Stopping {id}... ");
-    session.console.step(&text)?;
+    session.console.begin_step(&text)?;
     let mut result = request_stop(session, &app, id).await;
     if result.is_ok() && session.globals.wait {
         result = stopped(session, &app, id).await.and(result);
     }
     session.console.end_step(&result)?;
-    receipt::settle_step(session, result?, &format!("{text}OK")).await
+    receipt::report_step(session, result?, &text).await
 }
 
-async fn stopped(session: &mut Session, app: &str, id: &str) -> Result<(), Failure> {
+async fn stopped(session: &mut Session, app: &str, id: &str) -> Result {
     let limit = session.globals.timeout.unwrap_or(Duration::MAX);
     match tokio::time::timeout(limit, wait(session, app, id, has_ended)).await {
         // The cluster removes a frontend as soon as it has ended.
         Ok(Err(failure)) if failure.exit != Exit::NotFound => Err(failure),
         Ok(_) => Ok(()),
-        Err(_) => Err(Failure::new(
-            Exit::TimedOut,
-            "TIMED_OUT",
-            format!("{id} is still stopping"),
-        )),
+        Err(_) => Err(Failure::timed_out(format!("{id} is still stopping"))),
     }
 }
 
@@ -101,26 +85,24 @@ pub(super) async fn request_stop(
     session: &mut Session,
     app: &str,
     id: &str,
-) -> Result<Option<Receipt>, Failure> {
+) -> Result<Option<Receipt>> {
     let request = StopProcessRequest {
-        request_id: Connection::request_id(),
+        request_id: request_id(),
         app: app.to_owned(),
         environment: session.environment(),
         id: id.to_owned(),
     };
-    let send = |c, r| async move { ProcessesClient::new(c).stop(r).await };
-    Ok(session.write(request, send).await?.receipt)
+    Ok(session.write(ProcessesClient::stop, request).await?.receipt)
 }
 
-pub(super) async fn get(session: &mut Session, app: &str, id: &str) -> Result<Process, Failure> {
+pub(super) async fn get(session: &mut Session, app: &str, id: &str) -> Result<Process> {
     let request = GetProcessRequest {
         app: app.to_owned(),
         environment: session.environment(),
         id: id.to_owned(),
         stale: session.globals.stale,
     };
-    let send = |c, r| async move { ProcessesClient::new(c).get(r).await };
-    let response = session.read(request, send).await?;
+    let response = session.read(ProcessesClient::get, request).await?;
     Ok(response.process.unwrap_or_default())
 }
 
@@ -130,7 +112,7 @@ pub(super) async fn wait(
     app: &str,
     id: &str,
     done: fn(ProcessStatus) -> bool,
-) -> Result<Process, Failure> {
+) -> Result<Process> {
     let (mut pause, mut failures) = (POLL.0, 0);
     loop {
         match get(session, app, id).await {
@@ -142,9 +124,9 @@ pub(super) async fn wait(
             Err(_) if failures < MAX_FAILED_POLLS => failures += 1,
             // `Unreachable` would mean that the command had no effect.
             Err(failure) => {
-                let what = format!("stopped waiting for {id}: {}", failure.what);
+                let message = format!("stopped waiting for {id}: {}", failure.message);
                 let hint = format!("check it later: fleet ps info {id}");
-                return Err(Failure::new(Exit::TimedOut, "TIMED_OUT", what).hint(hint));
+                return Err(Failure::timed_out(message).hint(hint));
             }
         }
         tokio::time::sleep(pause).await;

@@ -4,12 +4,12 @@
 use fleet_proto::v1::releases_client::ReleasesClient;
 use fleet_proto::v1::{Environment, PromoteRequest, Receipt};
 
-use super::environment::described;
-use super::receipt::notices;
+use super::environment::description;
+use super::receipt::print_notices;
 use crate::args::PromoteOptions;
-use crate::connection::Connection;
+use crate::connection::request_id;
 use crate::exit::Exit;
-use crate::failure::Failure;
+use crate::failure::Result;
 use crate::progress;
 use crate::session::Session;
 use crate::view::{PromotionView, label};
@@ -20,36 +20,32 @@ pub(super) async fn promote(
     release: String,
     options: PromoteOptions,
     verbose: bool,
-) -> Result<PromotionView, Failure> {
-    let command = PromoteRequest {
-        request_id: Connection::request_id(),
+) -> Result<PromotionView> {
+    let request = PromoteRequest {
+        request_id: request_id(),
         app: session.app().await?,
         environment: session.environment(),
         release: release.clone(),
         force: options.force,
     };
-    let answer = session
-        .write(command, |c, r| async move {
-            ReleasesClient::new(c).promote(r).await
-        })
-        .await
-        .map_err(|mut failure| {
-            // `deploy` and `--promote` have created the release, so only the promotion must be
-            // repeated.
-            if let (Some(hint), false) = (&mut failure.hint, verbose)
-                && failure.reason == "ROLLOUT_IN_PROGRESS"
-            {
-                *hint += &format!("; afterwards: fleet releases promote {release}");
-            }
-            failure
-        })?;
-    let receipt = answer.receipt.unwrap_or_default();
+    let result = session.write(ReleasesClient::promote, request).await;
+    let response = result.map_err(|mut failure| {
+        // `deploy` and `--promote` have created the release, so only the promotion must be
+        // repeated.
+        if let (Some(hint), false) = (&mut failure.hint, verbose)
+            && failure.reason == "ROLLOUT_IN_PROGRESS"
+        {
+            *hint += &format!("; afterwards: fleet releases promote {release}");
+        }
+        failure
+    })?;
+    let receipt = response.receipt.unwrap_or_default();
     if verbose || !waits(session, options) {
         let line = format!("Promoting {}...", receipt.release_id);
         session.console.line(&line)?;
     }
-    let view = PromotionView::begun(&receipt, answer.attached);
-    see_through(session, receipt, view, options, verbose).await
+    let view = PromotionView::started(&receipt, response.attached);
+    follow(session, receipt, view, options, verbose).await
 }
 
 fn waits(session: &Session, options: PromoteOptions) -> bool {
@@ -57,10 +53,7 @@ fn waits(session: &Session, options: PromoteOptions) -> bool {
 }
 
 /// Adds a hint that names the live release to the error of a failed build or rollout.
-pub(super) async fn with_live_release<T>(
-    session: &mut Session,
-    result: Result<T, Failure>,
-) -> Result<T, Failure> {
+pub(super) async fn with_live_release<T>(session: &mut Session, result: Result<T>) -> Result<T> {
     let failure = match result {
         Err(failure) if failure.exit == Exit::Failed && failure.hint.is_none() => failure,
         other => return other,
@@ -68,57 +61,55 @@ pub(super) async fn with_live_release<T>(
     let Ok(environment) = target_environment(session).await else {
         return Err(failure);
     };
-    let place = environment.name;
+    let name = environment.name;
     Err(failure.hint(match environment.active_release.as_str() {
-        "" => format!("no release is live in {place}"),
+        "" => format!("no release is live in {name}"),
         name => format!(
-            "release {} is live in {place}",
+            "release {} is live in {name}",
             label(&environment.active_release_id, name)
         ),
     }))
 }
 
-async fn target_environment(session: &mut Session) -> Result<Environment, Failure> {
+async fn target_environment(session: &mut Session) -> Result<Environment> {
     let name = match session.environment() {
         // The list of services resolves the default environment; `describe` needs a name.
-        name if name.is_empty() => super::services::asked(session).await?.environment,
+        name if name.is_empty() => super::services::list(session).await?.environment,
         name => name,
     };
-    Ok(described(session, name)
+    Ok(description(session, name)
         .await?
         .environment
         .unwrap_or_default())
 }
 
 /// Prints the progress of the rollout in `receipt` until it ends.
-pub(super) async fn see_through(
+pub(super) async fn follow(
     session: &mut Session,
     receipt: Receipt,
     mut view: PromotionView,
     options: PromoteOptions,
     verbose: bool,
-) -> Result<PromotionView, Failure> {
-    if !session.console.is_json() {
-        notices(session, &receipt);
-    }
+) -> Result<PromotionView> {
+    print_notices(session, &receipt);
     let wait = waits(session, options);
     if let Some(target) = receipt.wait.clone().filter(|_| wait) {
-        let rest = format!(
+        let reattach = format!(
             "fleet releases promote {} --wait -e {} -a {}",
             receipt.release_id, receipt.environment, receipt.app
         );
-        let last = progress::story(session, target, &rest, verbose).await;
+        let last = progress::rollout(session, target, &reattach, verbose).await;
         view.outcome = Some(with_live_release(session, last).await?.text);
     }
     session.console.line("OK")?;
     Ok(view)
 }
 
-pub(super) async fn promote_and_show(
+/// Promotes a release that this command has just created.
+pub(super) async fn promote_new(
     session: &mut Session,
-    release: String,
-    options: PromoteOptions,
-) -> Result<(), Failure> {
-    let view = promote(session, release, options, true).await?;
-    session.console.document(&view)
+    id: &str,
+    verbose: bool,
+) -> Result<PromotionView> {
+    promote(session, id.to_owned(), PromoteOptions::default(), verbose).await
 }

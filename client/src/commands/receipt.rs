@@ -1,13 +1,13 @@
-//! What every mutation does with its receipt: remarks, the message, and waiting.
+//! Prints the result of a mutation: its message, the notices of its receipt, and the wait.
 
 use fleet_proto::v1::Receipt;
 use serde::Serialize;
 
-use crate::failure::Failure;
+use crate::failure::Result;
 use crate::progress;
 use crate::session::Session;
 
-/// A mutation's answer for programs.
+/// The JSON output of a mutation.
 #[derive(Debug, Serialize)]
 struct ReceiptView {
     message: String,
@@ -19,69 +19,60 @@ struct ReceiptView {
     repeated_request: bool,
     changed: bool,
     notices: Vec<String>,
-    /// Whether `--wait` saw it through.
+    /// Whether the command waited for the change to complete.
     waited: bool,
-    /// What the wait ended with.
+    /// The last progress line of the wait.
     outcome: Option<String>,
 }
 
-/// As [`settle`], waiting when `--wait` says so.
-pub(crate) async fn tell(
-    session: &mut Session,
-    receipt: Option<Receipt>,
-    message: impl FnOnce(&Receipt) -> String,
-) -> Result<(), Failure> {
-    let wait = session.globals.wait;
-    settle(session, receipt, message, wait).await
-}
-
-/// As [`tell`], for a command that has told its message as a step already.
-pub(crate) async fn settle_step(
+/// Prints `message`, or that nothing changed. With `--wait`, then waits for the change to complete.
+pub(super) async fn report(
     session: &mut Session,
     receipt: Option<Receipt>,
     message: &str,
-) -> Result<(), Failure> {
-    let receipt = receipt.unwrap_or_default();
-    if !session.console.is_json() {
-        notices(session, &receipt);
-    }
-    let wait = session.globals.wait;
-    finish(session, receipt, message.to_owned(), wait).await
+) -> Result {
+    report_with(session, receipt, |_| message.to_owned()).await
 }
 
-/// Prints the message at once, waits if that is wanted and something goes on.
-pub(crate) async fn settle(
+/// Like [`report`], for a message with names that the cluster has resolved.
+pub(super) async fn report_with(
     session: &mut Session,
     receipt: Option<Receipt>,
     message: impl FnOnce(&Receipt) -> String,
-    wait: bool,
-) -> Result<(), Failure> {
+) -> Result {
     let receipt = receipt.unwrap_or_default();
-    let message = if receipt.unchanged {
-        "Nothing to change".to_owned()
-    } else {
-        message(&receipt)
+    let message = match receipt.unchanged {
+        true => "Nothing to change".to_owned(),
+        false => message(&receipt),
     };
     session.console.line(&message)?;
-    if !session.console.is_json() {
-        notices(session, &receipt);
-    }
-    finish(session, receipt, message, wait).await
+    print_notices(session, &receipt);
+    finish(session, receipt, message, session.globals.wait).await
+}
+
+/// Like [`report`], after [`Session::write_step`] has printed `step`.
+pub(super) async fn report_step(
+    session: &mut Session,
+    receipt: Option<Receipt>,
+    step: &str,
+) -> Result {
+    let receipt = receipt.unwrap_or_default();
+    print_notices(session, &receipt);
+    finish(session, receipt, format!("{step}OK"), session.globals.wait).await
 }
 
 /// Waits if `wait` is set, and prints the JSON document.
-pub(crate) async fn finish(
+pub(super) async fn finish(
     session: &mut Session,
     receipt: Receipt,
     message: String,
     wait: bool,
-) -> Result<(), Failure> {
-    let mut outcome = None;
-    if let Some(target) = receipt.wait.clone().filter(|_| wait) {
-        let last = progress::wait(session, target).await?;
-        outcome = Some(last.text);
-    }
-    let view = ReceiptView {
+) -> Result {
+    let outcome = match receipt.wait.filter(|_| wait) {
+        Some(target) => Some(progress::wait(session, target).await?.text),
+        None => None,
+    };
+    session.console.print_json(&ReceiptView {
         message,
         app: receipt.app,
         environment: receipt.environment,
@@ -93,15 +84,21 @@ pub(crate) async fn finish(
         notices: receipt.notices,
         waited: outcome.is_some(),
         outcome,
-    };
-    session.console.document(&view)
+    })
 }
 
-/// Remarks of the cluster, beside the result.
-pub(crate) fn notices(session: &mut Session, receipt: &Receipt) {
+/// Prints the notices to standard error, unless they will be part of the JSON document.
+pub(super) fn print_notices(session: &mut Session, receipt: &Receipt) {
+    if !session.console.is_json() {
+        always_print_notices(session, receipt);
+    }
+}
+
+/// Prints the notices to standard error, for commands whose JSON document does not include them.
+pub(super) fn always_print_notices(session: &mut Session, receipt: &Receipt) {
     for notice in &receipt.notices {
-        let warning = receipt.warnings.contains(notice);
-        let kind = if warning { "warning" } else { "note" };
-        session.console.remark(&format!("{kind}: {notice}"));
+        let is_warning = receipt.warnings.contains(notice);
+        let kind = if is_warning { "warning" } else { "note" };
+        session.console.eprintln(&format!("{kind}: {notice}"));
     }
 }

@@ -7,13 +7,12 @@ use fleet_proto::v1::{AddRegistryRequest, ListRegistriesRequest, RemoveRegistryR
 
 use super::receipt;
 use crate::args::{RegistryAdd, RegistryVerb};
-use crate::connection::Connection;
-use crate::failure::Failure;
-use crate::output::EchoOff;
+use crate::connection::request_id;
+use crate::failure::{Failure, Result};
 use crate::session::Session;
 use crate::view::{AddedRegistries, RegistryList};
 
-pub(super) async fn run(session: &mut Session, verb: RegistryVerb) -> Result<(), Failure> {
+pub(super) async fn run(session: &mut Session, verb: RegistryVerb) -> Result {
     match verb {
         RegistryVerb::List => list(session).await,
         RegistryVerb::Add(options) => add(session, options).await,
@@ -21,51 +20,41 @@ pub(super) async fn run(session: &mut Session, verb: RegistryVerb) -> Result<(),
     }
 }
 
-async fn list(session: &mut Session) -> Result<(), Failure> {
-    let question = ListRegistriesRequest {
+async fn list(session: &mut Session) -> Result {
+    let request = ListRegistriesRequest {
         stale: session.globals.stale,
     };
-    let answer = session
-        .read(question, |c, r| async move {
-            RegistriesClient::new(c).list(r).await
-        })
-        .await?;
-    let list = RegistryList::new(answer.registries);
-    session.console.result(&list, RegistryList::text)
+    let response = session.read(RegistriesClient::list, request).await?;
+    let list = RegistryList::new(&response.registries);
+    session.console.print(&list, RegistryList::text)
 }
 
-async fn add(session: &mut Session, options: RegistryAdd) -> Result<(), Failure> {
+async fn add(session: &mut Session, options: RegistryAdd) -> Result {
     let mut notices = Vec::new();
     let requests = match &options.docker_config {
-        Some(file) => docker_config::logins(&session.surroundings, file.as_deref(), &mut notices)?,
+        Some(file) => docker_config::logins(&session.invocation, file.as_deref(), &mut notices)?,
         None => vec![request(session, options, &mut notices)?],
     };
     if !session.console.is_json() {
         for warning in &notices {
-            session.console.remark(&format!("warning: {warning}"));
+            session.console.eprintln(&format!("warning: {warning}"));
         }
     }
     let mut added = Vec::new();
     for mut request in requests {
-        request.request_id = Connection::request_id();
-        let answer = session
-            .write(request, |c, r| async move {
-                RegistriesClient::new(c).add(r).await
-            })
-            .await?;
-        let registry = answer.registry.unwrap_or_default();
-        let receipt = answer.receipt.unwrap_or_default();
+        request.request_id = request_id();
+        let response = session.write(RegistriesClient::add, request).await?;
+        let registry = response.registry.unwrap_or_default();
+        let receipt = response.receipt.unwrap_or_default();
         session
             .console
             .line(&format!("Saved registry {}", registry.server))?;
-        if !session.console.is_json() {
-            receipt::notices(session, &receipt);
-        }
+        receipt::print_notices(session, &receipt);
         notices.extend(receipt.notices);
         added.push(registry);
     }
-    let registries = RegistryList::new(added);
-    session.console.document(&AddedRegistries {
+    let registries = RegistryList::new(&added);
+    session.console.print_json(&AddedRegistries {
         registries,
         notices,
     })
@@ -75,7 +64,7 @@ fn request(
     session: &mut Session,
     options: RegistryAdd,
     warnings: &mut Vec<String>,
-) -> Result<AddRegistryRequest, Failure> {
+) -> Result<AddRegistryRequest> {
     let username = options.username.or(options.user);
     let password = match options.password {
         Some(password) => {
@@ -99,13 +88,9 @@ fn request(
     })
 }
 
-fn read_password(session: &mut Session) -> Result<String, Failure> {
-    let text = if session.console.input_is_terminal {
-        let _echo_off = EchoOff::begin();
-        session.console.remark_part("Password: ");
-        let line = session.console.read_line();
-        session.console.remark("");
-        line?
+fn read_password(session: &mut Session) -> Result<String> {
+    let text = if session.console.stdin_is_terminal {
+        session.console.read_password()?
     } else {
         // The key of a service account has several lines.
         session.console.read_all()?
@@ -120,16 +105,12 @@ fn read_password(session: &mut Session) -> Result<String, Failure> {
     Ok(password.to_owned())
 }
 
-async fn remove(session: &mut Session, server: String) -> Result<(), Failure> {
+async fn remove(session: &mut Session, server: String) -> Result {
     let message = format!("Removed registry {server}");
-    let command = RemoveRegistryRequest {
-        request_id: Connection::request_id(),
+    let request = RemoveRegistryRequest {
+        request_id: request_id(),
         server,
     };
-    let answer = session
-        .write(command, |c, r| async move {
-            RegistriesClient::new(c).remove(r).await
-        })
-        .await?;
-    receipt::tell(session, answer.receipt, |_| message).await
+    let response = session.write(RegistriesClient::remove, request).await?;
+    receipt::report(session, response.receipt, &message).await
 }

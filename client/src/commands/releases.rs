@@ -2,24 +2,26 @@
 
 use fleet_proto::v1::releases_client::ReleasesClient;
 use fleet_proto::v1::{
-    CreateFromRequest, GetReleaseRequest, ListReleasesRequest, Release, RollbackRequest,
+    CreateFromRequest, GetReleaseRequest, ListReleasesRequest, ListReleasesResponse, Release,
+    RollbackRequest,
 };
 
-use super::promotion::{self, promote_and_show};
+use super::promotion;
 use crate::args::{CreateFrom, PromoteOptions, ReleasesVerb};
-use crate::connection::Connection;
-use crate::connection::MAX_RESPONSE_BYTES;
-use crate::failure::Failure;
+use crate::connection::request_id;
+use crate::failure::Result;
 use crate::session::Session;
 use crate::view::{CreatedReleaseView, Masking, PromotionView, ReleaseList, ReleaseView};
 
-pub(super) async fn run(session: &mut Session, verb: ReleasesVerb) -> Result<(), Failure> {
+pub(super) async fn run(session: &mut Session, verb: ReleasesVerb) -> Result {
     match verb {
         ReleasesVerb::List { limit } => list(session, limit).await,
         ReleasesVerb::Info { release, reveal } => info(session, release, reveal).await,
         ReleasesVerb::Manifest { release } => manifest(session, release).await,
         ReleasesVerb::Promote { release, options } => {
-            promote_and_show(session, release.unwrap_or_default(), options).await
+            let release = release.unwrap_or_default();
+            let view = promotion::promote(session, release, options, true).await?;
+            session.console.print_json(&view)
         }
         ReleasesVerb::Rollback {
             release,
@@ -36,129 +38,87 @@ pub(super) async fn run(session: &mut Session, verb: ReleasesVerb) -> Result<(),
     }
 }
 
-async fn list(session: &mut Session, limit: u32) -> Result<(), Failure> {
+async fn list(session: &mut Session, limit: u32) -> Result {
     let app = session.app().await?;
     let (environment, stale) = (session.environment(), session.globals.stale);
-    let question = |page_size, page_token| ListReleasesRequest {
+    let request = |page_size, page_token| ListReleasesRequest {
         app: app.clone(),
         environment: environment.clone(),
         stale,
         page_size,
         page_token,
     };
-    let releases = session
-        .pages(
-            Some(limit),
-            question,
-            |c, r| async move {
-                ReleasesClient::new(c)
-                    .max_decoding_message_size(MAX_RESPONSE_BYTES)
-                    .list(r)
-                    .await
-            },
-            |page| (page.releases, page.next_page_token),
-        )
-        .await?;
-    let now_ms = session.surroundings.now_ms;
-    let wide = session.console.is_wide();
-    session
-        .console
-        .result(&ReleaseList::new(&releases), |view| view.text(now_ms, wide))
+    let split = |page: ListReleasesResponse| (page.releases, page.next_page_token);
+    let releases = session.pages(ReleasesClient::list, request, split, Some(limit));
+    let list = ReleaseList::new(&releases.await?);
+    let (now, wide) = (session.invocation.now_ms, session.console.is_wide());
+    session.console.print(&list, |list| list.text(now, wide))
 }
 
-async fn asked(session: &mut Session, release: String) -> Result<Release, Failure> {
-    let question = GetReleaseRequest {
+async fn get(session: &mut Session, release: String) -> Result<Release> {
+    let request = GetReleaseRequest {
         app: session.app().await?,
         environment: session.environment(),
         release,
         stale: session.globals.stale,
     };
-    let answer = session
-        .read(question, |c, r| async move {
-            ReleasesClient::new(c)
-                .max_decoding_message_size(MAX_RESPONSE_BYTES)
-                .get(r)
-                .await
-        })
-        .await?;
-    Ok(answer.release.unwrap_or_default())
+    let response = session.read(ReleasesClient::get, request).await?;
+    Ok(response.release.unwrap_or_default())
 }
 
-async fn info(session: &mut Session, release: String, reveal: bool) -> Result<(), Failure> {
-    let release = asked(session, release).await?;
+async fn info(session: &mut Session, release: String, reveal: bool) -> Result {
+    let release = get(session, release).await?;
     let masking = Masking::on(&session.console, &release.masked, reveal);
     let wide = session.console.is_wide();
-    session
-        .console
-        .result(&ReleaseView::from(&release), |view| {
-            view.text(&masking, wide)
-        })
+    let text = |view: &ReleaseView| view.text(&masking, wide);
+    session.console.print(&ReleaseView::from(&release), text)
 }
 
 /// Prints the manifest. A pipe gets the original file unchanged.
-async fn manifest(session: &mut Session, release: String) -> Result<(), Failure> {
-    let release = asked(session, release).await?;
+async fn manifest(session: &mut Session, release: String) -> Result {
+    let release = get(session, release).await?;
     let view = serde_json::json!({ "release_id": release.id, "manifest": release.manifest });
     if session.console.is_json() {
-        return session.console.document(&view);
+        return session.console.print_json(&view);
     }
     session.console.write_file(&release.manifest)
 }
 
-async fn rollback(
-    session: &mut Session,
-    release: String,
-    options: PromoteOptions,
-) -> Result<(), Failure> {
-    let command = RollbackRequest {
-        request_id: Connection::request_id(),
+async fn rollback(session: &mut Session, release: String, options: PromoteOptions) -> Result {
+    let request = RollbackRequest {
+        request_id: request_id(),
         app: session.app().await?,
         environment: session.environment(),
         release,
     };
-    let answer = session
-        .write(command, |c, r| async move {
-            ReleasesClient::new(c).rollback(r).await
-        })
-        .await?;
-    let receipt = answer.receipt.unwrap_or_default();
-    let (source, copy) = (answer.source_id, receipt.release_id.clone());
+    let response = session.write(ReleasesClient::rollback, request).await?;
+    let receipt = response.receipt.unwrap_or_default();
+    let (source, copy) = (response.source_id, receipt.release_id.clone());
     session
         .console
         .line(&format!("Rolling back to {source}... OK, {copy}"))?;
     session.console.id(&copy)?;
-    let mut view = PromotionView::begun(&receipt, false);
+    let mut view = PromotionView::started(&receipt, false);
     view.source_id = Some(source);
-    let view = promotion::see_through(session, receipt, view, options, true).await?;
-    session.console.document(&view)
+    let view = promotion::follow(session, receipt, view, options, true).await?;
+    session.console.print_json(&view)
 }
 
-async fn create_from(session: &mut Session, options: CreateFrom) -> Result<(), Failure> {
+async fn create_from(session: &mut Session, options: CreateFrom) -> Result {
     let active = || "active".to_owned();
-    let command = CreateFromRequest {
-        request_id: Connection::request_id(),
+    let request = CreateFromRequest {
+        request_id: request_id(),
         app: session.app().await?,
         environment: session.environment(),
         build_from: options.build_from.unwrap_or_else(active),
         variables_from: options.env_from.unwrap_or_else(active),
     };
-    session.console.step("Creating release... ")?;
-    let answer = session
-        .write(command, |c, r| async move {
-            ReleasesClient::new(c).create_from(r).await
-        })
-        .await;
-    session.console.end_step(&answer)?;
-    let answer = answer?;
-    let mut view = CreatedReleaseView::from(&answer);
-    session
-        .console
-        .line(&format!("Release: {}", view.release_id))?;
-    session.console.id(&view.release_id)?;
+    let step = session.write_step("Creating release... ", ReleasesClient::create_from, request);
+    let mut view = CreatedReleaseView::from(&step.await?);
+    session.console.release_id(&view.release_id)?;
     if options.promote {
-        let id = view.release_id.clone();
-        let promoted = promotion::promote(session, id, PromoteOptions::default(), options.verbose);
+        let promoted = promotion::promote_new(session, &view.release_id, options.verbose);
         view.promotion = Some(promoted.await?);
     }
-    session.console.document(&view)
+    session.console.print_json(&view)
 }

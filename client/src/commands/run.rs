@@ -11,9 +11,9 @@ use rustix::process::Signal;
 use super::exec::{self, signals};
 use super::processes::{self, has_ended, wait};
 use crate::args::RunArgs;
-use crate::connection::Connection;
+use crate::connection::request_id;
 use crate::exit::Exit;
-use crate::failure::Failure;
+use crate::failure::{Failure, Result};
 use crate::session::Session;
 use crate::view::ProcessView;
 
@@ -25,7 +25,7 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 
 const INTERRUPTS: [Signal; 3] = [Signal::HUP, Signal::INT, Signal::TERM];
 
-pub(super) async fn run(session: &mut Session, options: RunArgs) -> Result<(), Failure> {
+pub(super) async fn run(session: &mut Session, options: RunArgs) -> Result {
     let detach = options.detach;
     let job = create(session, options).await?;
     if detach {
@@ -45,20 +45,20 @@ pub(super) async fn run(session: &mut Session, options: RunArgs) -> Result<(), F
     }
 }
 
-pub(super) async fn attach(session: &mut Session, id: &str) -> Result<(), Failure> {
+pub(super) async fn attach(session: &mut Session, id: &str) -> Result {
     let app = session.app().await?;
     let process = processes::get(session, &app, id).await?;
     if process.job.is_none() {
-        let what = format!("{id} is a frontend, not a job");
+        let message = format!("{id} is a frontend, not a job");
         let hint = format!("use: fleet exec {id}, or fleet logs {id} -f");
-        return Err(Failure::new(Exit::Refused, "UNSUPPORTED", what).hint(hint));
+        return Err(Failure::new(Exit::Refused, "UNSUPPORTED", message).hint(hint));
     }
     explain_delay(session, &process);
     let job = wait(session, &app, id, has_started).await?;
     connect(session, job, false).await
 }
 
-async fn create(session: &mut Session, options: RunArgs) -> Result<Process, Failure> {
+async fn create(session: &mut Session, options: RunArgs) -> Result<Process> {
     let default = (!options.detach).then_some(ATTACHED_TIMEOUT);
     let timeout = session.globals.timeout.or(default);
     // `--timeout` limits the job here, so it is not a suitable limit for a request.
@@ -68,10 +68,10 @@ async fn create(session: &mut Session, options: RunArgs) -> Result<Process, Fail
         .timeout
         .map(|time| time.clamp(shortest, longest));
     let terminal = exec::terminal(session).filter(|_| !options.detach);
-    let term = session.surroundings.variable("TERM").unwrap_or("xterm");
+    let term = session.invocation.variable("TERM").unwrap_or("xterm");
     let bytes = |mib| u64::from(mib) << 20;
     let request = RunProcessRequest {
-        request_id: Connection::request_id(),
+        request_id: request_id(),
         terminal,
         terminal_type: terminal.map_or("", |_| term).to_owned(),
         app: session.app().await?,
@@ -88,34 +88,35 @@ async fn create(session: &mut Session, options: RunArgs) -> Result<Process, Fail
         memory_limit_bytes: options.memory_limit.map(bytes),
         node_selector: options.node_labels.map(|labels| NodeSelector { labels }),
     };
-    let send = |c, r| async move { ProcessesClient::new(c).run(r).await };
-    let response = session.write(request, send).await?;
+    let response = session.write(ProcessesClient::run, request).await?;
     Ok(response.process.unwrap_or_default())
 }
 
 fn explain_delay(session: &mut Session, job: &Process) {
     if job.status() == ProcessStatus::Pending && !job.reason.is_empty() {
-        session.console.remark(&format!("Waiting: {}", job.reason));
+        session
+            .console
+            .eprintln(&format!("Waiting: {}", job.reason));
     }
 }
 
-async fn detached(session: &mut Session, mut job: Process) -> Result<(), Failure> {
+async fn detached(session: &mut Session, mut job: Process) -> Result {
     session
         .console
         .line(&format!("Running detached process... OK, {}", job.id))?;
     explain_delay(session, &job);
     if !session.globals.wait {
-        return session.console.document(&ProcessView::from(&job));
+        return session.console.print_json(&ProcessView::from(&job));
     }
     job = wait(session, &job.app, &job.id, has_ended).await?;
-    session.console.document(&ProcessView::from(&job))?;
+    session.console.print_json(&ProcessView::from(&job))?;
     outcome(&job, exit_status(&job))
 }
 
 /// With `needs_output`, a job whose output was not received is a failure: it may be redirected to a file.
-async fn connect(session: &mut Session, job: Process, needs_output: bool) -> Result<(), Failure> {
+async fn connect(session: &mut Session, job: Process, needs_output: bool) -> Result {
     if has_ended(job.status()) {
-        return missed(session, &job, needs_output);
+        return ended_unattached(session, &job, needs_output);
     }
     let Process { app, id, .. } = &job;
     let hint = format!("connect again: fleet attach {id} -a {app}");
@@ -130,7 +131,7 @@ async fn connect(session: &mut Session, job: Process, needs_output: bool) -> Res
                     job = wait(session, app, id, has_ended) => job?,
                     Some(signal) = signals.next() => return Err(signals::ended_by(signal)),
                 };
-                return missed(session, &job, needs_output);
+                return ended_unattached(session, &job, needs_output);
             }
             _ => return Err(failure.hint(hint)),
         },
@@ -147,13 +148,13 @@ async fn connect(session: &mut Session, job: Process, needs_output: bool) -> Res
     if code > 128 && !is_ending(job.status()) {
         session
             .console
-            .remark(&format!("{id} may still be running; {hint}"));
+            .eprintln(&format!("{id} may still be running; {hint}"));
     }
     outcome(&job, code)
 }
 
 /// Reports a job that ended before a session was attached.
-fn missed(session: &mut Session, job: &Process, needs_output: bool) -> Result<(), Failure> {
+fn ended_unattached(session: &mut Session, job: &Process, needs_output: bool) -> Result {
     if job.started.is_some() {
         let Process {
             id,
@@ -164,24 +165,28 @@ fn missed(session: &mut Session, job: &Process, needs_output: bool) -> Result<()
         let logs = format!("fleet logs {id} -a {app} -e {environment}");
         session
             .console
-            .remark(&format!("{id} has ended; see its output: {logs}"));
+            .eprintln(&format!("{id} has ended; see its output: {logs}"));
     }
     outcome(job, exit_status(job))?;
     if needs_output {
-        let what = format!("job {} succeeded, but its output is incomplete", job.id);
-        return Err(Failure::failed(what));
+        let message = format!("job {} succeeded, but its output is incomplete", job.id);
+        return Err(Failure::failed(message));
     }
     Ok(())
 }
 
 /// A job that was stopped has failed, even if it exited with 0.
-fn outcome(job: &Process, code: u8) -> Result<(), Failure> {
+fn outcome(job: &Process, code: u8) -> Result {
     match (job.reason.as_str(), code) {
         ("", 0) => Ok(()),
         ("", code) => Err(exec::exit_with(code)),
         (reason, code) => {
-            let what = format!("job {}: {reason}", job.id);
-            Err(Failure::new(Exit::Command(code.max(1)), "JOB_FAILED", what))
+            let message = format!("job {}: {reason}", job.id);
+            Err(Failure::new(
+                Exit::Command(code.max(1)),
+                "JOB_FAILED",
+                message,
+            ))
         }
     }
 }

@@ -7,10 +7,8 @@ use fleet_proto::v1::{
 
 use super::receipt;
 use crate::args::{ScaleArgs, ScaleTarget, ServiceVerb};
-use crate::connection::Connection;
-use crate::exit::Exit;
-use crate::failure::Failure;
-use crate::grammar::nearest;
+use crate::connection::request_id;
+use crate::failure::{Failure, Result};
 use crate::session::Session;
 use crate::view::ServiceList;
 
@@ -19,20 +17,19 @@ const MIB: u64 = 1 << 20;
 /// The cluster's limit for one service.
 const MAX_FRONTENDS: u32 = 10_000;
 
-pub(super) async fn run(session: &mut Session, verb: ServiceVerb) -> Result<(), Failure> {
+pub(super) async fn run(session: &mut Session, verb: ServiceVerb) -> Result {
     match verb {
         ServiceVerb::List => {
-            let answer = asked(session).await?;
-            session
-                .console
-                .result(&ServiceList::from(&answer), ServiceList::hosts)
+            let response = list(session).await?;
+            let view = ServiceList::from(&response);
+            session.console.print(&view, ServiceList::hosts)
         }
         ServiceVerb::Restart { service } => restart(session, Some(service)).await,
     }
 }
 
 /// Applies the given values, or prints the table if there are none.
-pub(super) async fn scale(session: &mut Session, options: ScaleArgs) -> Result<(), Failure> {
+pub(super) async fn scale(session: &mut Session, options: ScaleArgs) -> Result {
     if !options.changes() {
         return table(session, options.service.map(|service| service.name)).await;
     }
@@ -44,17 +41,17 @@ pub(super) async fn scale(session: &mut Session, options: ScaleArgs) -> Result<(
         return Err(Failure::usage("the count is given twice").hint("remove --count"));
     }
     let memory_bytes = match options.memory.map(|mib| mib.checked_mul(MIB)) {
-        Some(None) => return Err(Failure::usage("that is more memory than there is")),
+        Some(None) => return Err(Failure::usage("the amount of memory is too large")),
         bytes => bytes.flatten(),
     };
     if targets.len() > 1 {
-        check_counts(&asked(session).await?, &targets)?;
+        check_counts(&list(session).await?, &targets)?;
     }
     let app = session.app().await?;
     let mut receipts = Vec::new();
     for target in &targets {
-        let command = ScaleRequest {
-            request_id: Connection::request_id(),
+        let request = ScaleRequest {
+            request_id: request_id(),
             app: app.clone(),
             environment: session.environment(),
             service: target.name.clone(),
@@ -65,14 +62,8 @@ pub(super) async fn scale(session: &mut Session, options: ScaleArgs) -> Result<(
             memory_bytes,
         };
         let text = format!("Scaling {}... ", target.name);
-        session.console.step(&text)?;
-        let answer = session
-            .write(command, |c, r| async move {
-                ServicesClient::new(c).scale(r).await
-            })
-            .await;
-        session.console.end_step(&answer)?;
-        receipts.extend(answer?.receipt);
+        let step = session.write_step(&text, ServicesClient::scale, request);
+        receipts.extend(step.await?.receipt);
     }
     // The wait of a receipt covers the whole environment.
     let receipt = receipts.into_iter().reduce(|earlier, later| Receipt {
@@ -82,12 +73,12 @@ pub(super) async fn scale(session: &mut Session, options: ScaleArgs) -> Result<(
         ..later
     });
     let names: Vec<_> = targets.iter().map(|target| target.name.as_str()).collect();
-    let message = format!("Scaling {}... OK", names.join(", "));
-    receipt::settle_step(session, receipt, &message).await
+    let step = format!("Scaling {}... ", names.join(", "));
+    receipt::report_step(session, receipt, &step).await
 }
 
 /// The API scales one service per call, so all targets are checked before the first change.
-fn check_counts(listed: &ListServicesResponse, targets: &[&ScaleTarget]) -> Result<(), Failure> {
+fn check_counts(listed: &ListServicesResponse, targets: &[&ScaleTarget]) -> Result {
     let check = |(index, target): (usize, &&ScaleTarget)| {
         let name = &target.name;
         let Service {
@@ -111,9 +102,9 @@ fn check_counts(listed: &ListServicesResponse, targets: &[&ScaleTarget]) -> Resu
         if min == max || (min..=max).contains(&count) {
             return Ok(());
         }
-        let what = format!("{count} frontends of {name} are outside its limits {min} to {max}");
+        let message = format!("{count} frontends of {name} are outside its limits {min} to {max}");
         let (min, max) = (min.min(count), if count == 0 { 0 } else { max.max(count) });
-        Err(Failure::invalid(what).hint(format!(
+        Err(Failure::invalid(message).hint(format!(
             "change them too: fleet scale {name}={count} --min {min} --max {max}"
         )))
     };
@@ -125,9 +116,9 @@ fn check_counts(listed: &ListServicesResponse, targets: &[&ScaleTarget]) -> Resu
     }
 }
 
-pub(super) async fn restart(session: &mut Session, service: Option<String>) -> Result<(), Failure> {
-    let command = RestartRequest {
-        request_id: Connection::request_id(),
+pub(super) async fn restart(session: &mut Session, service: Option<String>) -> Result {
+    let request = RestartRequest {
+        request_id: request_id(),
         app: session.app().await?,
         environment: session.environment(),
         service: service.clone().unwrap_or_default(),
@@ -136,49 +127,36 @@ pub(super) async fn restart(session: &mut Session, service: Option<String>) -> R
         Some(service) => format!("Restarting {service}... "),
         None => "Restarting all services... ".to_owned(),
     };
-    session.console.step(&text)?;
-    let answer = session
-        .write(command, |c, r| async move {
-            ServicesClient::new(c).restart(r).await
-        })
-        .await;
-    session.console.end_step(&answer)?;
-    receipt::settle_step(session, answer?.receipt, &format!("{text}OK")).await
+    let step = session.write_step(&text, ServicesClient::restart, request);
+    let receipt = step.await?.receipt;
+    receipt::report_step(session, receipt, &text).await
 }
 
-pub(super) async fn asked(session: &mut Session) -> Result<ListServicesResponse, Failure> {
-    let question = ListServicesRequest {
+pub(super) async fn list(session: &mut Session) -> Result<ListServicesResponse> {
+    let request = ListServicesRequest {
         app: session.app().await?,
         environment: session.environment(),
         stale: session.globals.stale,
     };
-    session
-        .read(question, |c, r| async move {
-            ServicesClient::new(c).list(r).await
-        })
-        .await
+    session.read(ServicesClient::list, request).await
 }
 
 /// Prints the table of all services, or of the given one.
-async fn table(session: &mut Session, service: Option<String>) -> Result<(), Failure> {
-    let mut answer = asked(session).await?;
+async fn table(session: &mut Session, service: Option<String>) -> Result {
+    let mut response = list(session).await?;
     if let Some(name) = service {
-        answer.services = vec![find(&answer, &name)?.clone()];
+        response.services = vec![find(&response, &name)?.clone()];
     }
-    session
-        .console
-        .result(&ServiceList::from(&answer), ServiceList::counts)
+    let view = ServiceList::from(&response);
+    session.console.print(&view, ServiceList::counts)
 }
 
-fn find<'a>(listed: &'a ListServicesResponse, name: &str) -> Result<&'a Service, Failure> {
+fn find<'a>(listed: &'a ListServicesResponse, name: &str) -> Result<&'a Service> {
     let found = listed.services.iter().find(|service| service.name == name);
     found.ok_or_else(|| {
         let (environment, app) = (&listed.environment, &listed.app);
-        let what = format!("no service {name} in environment {environment} of {app}");
-        let names = listed.services.iter().map(|service| service.name.as_str());
-        Failure {
-            candidates: Vec::from_iter(nearest(name, names).map(str::to_owned)),
-            ..Failure::new(Exit::NotFound, "UNKNOWN_SERVICE", what)
-        }
+        let message = format!("no service {name} in environment {environment} of {app}");
+        let names = listed.services.iter().map(|service| &service.name);
+        Failure::not_found("UNKNOWN_SERVICE", message).suggest(name, names)
     })
 }

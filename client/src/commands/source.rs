@@ -12,9 +12,9 @@ use fleet_proto::v1::{
 
 use super::upload::{self, Steps, blocking};
 use crate::args::ImageOptions;
-use crate::connection::Connection;
+use crate::connection::request_id;
 use crate::exit::Exit;
-use crate::failure::Failure;
+use crate::failure::{Failure, Result};
 use crate::session::Session;
 
 /// The inputs of a build.
@@ -49,7 +49,7 @@ pub(super) async fn upload(
     session: &mut Session,
     build: BuildSource,
     steps: Steps,
-) -> Result<Uploaded, Failure> {
+) -> Result<Uploaded> {
     let mut report = Report::default();
     steps.begin(session, "Packaging source... ")?;
     let checked = Box::pin(pack_and_check(session, build, &mut report)).await;
@@ -68,9 +68,9 @@ async fn pack_and_check(
     session: &mut Session,
     build: BuildSource,
     report: &mut Report,
-) -> Result<Checked, Failure> {
+) -> Result<Checked> {
     let args = arguments(session, &build.options)?;
-    let (word, directory) = (build.options.image, session.surroundings.directory.clone());
+    let (word, directory) = (build.options.image, session.invocation.directory.clone());
     let image = blocking(move || {
         Ok(word
             .map(|word| Image::find(&word, &directory))
@@ -78,7 +78,7 @@ async fn pack_and_check(
     })
     .await?;
     let mut request = CreateBuildRequest {
-        request_id: Connection::request_id(),
+        request_id: request_id(),
         environment: build.environment,
         options: Some(BuildOptions {
             args,
@@ -100,12 +100,15 @@ async fn pack_and_check(
     *report = packed.report;
     report.warnings.extend(ambiguity);
 
-    let answer = check(session, &mut request, packed.inputs, build.deploy).await;
-    let unchecked = answer.as_ref().err().cloned();
-    let answer = answer.unwrap_or_default();
-    let refused = answer.problems.into_iter().map(failure);
-    let found = report.problems.drain(..).map(Failure::from);
-    let problems: Vec<_> = refused.chain(found).chain(unchecked).collect();
+    let response = check(session, &mut request, packed.inputs, build.deploy).await;
+    let unchecked = response.as_ref().err().cloned();
+    let response = response.unwrap_or_default();
+    let cluster_problems = response.problems.into_iter().map(failure);
+    let local_problems = report.problems.drain(..).map(Failure::from);
+    let problems: Vec<_> = cluster_problems
+        .chain(local_problems)
+        .chain(unchecked)
+        .collect();
     let Some(package) = packed.package.filter(|_| problems.is_empty()) else {
         return Err(Failure::combine(&problems));
     };
@@ -114,7 +117,7 @@ async fn pack_and_check(
         request,
         package,
         image,
-        missing_layers: answer.missing_layers,
+        missing_layers: response.missing_layers,
     })
 }
 
@@ -135,12 +138,12 @@ async fn check(
     request: &mut CreateBuildRequest,
     inputs: Option<Inputs>,
     deploy: bool,
-) -> Result<CheckBuildResponse, Failure> {
+) -> Result<CheckBuildResponse> {
     request.app = session.app().await?;
     let Some(inputs) = inputs else {
         return Ok(CheckBuildResponse::default());
     };
-    let question = CheckBuildRequest {
+    let check = CheckBuildRequest {
         app: request.app.clone(),
         environment: request.environment.clone().unwrap_or_default(),
         manifest_path: inputs.manifest_path,
@@ -150,19 +153,18 @@ async fn check(
         options: request.options.clone(),
         deploy,
     };
-    let answer = session
-        .read(question, |c, r| async move {
-            BuildsClient::new(c).check(r).await
-        })
-        .await;
-    if !answer.as_ref().is_err_and(|e| e.reason == "UNIMPLEMENTED") {
-        return answer;
+    let response = session.read(BuildsClient::check, check).await;
+    if !response
+        .as_ref()
+        .is_err_and(|e| e.reason == "UNIMPLEMENTED")
+    {
+        return response;
     }
     // A cluster without Check would ignore the options and build something else.
     let needed = |options: &BuildOptions| options.image.is_some() || !options.args.is_empty();
     if request.options.as_ref().is_some_and(needed) {
-        let what = "this cluster does not support --image and --build-args";
-        return Err(Failure::failed(what).hint("upgrade fleetd on its nodes"));
+        let message = "this cluster does not support --image and --build-args";
+        return Err(Failure::failed(message).hint("upgrade fleetd on its nodes"));
     }
     Ok(CheckBuildResponse::default())
 }
@@ -187,15 +189,12 @@ fn describe(
 }
 
 /// As with Docker, a name without a value takes it from this process's environment.
-fn arguments(
-    session: &Session,
-    options: &ImageOptions,
-) -> Result<BTreeMap<String, String>, Failure> {
+fn arguments(session: &Session, options: &ImageOptions) -> Result<BTreeMap<String, String>> {
     let parse = |text: &String| {
         let inherited = || {
             Some((
                 text.as_str(),
-                session.surroundings.variables.get(text)?.as_str(),
+                session.invocation.variables.get(text)?.as_str(),
             ))
         };
         match text.split_once('=').or_else(inherited) {
@@ -224,7 +223,7 @@ fn show(session: &mut Session, report: Report) -> Vec<String> {
     }
     for (label, texts) in [("warning", report.warnings), ("note", report.notes)] {
         for text in texts {
-            session.console.remark(&format!("{label}: {text}"));
+            session.console.eprintln(&format!("{label}: {text}"));
         }
     }
     Vec::new()

@@ -4,18 +4,19 @@ use std::time::Duration;
 
 use fleet_proto::v1::timers_client::TimersClient;
 use fleet_proto::v1::{
-    ListTimersRequest, ProcessStatus, RunTimerRequest, TimerHistoryRequest, TimerRun,
+    ListTimersRequest, ProcessStatus, RunTimerRequest, TimerHistoryRequest, TimerHistoryResponse,
+    TimerRun,
 };
 
 use super::processes;
 use crate::args::TimerVerb;
-use crate::connection::Connection;
+use crate::connection::request_id;
 use crate::exit::Exit;
-use crate::failure::Failure;
+use crate::failure::{Failure, Result};
 use crate::session::Session;
 use crate::view::{TimerList, TimerRunList};
 
-pub(super) async fn run(session: &mut Session, verb: TimerVerb) -> Result<(), Failure> {
+pub(super) async fn run(session: &mut Session, verb: TimerVerb) -> Result {
     match verb {
         TimerVerb::List => list(session).await,
         TimerVerb::Run { name } => start(session, name).await,
@@ -23,24 +24,18 @@ pub(super) async fn run(session: &mut Session, verb: TimerVerb) -> Result<(), Fa
     }
 }
 
-async fn list(session: &mut Session) -> Result<(), Failure> {
+async fn list(session: &mut Session) -> Result {
     let request = ListTimersRequest {
         app: session.app().await?,
         environment: session.environment(),
         stale: session.globals.stale,
     };
-    let response = session
-        .read(
-            request,
-            |c, r| async move { TimersClient::new(c).list(r).await },
-        )
-        .await?;
-    session
-        .console
-        .result(&TimerList::new(response.timers), TimerList::text)
+    let response = session.read(TimersClient::list, request).await?;
+    let view = TimerList::new(&response.timers);
+    session.console.print(&view, TimerList::text)
 }
 
-async fn history(session: &mut Session, name: Option<String>, limit: u32) -> Result<(), Failure> {
+async fn history(session: &mut Session, name: Option<String>, limit: u32) -> Result {
     let request = TimerHistoryRequest {
         app: session.app().await?,
         environment: session.environment(),
@@ -48,56 +43,40 @@ async fn history(session: &mut Session, name: Option<String>, limit: u32) -> Res
         stale: session.globals.stale,
         ..TimerHistoryRequest::default()
     };
-    let runs = session
-        .pages(
-            Some(limit),
-            |page_size, page_token| TimerHistoryRequest {
-                page_size,
-                page_token,
-                ..request.clone()
-            },
-            |c, r| async move { TimersClient::new(c).history(r).await },
-            |page| (page.runs, page.next_page_token),
-        )
-        .await?;
-    session
-        .console
-        .result(&TimerRunList::new(runs), TimerRunList::text)
+    let page = |page_size, page_token| TimerHistoryRequest {
+        page_size,
+        page_token,
+        ..request.clone()
+    };
+    let split = |page: TimerHistoryResponse| (page.runs, page.next_page_token);
+    let runs = session.pages(TimersClient::history, page, split, Some(limit));
+    let runs = runs.await?;
+    let view = TimerRunList::new(&runs);
+    session.console.print(&view, TimerRunList::text)
 }
 
-async fn start(session: &mut Session, name: String) -> Result<(), Failure> {
+async fn start(session: &mut Session, name: String) -> Result {
     let request = RunTimerRequest {
-        request_id: Connection::request_id(),
+        request_id: request_id(),
         app: session.app().await?,
         environment: session.environment(),
         name: name.clone(),
     };
-    let mut runs = session
-        .write(
-            request,
-            |c, r| async move { TimersClient::new(c).run(r).await },
-        )
-        .await?
-        .runs;
+    let mut runs = session.write(TimersClient::run, request).await?.runs;
     if session.globals.wait {
         let limit = session.globals.timeout.unwrap_or(Duration::MAX);
         let waited = tokio::time::timeout(limit, wait(session, &mut runs)).await;
         waited.map_err(|_| {
-            Failure::new(
-                Exit::TimedOut,
-                "TIMED_OUT",
-                format!("timer {name} is still running"),
-            )
-            .hint(format!("fleet timers history {name}"))
+            Failure::timed_out(format!("timer {name} is still running"))
+                .hint(format!("fleet timers history {name}"))
         })??;
     }
-    session
-        .console
-        .result(&TimerRunList::new(runs), TimerRunList::text)
+    let view = TimerRunList::new(&runs);
+    session.console.print(&view, TimerRunList::text)
 }
 
 /// Updates `runs` until all their jobs have ended. Fails if one of them did.
-async fn wait(session: &mut Session, runs: &mut [TimerRun]) -> Result<(), Failure> {
+async fn wait(session: &mut Session, runs: &mut [TimerRun]) -> Result {
     let mut result = Ok(());
     for job in runs.iter_mut().filter_map(|run| run.process.as_mut()) {
         *job = processes::wait(session, &job.app, &job.id, processes::has_ended).await?;

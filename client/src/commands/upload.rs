@@ -10,7 +10,7 @@ use fleet_package::{Package, Scratch};
 use indicatif::{HumanBytes, ProgressBar, ProgressDrawTarget, ProgressStyle};
 
 use crate::connection::Artefact;
-use crate::failure::Failure;
+use crate::failure::{Failure, Result};
 use crate::session::Session;
 
 /// The refresh interval of the progress bar.
@@ -23,54 +23,49 @@ const BAR_FROM_BYTES: u64 = 1_000_000;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Steps {
     /// On standard output, in the wording of Convox (`fleet build`).
-    Result,
+    Stdout,
     /// On standard error, with sizes (`fleet release create`).
-    Beside,
+    Stderr,
     /// Below the current task, on a terminal only (`fleet deploy`).
     Task,
 }
 
 impl Steps {
-    fn line(self, session: &mut Session, text: &str) -> Result<(), Failure> {
+    fn line(self, session: &mut Session, text: &str) -> Result {
         match self {
-            Self::Beside if !session.console.is_json() => session.console.remark(text),
+            Self::Stderr if !session.console.is_json() => session.console.eprintln(text),
             Self::Task => self.begin(session, text)?,
             _ => session.console.line(text)?,
         }
         Ok(())
     }
 
-    pub(super) fn begin(self, session: &mut Session, text: &str) -> Result<(), Failure> {
+    pub(super) fn begin(self, session: &mut Session, text: &str) -> Result {
         match self {
-            Self::Result => session.console.step(text),
+            Self::Stdout => session.console.begin_step(text),
             Self::Task => {
                 session.console.task_details(&[format!("  {text}")]);
                 Ok(())
             }
-            Self::Beside => {
+            Self::Stderr => {
                 if !session.console.is_json() {
-                    session.console.remark_part(text);
+                    session.console.eprint(text);
                 }
                 Ok(())
             }
         }
     }
 
-    pub(super) fn end<T>(
-        self,
-        session: &mut Session,
-        ended: &Result<T, Failure>,
-        detail: &str,
-    ) -> Result<(), Failure> {
+    pub(super) fn end<T>(self, session: &mut Session, ended: &Result<T>, detail: &str) -> Result {
         match self {
-            Self::Result => session.console.end_step(ended),
+            Self::Stdout => session.console.end_step(ended),
             Self::Task => Ok(()),
-            Self::Beside => {
+            Self::Stderr => {
                 if !session.console.is_json() {
                     let done = format!("OK{detail}");
                     session
                         .console
-                        .remark(if ended.is_ok() { &done } else { "" });
+                        .eprintln(if ended.is_ok() { &done } else { "" });
                 }
                 Ok(())
             }
@@ -80,31 +75,21 @@ impl Steps {
 
 /// Runs file work on another thread, so that the connection stays alive.
 pub(super) async fn blocking<T: Send + 'static>(
-    work: impl FnOnce() -> Result<T, Failure> + Send + 'static,
-) -> Result<T, Failure> {
+    work: impl FnOnce() -> Result<T> + Send + 'static,
+) -> Result<T> {
     let result = tokio::task::spawn_blocking(work).await;
     result.unwrap_or_else(|error| Err(Failure::failed(error.to_string())))
 }
 
 /// Uploads the artefact unless the cluster has it.
-pub(super) async fn package(
-    session: &mut Session,
-    package: &Package,
-    steps: Steps,
-) -> Result<(), Failure> {
+pub(super) async fn package(session: &mut Session, package: &Package, steps: Steps) -> Result {
     let artefact = Artefact {
         sha256: package.sha256.clone(),
         size: package.size,
     };
-    send(
-        session,
-        "Uploading source... ",
-        &artefact,
-        package.path(),
-        steps,
-    )
-    .await
-    .map(drop)
+    let text = "Uploading source... ";
+    send(session, text, &artefact, package.path(), steps).await?;
+    Ok(())
 }
 
 /// Compresses and sends the missing layers, one at a time to limit the temporary disk space.
@@ -113,7 +98,7 @@ pub(super) async fn layers(
     archive: &Arc<Archive>,
     missing: &[String],
     steps: Steps,
-) -> Result<(), Failure> {
+) -> Result {
     let mut layers = archive.config().layers.clone();
     layers.sort();
     layers.dedup();
@@ -153,13 +138,13 @@ async fn send(
     artefact: &Artefact,
     file: &Path,
     steps: Steps,
-) -> Result<bool, Failure> {
+) -> Result<bool> {
     let connection = session.connection().await?;
     let sent = Arc::new(AtomicU64::new(0));
     let large = artefact.size >= BAR_FROM_BYTES;
     let own_line = steps != Steps::Task && !session.console.is_json();
-    let bar = (large && own_line && session.console.errors_are_terminal)
-        .then(|| bytes_meter(Some(artefact.size)).with_prefix(text.to_owned()));
+    let bar = (large && own_line && session.console.stderr_is_terminal)
+        .then(|| progress_bar(Some(artefact.size)).with_prefix(text.to_owned()));
     // Clearing a bar clears its whole line, so the step is then written afterwards.
     if bar.is_none() {
         steps.begin(session, text)?;
@@ -195,7 +180,7 @@ async fn send(
 }
 
 /// A progress bar for a transfer; `size` is `None` if the total is unknown.
-pub(super) fn bytes_meter(size: Option<u64>) -> ProgressBar {
+pub(super) fn progress_bar(size: Option<u64>) -> ProgressBar {
     let bar = ProgressBar::with_draw_target(size, ProgressDrawTarget::stderr());
     let template = match size {
         Some(_) => "{prefix}{bar:30} {bytes}/{total_bytes} {eta}",

@@ -14,17 +14,14 @@ use fleet_proto::v1::{
 };
 
 use super::promotion;
-use super::receipt::notices;
-use crate::args::{ChangeOptions, PromoteOptions, SetArgs, VariableVerb};
-use crate::connection::Connection;
-use crate::connection::MAX_RESPONSE_BYTES;
-use crate::exit::Exit;
-use crate::failure::Failure;
-use crate::grammar::nearest;
+use super::receipt::print_notices;
+use crate::args::{ChangeOptions, SetArgs, VariableVerb};
+use crate::connection::request_id;
+use crate::failure::{Failure, Result};
 use crate::session::Session;
 use crate::view::{Masking, VariableChangeView, VariablesView};
 
-pub(super) async fn run(session: &mut Session, verb: VariableVerb) -> Result<(), Failure> {
+pub(super) async fn run(session: &mut Session, verb: VariableVerb) -> Result {
     match verb {
         VariableVerb::List { release, reveal } => list(session, release, reveal).await,
         VariableVerb::Get { name, release } => get(session, name, release).await,
@@ -35,66 +32,57 @@ pub(super) async fn run(session: &mut Session, verb: VariableVerb) -> Result<(),
     }
 }
 
-async fn list(session: &mut Session, release: Option<String>, reveal: bool) -> Result<(), Failure> {
-    let answer = asked(session, release).await?;
-    let masking = Masking::on(&session.console, &answer.masked, reveal);
-    let on_terminal = session.console.output_is_terminal;
+async fn list(session: &mut Session, release: Option<String>, reveal: bool) -> Result {
+    let response = fetch(session, release).await?;
+    let masking = Masking::on(&session.console, &response.masked, reveal);
+    let on_terminal = session.console.stdout_is_terminal;
     session
         .console
-        .result(&VariablesView::from(&answer), |view| {
+        .print(&VariablesView::from(&response), |view| {
             view.text(&masking, on_terminal)
         })?;
-    if !answer.pending.is_empty() && !session.console.is_json() {
-        let (names, app, environment) =
-            (answer.pending.join(", "), &answer.app, &answer.environment);
-        session.console.remark(&format!(
+    if !response.pending.is_empty() && !session.console.is_json() {
+        let (names, app, environment) = (
+            response.pending.join(", "),
+            &response.app,
+            &response.environment,
+        );
+        session.console.eprintln(&format!(
             "note: changes of {names} are pending; to apply them: fleet releases promote -e {environment} -a {app}"
         ));
     }
     if on_terminal && !session.console.is_json() {
         session
             .console
-            .remark("(these are variables; environments: fleet env list)");
+            .eprintln("(these are variables; environments: fleet env list)");
     }
     Ok(())
 }
 
-async fn asked(
-    session: &mut Session,
-    release: Option<String>,
-) -> Result<ListVariablesResponse, Failure> {
-    let question = ListVariablesRequest {
+async fn fetch(session: &mut Session, release: Option<String>) -> Result<ListVariablesResponse> {
+    let request = ListVariablesRequest {
         app: session.app().await?,
         environment: session.environment(),
         release: release.unwrap_or_default(),
         stale: session.globals.stale,
     };
-    session
-        .read(question, |c, r| async move {
-            VariablesClient::new(c)
-                .max_decoding_message_size(MAX_RESPONSE_BYTES)
-                .list(r)
-                .await
-        })
-        .await
+    session.read(VariablesClient::list, request).await
 }
 
-async fn get(session: &mut Session, name: String, release: Option<String>) -> Result<(), Failure> {
-    let answer = asked(session, release).await?;
-    let Some(value) = answer.variables.get(&name) else {
-        let what = format!("no variable {name} in environment {}", answer.environment);
-        let mut failure = Failure::new(Exit::NotFound, "UNKNOWN_VARIABLE", what);
-        let near = nearest(&name, answer.variables.keys().map(String::as_str));
-        failure.candidates = near.map(str::to_owned).into_iter().collect();
-        return Err(failure);
+async fn get(session: &mut Session, name: String, release: Option<String>) -> Result {
+    let response = fetch(session, release).await?;
+    let Some(value) = response.variables.get(&name) else {
+        let message = format!("no variable {name} in environment {}", response.environment);
+        let failure = Failure::not_found("UNKNOWN_VARIABLE", message);
+        return Err(failure.suggest(&name, response.variables.keys()));
     };
     if session.console.is_json() {
         let value = serde_json::json!({ "name": name, "value": value });
-        return session.console.document(&value);
+        return session.console.print_json(&value);
     }
     // A pipe gets the exact value, and a terminal gets it escaped. It is not masked, because the
     // user asked for it by name.
-    let shown = if session.console.output_is_terminal {
+    let shown = if session.console.stdout_is_terminal {
         crate::output::escape(value)
     } else {
         value.clone()
@@ -102,7 +90,7 @@ async fn get(session: &mut Session, name: String, release: Option<String>) -> Re
     session.console.write(&format!("{shown}\n"))
 }
 
-async fn set(session: &mut Session, options: SetArgs) -> Result<(), Failure> {
+async fn set(session: &mut Session, options: SetArgs) -> Result {
     let SetArgs {
         pairs,
         replace,
@@ -111,7 +99,7 @@ async fn set(session: &mut Session, options: SetArgs) -> Result<(), Failure> {
     let named = text::pairs(&pairs)?;
     // `--replace` needs the complete set, which may come from standard input and arguments
     // together.
-    let from_input = (replace || named.is_empty()) && !session.console.input_is_terminal;
+    let from_input = (replace || named.is_empty()) && !session.console.stdin_is_terminal;
     let mut variables = if from_input {
         let input = session.console.read_all()?;
         text::lines(&mut session.console, &input)?
@@ -127,89 +115,67 @@ async fn set(session: &mut Session, options: SetArgs) -> Result<(), Failure> {
         };
         return Err(Failure::usage("no variable to set").hint(hint));
     }
-    let mut command = SetVariablesRequest {
+    let request = SetVariablesRequest {
         variables,
         replace,
         ..SetVariablesRequest::default()
     };
-    let names: Vec<&str> = command.variables.keys().map(String::as_str).collect();
-    let step = format!("Setting {}... ", names.join(", "));
-    begin(session, &mut command, &change).await?;
-    let answer = send(session, command, &step).await?;
-    finish(session, answer, change).await
+    let response = send(session, request, &change).await?;
+    finish(session, response, change).await
 }
 
-async fn unset(
-    session: &mut Session,
-    names: Vec<String>,
-    change: ChangeOptions,
-) -> Result<(), Failure> {
+async fn unset(session: &mut Session, names: Vec<String>, change: ChangeOptions) -> Result {
     let step = format!("Unsetting {}... ", names.join(", "));
     session.console.id_only = change.id;
-    let command = UnsetVariablesRequest {
-        request_id: Connection::request_id(),
+    let request = UnsetVariablesRequest {
+        request_id: request_id(),
         app: session.app().await?,
         environment: session.environment(),
         names,
         release: change.release.clone().unwrap_or_default(),
     };
-    session.console.step(&step)?;
-    let answer = session
-        .write(command, |c, r| async move {
-            VariablesClient::new(c).unset(r).await
-        })
-        .await;
-    session.console.end_step(&answer)?;
-    finish(session, answer?, change).await
+    let step = session.write_step(&step, VariablesClient::unset, request);
+    let response = step.await?;
+    finish(session, response, change).await
 }
 
-async fn begin(
-    session: &mut Session,
-    command: &mut SetVariablesRequest,
-    change: &ChangeOptions,
-) -> Result<(), Failure> {
-    session.console.id_only = change.id;
-    command.request_id = Connection::request_id();
-    command.app = session.app().await?;
-    command.environment = session.environment();
-    command.release = change.release.clone().unwrap_or_default();
-    Ok(())
-}
-
+/// Completes a request that has only its variables, and sends it.
 async fn send(
     session: &mut Session,
-    command: SetVariablesRequest,
-    step: &str,
-) -> Result<ChangeVariablesResponse, Failure> {
-    session.console.step(step)?;
-    let answer = session
-        .write(command, |c, r| async move {
-            VariablesClient::new(c).set(r).await
-        })
-        .await;
-    session.console.end_step(&answer)?;
-    answer
+    request: SetVariablesRequest,
+    change: &ChangeOptions,
+) -> Result<ChangeVariablesResponse> {
+    session.console.id_only = change.id;
+    let names = request.variables.keys().chain(&request.unset);
+    let mut names: Vec<_> = names.map(String::as_str).collect();
+    names.sort_unstable();
+    let step = format!("Setting {}... ", names.join(", "));
+    let request = SetVariablesRequest {
+        request_id: request_id(),
+        app: session.app().await?,
+        environment: session.environment(),
+        release: change.release.clone().unwrap_or_default(),
+        ..request
+    };
+    session
+        .write_step(&step, VariablesClient::set, request)
+        .await
 }
 
 /// Prints the release that contains the change, and promotes it with `--promote`.
 async fn finish(
     session: &mut Session,
-    answer: ChangeVariablesResponse,
+    response: ChangeVariablesResponse,
     change: ChangeOptions,
-) -> Result<(), Failure> {
-    let mut view = VariableChangeView::from(&answer);
+) -> Result {
+    let mut view = VariableChangeView::from(&response);
     if !view.release_id.is_empty() {
-        let id = view.release_id.clone();
-        session.console.line(&format!("Release: {id}"))?;
-        session.console.id(&id)?;
+        session.console.release_id(&view.release_id)?;
     }
-    if let Some(receipt) = answer.receipt.filter(|_| !session.console.is_json()) {
-        notices(session, &receipt);
-    }
+    print_notices(session, &response.receipt.unwrap_or_default());
     if change.promote {
-        let id = view.release_id.clone();
-        let promoted = promotion::promote(session, id, PromoteOptions::default(), change.verbose);
+        let promoted = promotion::promote_new(session, &view.release_id, change.verbose);
         view.promotion = Some(promoted.await?);
     }
-    session.console.document(&view)
+    session.console.print_json(&view)
 }

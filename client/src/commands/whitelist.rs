@@ -1,4 +1,4 @@
-//! `whitelist`: whose clients may reach environments.
+//! `whitelist`: the client addresses that may reach an environment.
 
 use fleet_proto::v1::whitelists_client::WhitelistsClient;
 use fleet_proto::v1::{
@@ -6,130 +6,75 @@ use fleet_proto::v1::{
     WhitelistRuleRequest,
 };
 
-use super::receipt::notices;
+use super::receipt::always_print_notices;
 use crate::args::WhitelistVerb;
-use crate::connection::Connection;
-use crate::failure::Failure;
+use crate::connection::{Method, request_id};
+use crate::failure::Result;
 use crate::output::escape;
 use crate::progress;
 use crate::session::Session;
 use crate::view::{WhitelistList, WhitelistView};
 
-pub(super) async fn run(session: &mut Session, verb: WhitelistVerb) -> Result<(), Failure> {
-    match verb {
-        WhitelistVerb::List => list(session).await,
-        WhitelistVerb::Create { name } => create(session, name).await,
-        WhitelistVerb::Allow { name, network } => {
-            let asked = rule(name, network);
-            let answer = session
-                .write(asked, |c, r| async move {
-                    WhitelistsClient::new(c).allow(r).await
-                })
-                .await?;
-            tell(session, answer, |name, rule| {
-                format!("Whitelist {name} now allows {rule}")
-            })
-            .await
-        }
-        WhitelistVerb::Revoke { name, network } => {
-            let asked = rule(name, network);
-            let answer = session
-                .write(asked, |c, r| async move {
-                    WhitelistsClient::new(c).revoke(r).await
-                })
-                .await?;
-            tell(session, answer, |name, rule| {
-                format!("Whitelist {name} no longer allows {rule}")
-            })
-            .await
-        }
-        WhitelistVerb::Describe { name } => describe(session, name).await,
-        WhitelistVerb::Destroy { name } => destroy(session, name).await,
-    }
-}
-
-fn rule(name: String, network: String) -> WhitelistRuleRequest {
-    WhitelistRuleRequest {
-        request_id: Connection::request_id(),
+pub(super) async fn run(session: &mut Session, verb: WhitelistVerb) -> Result {
+    let stale = session.globals.stale;
+    let named = |name| WhitelistRequest {
+        request_id: request_id(),
+        name,
+    };
+    let rule = |name, network| WhitelistRuleRequest {
+        request_id: request_id(),
         name,
         network,
+    };
+    match verb {
+        WhitelistVerb::List => {
+            let response = session.read(WhitelistsClient::list, ListWhitelistsRequest { stale });
+            let list = WhitelistList::new(&response.await?.whitelists);
+            session.console.print(&list, WhitelistList::text)
+        }
+        WhitelistVerb::Describe { name } => {
+            let response = session.read(WhitelistsClient::get, GetWhitelistRequest { name, stale });
+            let view = WhitelistView::from(&response.await?.whitelist.unwrap_or_default());
+            session.console.print(&view, WhitelistView::text)
+        }
+        WhitelistVerb::Create { name } => {
+            let text = |_: &str| "is created; it allows no client yet".to_owned();
+            mutate(session, WhitelistsClient::create, named(name), text).await
+        }
+        WhitelistVerb::Allow { name, network } => {
+            let text = |rule: &str| format!("now allows {rule}");
+            mutate(session, WhitelistsClient::allow, rule(name, network), text).await
+        }
+        WhitelistVerb::Revoke { name, network } => {
+            let text = |rule: &str| format!("no longer allows {rule}");
+            mutate(session, WhitelistsClient::revoke, rule(name, network), text).await
+        }
+        WhitelistVerb::Destroy { name } => {
+            let request = named(name.clone());
+            session.write(WhitelistsClient::destroy, request).await?;
+            let text = format!("Whitelist {name} is destroyed");
+            session.console.print_field("whitelist", name, &text)
+        }
     }
 }
 
-async fn list(session: &mut Session) -> Result<(), Failure> {
-    let question = ListWhitelistsRequest {
-        stale: session.globals.stale,
-    };
-    let answer = session
-        .read(question, |c, r| async move {
-            WhitelistsClient::new(c).list(r).await
-        })
-        .await?;
-    let list = WhitelistList::new(&answer.whitelists);
-    session.console.result(&list, WhitelistList::text)
-}
-
-async fn create(session: &mut Session, name: String) -> Result<(), Failure> {
-    let command = WhitelistRequest {
-        request_id: Connection::request_id(),
-        name,
-    };
-    let answer = session
-        .write(command, |c, r| async move {
-            WhitelistsClient::new(c).create(r).await
-        })
-        .await?;
-    tell(session, answer, |name, _| {
-        format!("Whitelist {name} is created; it allows nobody yet")
-    })
-    .await
-}
-
-async fn describe(session: &mut Session, name: String) -> Result<(), Failure> {
-    let question = GetWhitelistRequest {
-        name,
-        stale: session.globals.stale,
-    };
-    let answer = session
-        .read(question, |c, r| async move {
-            WhitelistsClient::new(c).get(r).await
-        })
-        .await?;
-    let view = WhitelistView::new(&answer.whitelist.unwrap_or_default());
-    session.console.result(&view, WhitelistView::text)
-}
-
-async fn destroy(session: &mut Session, name: String) -> Result<(), Failure> {
-    let command = WhitelistRequest {
-        request_id: Connection::request_id(),
-        name: name.clone(),
-    };
-    session
-        .write(command, |c, r| async move {
-            WhitelistsClient::new(c).destroy(r).await
-        })
-        .await?;
-    let view = serde_json::json!({ "whitelist": name });
-    session.console.result(&view, |_| {
-        format!("Whitelist {} is destroyed\n", escape(&name))
-    })
-}
-
-/// What became of a whitelist, in a sentence of its name and the rule; with `--wait` once every ingress
-/// has heard it.
-async fn tell(
+/// Sends a change and prints the whitelist. With `--wait`, first waits until every ingress has it.
+///
+/// `text` receives the rule in the cluster's canonical form and returns the end of the message.
+async fn mutate<C, Q: Clone>(
     session: &mut Session,
-    answer: WhitelistResponse,
-    sentence: impl FnOnce(&str, &str) -> String,
-) -> Result<(), Failure> {
-    let whitelist = answer.whitelist.unwrap_or_default();
-    let said = sentence(&escape(&whitelist.name), &escape(&answer.rule));
-    let receipt = answer.receipt.unwrap_or_default();
-    notices(session, &receipt);
-    let wait = receipt.wait;
-    if let Some(target) = wait.filter(|_| session.globals.wait) {
+    method: impl Method<C, Q, WhitelistResponse>,
+    request: Q,
+    text: impl FnOnce(&str) -> String,
+) -> Result {
+    let response = session.write(method, request).await?;
+    let receipt = response.receipt.unwrap_or_default();
+    always_print_notices(session, &receipt);
+    if let Some(target) = receipt.wait.filter(|_| session.globals.wait) {
         progress::wait(session, target).await?;
     }
-    let view = WhitelistView::new(&whitelist);
-    session.console.result(&view, |_| format!("{said}\n"))
+    let whitelist = response.whitelist.unwrap_or_default();
+    let message = format!("Whitelist {} {}", whitelist.name, text(&response.rule));
+    let view = WhitelistView::from(&whitelist);
+    session.console.print(&view, |_| escape(&message) + "\n")
 }

@@ -11,7 +11,7 @@ use fleet_proto::v1::services_client::ServicesClient;
 use fleet_proto::v1::whitelists_client::WhitelistsClient;
 
 use crate::context::ContextsFile;
-use crate::failure::Failure;
+use crate::failure::Result;
 use crate::session::Session;
 
 #[derive(Clone, Copy)]
@@ -36,12 +36,11 @@ macro_rules! rows {
             $($field,)*
             ..Default::default()
         };
-        let call = |channel, request| async move { $client::new(channel).list(request).await };
-        Box::pin($session.read(request, call)).await?.$rows.into_iter()
+        Box::pin($session.read($client::list, request)).await?.$rows.into_iter()
     }};
 }
 
-pub(super) async fn list(session: &mut Session, kind: Kind) -> Result<Vec<String>, Failure> {
+pub(super) async fn list(session: &mut Session, kind: Kind) -> Result<Vec<String>> {
     let environment = session.environment();
     Ok(match kind {
         Kind::App => {
@@ -59,7 +58,7 @@ pub(super) async fn list(session: &mut Session, kind: Kind) -> Result<Vec<String
             all.map(|certificate| certificate.name).collect()
         }
         Kind::Context => {
-            let file = ContextsFile::read(&session.surroundings)?;
+            let file = ContextsFile::read(&session.invocation)?;
             file.all().iter().map(|one| one.name.clone()).collect()
         }
         Kind::Environment => {
@@ -114,7 +113,7 @@ pub(super) async fn list(session: &mut Session, kind: Kind) -> Result<Vec<String
 }
 
 /// Returns the ids and git names of builds.
-async fn builds(session: &mut Session) -> Result<Vec<String>, Failure> {
+async fn builds(session: &mut Session) -> Result<Vec<String>> {
     let app = session.app().await?;
     let builds = rows!(session, BuildsClient, ListBuildsRequest { app }, builds);
     Ok(builds.flat_map(|build| [build.id, build.name]).collect())

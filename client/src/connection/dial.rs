@@ -15,7 +15,7 @@ use crate::exit::Exit;
 use crate::failure::Failure;
 
 /// Limits the wait for a machine that is down and does not even refuse the connection.
-const CONNECT_TIME: Duration = Duration::from_secs(2);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// The interval of HTTP/2 pings, and the timeout of each ping.
 const KEEPALIVE: Duration = Duration::from_secs(5);
 
@@ -27,8 +27,8 @@ pub(super) async fn tcp(
 ) -> Result<Channel, String> {
     let bare = address.strip_prefix("https://").unwrap_or(address);
     let endpoint = Endpoint::from_shared(format!("https://{bare}"))
-        .map_err(|_| format!("{address} is no address like host:port"))?
-        .connect_timeout(CONNECT_TIME)
+        .map_err(|_| format!("{address} is not a valid host:port address"))?
+        .connect_timeout(CONNECT_TIMEOUT)
         .http2_keep_alive_interval(KEEPALIVE)
         .keep_alive_timeout(KEEPALIVE)
         .keep_alive_while_idle(true);
@@ -39,16 +39,16 @@ pub(super) async fn tcp(
         Ok(Ok(channel)) => Ok(channel),
         Ok(Err(error)) => Err(match root_cause(&error) {
             cause if cause.contains("certificate") => {
-                format!("{address}: not a node of the cluster that is meant ({cause})")
+                format!("{address}: not a node of the cluster with this CA fingerprint ({cause})")
             }
             cause => format!("{address}: {cause}"),
         }),
-        Err(_) => Err(format!("{address}: not reached in time")),
+        Err(_) => Err(format!("{address}: connection timed out")),
     }
 }
 
 /// Opens a channel to the daemon at a Unix socket.
-pub(crate) async fn unix(path: &Path) -> Result<Channel, Failure> {
+pub(crate) async fn unix(path: &Path) -> Result<Channel> {
     let socket = PathBuf::from(path);
     let connector = tower::service_fn(move |_| {
         let socket = socket.clone();
@@ -57,12 +57,12 @@ pub(crate) async fn unix(path: &Path) -> Result<Channel, Failure> {
     // The connector ignores the URI.
     let endpoint = Endpoint::from_static("http://local");
     endpoint
-        .connect_timeout(CONNECT_TIME)
+        .connect_timeout(CONNECT_TIMEOUT)
         .connect_with_connector(connector)
         .await
         .map_err(|error| {
-            let what = format!("no daemon at {}: {}", path.display(), root_cause(&error));
-            Failure::new(Exit::Unreachable, "NO_DAEMON", what).hint("is fleetd running?")
+            let message = format!("no daemon at {}: {}", path.display(), root_cause(&error));
+            Failure::new(Exit::Unreachable, "NO_DAEMON", message).hint("is fleetd running?")
         })
 }
 

@@ -12,7 +12,7 @@ use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
 use tokio::time::Instant;
 use tonic::Status;
 
-use super::{ATTEMPT_TIME, Connection};
+use super::{ATTEMPT_TIMEOUT, Connection};
 
 #[derive(Clone)]
 pub(crate) struct ExecTransport {
@@ -43,11 +43,11 @@ impl ExecTransport {
     /// address.
     async fn select_address(&mut self) {
         let mut state = self.connection.state.lock().await;
-        if self.last_address == Some(state.preferred) {
-            state.preferred += 1;
+        if self.last_address == Some(state.current) {
+            state.current += 1;
             state.channel = None;
         }
-        self.last_address = Some(state.preferred);
+        self.last_address = Some(state.current);
     }
 }
 
@@ -58,8 +58,12 @@ impl Transport for ExecTransport {
         requests: Requests,
     ) -> Result<Responses, Status> {
         self.select_address().await;
-        let channel = self.connection.channel(Instant::now() + ATTEMPT_TIME).await;
-        let mut client = ExecClient::new(channel.map_err(Status::unavailable)?);
+        let channel = self
+            .connection
+            .channel(Instant::now() + ATTEMPT_TIMEOUT)
+            .await;
+        let channel = channel.map_err(|error| Status::unavailable(error.to_string()))?;
+        let mut client = ExecClient::new(channel);
         let requests = requests.map(|request| ExecRequest {
             target: None,
             request: Some(request),

@@ -1,22 +1,19 @@
-//! Streams that outlive the node they began on: they are opened anew where they stopped.
+//! Server streams that resume on another node when they break.
 
-use std::future::Future;
 use std::time::Duration;
 
 use tokio::time::Instant;
-use tonic::transport::Channel;
-use tonic::{Request, Response, Status, Streaming};
+use tonic::Streaming;
 
-use super::attempt::{Outcome, judge};
-use super::{Connection, PAUSES, Tally};
-use crate::exit::Exit;
-use crate::failure::Failure;
+use super::attempt::{AttemptError, FailedAttempts, with_deadline};
+use super::{Connection, MAX_BACKOFF, MIN_BACKOFF, Method};
+use crate::failure::{Failure, Result};
 
-/// How long a stream may be without any node before it is given up; enough for elections and for
-/// control processes that start anew.
-const PATIENCE: Duration = Duration::from_secs(30);
+/// The time after the last message for which a broken stream is reopened. It covers an election
+/// and the restart of a control process.
+const RECONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Whether the stream is to go on.
+/// Whether to keep reading a stream.
 #[derive(Debug)]
 pub(crate) enum Next<T> {
     More,
@@ -24,108 +21,72 @@ pub(crate) enum Next<T> {
 }
 
 impl Connection {
-    /// Follows a stream. `open` makes the request from the resume point that `take` has reached;
-    /// `take` sees every message in order and says when it has enough.
+    /// Passes the messages of a stream to `receive` until it returns [`Next::Stop`].
+    ///
+    /// A broken stream is reopened with `request`, which `receive` updates to the resume position.
     ///
     /// # Errors
-    /// A refusal; exit 6 when no node answers for [`PATIENCE`] or `--timeout` is over.
-    pub(crate) async fn follow<S, Q, A, F, R, T>(
+    /// A final error of the server, or exit code 6 after [`RECONNECT_TIMEOUT`] or `--timeout`.
+    pub(crate) async fn follow<C, Q: Clone, A, T>(
         &self,
-        state: &mut S,
-        question: impl Fn(&S) -> Q,
-        open: F,
-        mut take: impl FnMut(&mut S, A) -> Result<Next<T>, Failure>,
-    ) -> Result<T, Failure>
-    where
-        F: Fn(Channel, Request<Q>) -> R,
-        R: Future<Output = Result<Response<Streaming<A>>, Status>>,
-    {
+        method: impl Method<C, Q, Streaming<A>>,
+        mut request: Q,
+        mut receive: impl FnMut(&mut Q, A) -> Result<Next<T>>,
+    ) -> Result<T> {
         let end = self.timeout.map(|timeout| Instant::now() + timeout);
-        let mut alive = Instant::now();
-        let mut pause = PAUSES.0;
-        let mut tally = Tally::default();
-        let deadline =
-            |alive: Instant| end.map_or(alive + PATIENCE, |end| end.min(alive + PATIENCE));
+        let next_deadline = || {
+            let deadline = Instant::now() + RECONNECT_TIMEOUT;
+            end.map_or(deadline, |end| end.min(deadline))
+        };
+        let (mut deadline, mut backoff) = (next_deadline(), MIN_BACKOFF);
+        let mut failed = FailedAttempts::default();
         loop {
-            let until = deadline(alive);
-            match self.open_stream(until, question(state), &open).await {
-                Outcome::Refusal(failure) => return Err(*failure),
-                Outcome::Retry { why, .. } => tally.note(why, true),
-                Outcome::Answer(mut stream) => loop {
-                    let next = stream.message();
+            let opened = async {
+                let channel = self.channel(deadline).await?;
+                let call = method.invoke(channel, self.request(request.clone()));
+                with_deadline(deadline, call).await
+            };
+            let error = match opened.await {
+                Err(error) => error,
+                Ok(mut stream) => loop {
                     let received = match end {
-                        Some(end) => tokio::time::timeout_at(end, next).await,
-                        None => Ok(next.await),
+                        Some(end) => tokio::time::timeout_at(end, stream.message()).await,
+                        None => Ok(stream.message().await),
                     };
-                    match received {
-                        Err(_) => return Err(overdue(&tally)),
-                        Ok(Ok(Some(message))) => {
-                            alive = Instant::now();
-                            pause = PAUSES.0;
-                            if let Next::Stop(value) = take(state, message)? {
-                                return Ok(value);
-                            }
+                    let message = match received.map_err(|_| timed_out(&failed))? {
+                        Ok(Some(message)) => message,
+                        Ok(None) => {
+                            break AttemptError::NoResponse("the stream ended early".into());
                         }
-                        Ok(Ok(None)) => {
-                            tally.note("the stream ended early".to_owned(), true);
-                            break;
-                        }
-                        Ok(Err(status)) => match judge::<()>(&status) {
-                            Outcome::Refusal(failure) => return Err(*failure),
-                            Outcome::Retry { why, .. } => {
-                                tally.note(why, true);
-                                break;
-                            }
-                            Outcome::Answer(()) => {}
-                        },
+                        Err(status) => break status.into(),
+                    };
+                    (deadline, backoff) = (next_deadline(), MIN_BACKOFF);
+                    if let Next::Stop(value) = receive(&mut request, message)? {
+                        return Ok(value);
                     }
                 },
+            };
+            failed.record(error)?;
+            self.next_address().await;
+            if Instant::now() + backoff >= deadline {
+                return Err(timed_out(&failed));
             }
-            self.advance().await;
-            if Instant::now() + pause >= deadline(alive) {
-                return Err(overdue(&tally));
-            }
-            tokio::time::sleep(pause).await;
-            pause = (pause * 2).min(PAUSES.1);
-        }
-    }
-
-    async fn open_stream<Q, A, F, R>(
-        &self,
-        until: Instant,
-        question: Q,
-        open: &F,
-    ) -> Outcome<Streaming<A>>
-    where
-        F: Fn(Channel, Request<Q>) -> R,
-        R: Future<Output = Result<Response<Streaming<A>>, Status>>,
-    {
-        let channel = match self.channel(until).await {
-            Ok(channel) => channel,
-            Err(why) => return Outcome::Retry { why, sent: false },
-        };
-        match tokio::time::timeout_at(until, open(channel, self.request(question))).await {
-            Ok(Ok(response)) => Outcome::Answer(response.into_inner()),
-            Ok(Err(status)) => judge(&status),
-            Err(_) => Outcome::Retry {
-                why: "no answer in time".to_owned(),
-                sent: true,
-            },
+            tokio::time::sleep(backoff).await;
+            backoff = (backoff * 2).min(MAX_BACKOFF);
         }
     }
 }
 
-fn overdue(tally: &Tally) -> Failure {
-    let reasons = tally.reasons.join("; ");
-    let cause = if reasons.is_empty() {
-        String::new()
-    } else {
-        format!(" ({reasons})")
-    };
-    Failure::new(
-        Exit::TimedOut,
-        "TIMED_OUT",
-        format!("stopped waiting; it may still go on{cause}"),
-    )
-    .hint("see where it stands: fleet env describe ENV")
+impl Next<()> {
+    pub(crate) fn stop_if(is_last: bool) -> Self {
+        if is_last { Self::Stop(()) } else { Self::More }
+    }
+}
+
+fn timed_out(failed: &FailedAttempts) -> Failure {
+    let mut message = "stopped waiting; the operation may still be running".to_owned();
+    if !failed.reasons.is_empty() {
+        message += &format!(" ({})", failed.reasons.join("; "));
+    }
+    Failure::timed_out(message).hint("check its state: fleet env describe ENV")
 }

@@ -9,23 +9,20 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use fleet_proto::v1::blobs_client::BlobsClient;
-use fleet_proto::v1::{
-    HasBlobRequest, HasBlobResponse, UploadBlobHeader, UploadBlobRequest, upload_blob_request,
-};
+use fleet_proto::v1::{HasBlobRequest, UploadBlobHeader, UploadBlobRequest, upload_blob_request};
 use futures::Stream;
 use tokio::io::{AsyncReadExt as _, AsyncSeekExt as _};
 use tokio::time::Instant;
-use tonic::transport::Channel;
 
-use super::attempt::{Outcome, judge};
-use super::{Connection, Kind, Tally};
-use crate::failure::Failure;
+use super::attempt::{AttemptError, FailedAttempts, with_deadline};
+use super::{CALL_TIMEOUT, CallKind, Connection, Method as _};
+use crate::failure::{Failure, Result};
 
 /// The maximum size of one upload message that the API accepts.
-const CHUNK: usize = 256 * 1024;
+const CHUNK_BYTES: usize = 256 * 1024;
 
 /// An upload fails after this many rounds over all addresses without progress.
-const ROUNDS: usize = 3;
+const MAX_ROUNDS: usize = 3;
 
 /// The digest and size of a local file.
 #[derive(Debug, Clone)]
@@ -43,50 +40,44 @@ impl Connection {
         artefact: &Artefact,
         file: &Path,
         sent: Arc<AtomicU64>,
-    ) -> Result<bool, Failure> {
-        let question = HasBlobRequest {
+    ) -> Result<bool> {
+        let request = HasBlobRequest {
             sha256: artefact.sha256.clone(),
         };
-        let has = self
-            .read(question, |channel, request| async move {
-                BlobsClient::new(channel).has(request).await
-            })
-            .await?;
-        if has.present {
+        if self.read(BlobsClient::has, request).await?.present {
             return Ok(false);
         }
-        let mut tally = Tally::default();
-        let mut fruitless = 0;
+        let mut failed = FailedAttempts::default();
+        let mut without_progress = 0;
         // The offset at which the previous attempt on the current node started.
-        let mut before: Option<u64> = None;
-        while fruitless < ROUNDS * self.addresses.len() {
-            let mut held = None;
-            let broke = match self.upload_once(artefact, file, &sent, &mut held).await? {
-                Outcome::Answer(already_there) => return Ok(!already_there),
-                Outcome::Refusal(failure) => return Err(*failure),
-                Outcome::Retry { why, sent } => {
-                    // A failed upload has no effect, so its outcome is never unknown.
-                    tally.note(why, false);
-                    sent
-                }
+        let mut previous: Option<u64> = None;
+        while without_progress < MAX_ROUNDS * self.addresses.len() {
+            let mut offset = None;
+            let error = match self.upload_once(artefact, file, &sent, &mut offset).await {
+                Ok(is_new) => return Ok(is_new),
+                Err(error) => error,
             };
-            fruitless += 1;
-            match held.filter(|_| broke) {
-                // The node made progress and may have more than any other node, so stay with it.
-                Some(held) if before.is_none_or(|before| held > before) => {
-                    if before.is_some() {
-                        fruitless = 0;
+            let interrupted_at = offset.filter(|_| matches!(error, AttemptError::NoResponse(_)));
+            failed.record(error)?;
+            without_progress += 1;
+            match interrupted_at {
+                // This node may have more of the file than any other, so resume there.
+                Some(offset) if previous.is_none_or(|previous| offset > previous) => {
+                    if previous.is_some() {
+                        without_progress = 0;
                     }
-                    before = Some(held);
-                    self.reopen().await;
+                    previous = Some(offset);
+                    self.drop_channel().await;
                 }
                 _ => {
-                    before = None;
-                    self.advance().await;
+                    previous = None;
+                    self.next_address().await;
                 }
             }
         }
-        Err(tally.give_up(Kind::Write, &self.addresses))
+        // A failed upload has no effect, so its outcome is never unknown.
+        failed.maybe_delivered = false;
+        Err(failed.into_failure(CallKind::Write, &self.addresses))
     }
 
     /// Sends the part that the current node lacks. Sets `offset` when the transfer starts.
@@ -95,53 +86,26 @@ impl Connection {
         artefact: &Artefact,
         file: &Path,
         sent: &Arc<AtomicU64>,
-        held: &mut Option<u64>,
-    ) -> Result<Outcome<bool>, Failure> {
-        let deadline = Instant::now() + super::CALL_TIME;
-        let channel = match self.channel(deadline).await {
-            Ok(channel) => channel,
-            Err(why) => return Ok(Outcome::Retry { why, sent: false }),
-        };
-        let there = match self.held(artefact, channel.clone(), deadline).await {
-            Outcome::Answer(there) if there.present => return Ok(Outcome::Answer(true)),
-            Outcome::Answer(there) => there.received.min(artefact.size),
-            Outcome::Refusal(failure) => return Ok(Outcome::Refusal(failure)),
-            Outcome::Retry { why, sent } => return Ok(Outcome::Retry { why, sent }),
-        };
-        *held = Some(there);
-        let reader = open(file, there)
-            .await
-            .map_err(|error| Failure::failed(format!("cannot read {}: {error}", file.display())))?;
-        sent.store(there, Ordering::Relaxed);
-        let messages = messages(artefact, there, reader, sent.clone());
-        let answer = BlobsClient::new(channel)
-            .upload(self.request(messages))
-            .await;
-        Ok(match answer {
-            Ok(response) => Outcome::Answer(response.into_inner().already_there),
-            Err(status) => judge(&status),
-        })
-    }
-
-    /// Asks this very node what it holds: parts are not shared between nodes.
-    async fn held(
-        &self,
-        artefact: &Artefact,
-        channel: Channel,
-        deadline: Instant,
-    ) -> Outcome<HasBlobResponse> {
-        let question = HasBlobRequest {
+        offset: &mut Option<u64>,
+    ) -> Result<bool, AttemptError> {
+        let deadline = Instant::now() + CALL_TIMEOUT;
+        let channel = self.channel(deadline).await?;
+        // Nodes do not share partial uploads, so query the node that will receive the rest.
+        let request = self.request(HasBlobRequest {
             sha256: artefact.sha256.clone(),
-        };
-        let mut client = BlobsClient::new(channel);
-        match tokio::time::timeout_at(deadline, client.has(self.request(question))).await {
-            Ok(Ok(response)) => Outcome::Answer(response.into_inner()),
-            Ok(Err(status)) => judge(&status),
-            Err(_) => Outcome::Retry {
-                why: "no answer in time".to_owned(),
-                sent: false,
-            },
+        });
+        let stored =
+            with_deadline(deadline, BlobsClient::has.invoke(channel.clone(), request)).await?;
+        if stored.present {
+            return Ok(false);
         }
+        let start = *offset.insert(stored.received.min(artefact.size));
+        let unreadable = |error| AttemptError::Final(Box::new(Failure::unreadable(file, &error)));
+        let reader = open(file, start).await.map_err(unreadable)?;
+        sent.store(start, Ordering::Relaxed);
+        let request = self.request(messages(artefact, start, reader, sent.clone()));
+        let response = BlobsClient::upload.invoke(channel, request).await?;
+        Ok(!response.already_there)
     }
 }
 
@@ -170,8 +134,8 @@ fn messages(
         part: Some(upload_blob_request::Part::Header(header)),
     };
     let chunks = futures::stream::unfold((file, sent), |(mut file, sent)| async move {
-        let mut chunk = Vec::with_capacity(CHUNK);
-        let mut limited = (&mut file).take(CHUNK as u64);
+        let mut chunk = Vec::with_capacity(CHUNK_BYTES);
+        let mut limited = (&mut file).take(CHUNK_BYTES as u64);
         limited
             .read_to_end(&mut chunk)
             .await

@@ -7,10 +7,8 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-use crate::exit::Exit;
-use crate::failure::Failure;
-use crate::grammar::nearest;
-use crate::surroundings::Surroundings;
+use crate::failure::{Failure, Result};
+use crate::invocation::Invocation;
 
 /// The addresses and credentials of one cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -39,7 +37,7 @@ struct Content {
     contexts: Vec<Context>,
 }
 
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 pub(crate) struct ContextsFile {
     path: Option<PathBuf>,
     content: Content,
@@ -47,29 +45,19 @@ pub(crate) struct ContextsFile {
 
 impl ContextsFile {
     /// A missing file is treated as empty.
-    pub(crate) fn read(surroundings: &Surroundings) -> Result<Self, Failure> {
-        let Some(path) = path(surroundings) else {
-            return Ok(Self {
-                path: None,
-                content: Content::default(),
-            });
+    pub(crate) fn read(invocation: &Invocation) -> Result<Self> {
+        let Some(path) = path(invocation) else {
+            return Ok(Self::default());
         };
         let content = match fs::read_to_string(&path) {
             Ok(text) => toml::from_str(&text).map_err(|error| {
-                Failure::failed(format!("cannot understand {}: {error}", path.display()))
+                Failure::failed(format!("cannot parse {}: {error}", path.display()))
             })?,
             Err(error) if error.kind() == io::ErrorKind::NotFound => Content::default(),
-            Err(error) => {
-                return Err(Failure::failed(format!(
-                    "cannot read {}: {error}",
-                    path.display()
-                )));
-            }
+            Err(error) => return Err(Failure::unreadable(&path, &error)),
         };
-        Ok(Self {
-            path: Some(path),
-            content,
-        })
+        let path = Some(path);
+        Ok(Self { path, content })
     }
 
     pub(crate) fn current(&self) -> Option<&str> {
@@ -80,25 +68,12 @@ impl ContextsFile {
         &self.content.contexts
     }
 
-    pub(crate) fn find(&self, name: &str) -> Result<&Context, Failure> {
-        self.content
-            .contexts
-            .iter()
-            .find(|context| context.name == name)
-            .ok_or_else(|| {
-                let known = self
-                    .content
-                    .contexts
-                    .iter()
-                    .map(|context| context.name.as_str());
-                let what = format!("no context {name}");
-                let mut failure = Failure::new(Exit::NotFound, "UNKNOWN_CONTEXT", what);
-                failure.candidates = nearest(name, known)
-                    .map(str::to_owned)
-                    .into_iter()
-                    .collect();
-                failure
-            })
+    pub(crate) fn find(&self, name: &str) -> Result<&Context> {
+        let found = self.all().iter().find(|context| context.name == name);
+        found.ok_or_else(|| {
+            let names = self.all().iter().map(|context| &context.name);
+            Failure::not_found("UNKNOWN_CONTEXT", format!("no context {name}")).suggest(name, names)
+        })
     }
 
     /// Adds or replaces a context. The first context becomes the current one.
@@ -113,13 +88,13 @@ impl ContextsFile {
         self.content.contexts.sort_by(|a, b| a.name.cmp(&b.name));
     }
 
-    pub(crate) fn switch(&mut self, name: &str) -> Result<(), Failure> {
+    pub(crate) fn switch(&mut self, name: &str) -> Result {
         self.find(name)?;
         self.content.current = Some(name.to_owned());
         Ok(())
     }
 
-    pub(crate) fn remove(&mut self, name: &str) -> Result<(), Failure> {
+    pub(crate) fn remove(&mut self, name: &str) -> Result {
         self.find(name)?;
         self.content.contexts.retain(|known| known.name != name);
         if self.current() == Some(name) {
@@ -129,9 +104,9 @@ impl ContextsFile {
     }
 
     /// Replaces the file atomically.
-    pub(crate) fn write(&self) -> Result<(), Failure> {
+    pub(crate) fn write(&self) -> Result {
         let path = self.path.as_deref().ok_or_else(|| {
-            Failure::failed("nowhere to keep contexts: neither XDG_CONFIG_HOME nor HOME is set")
+            Failure::failed("cannot store contexts: neither XDG_CONFIG_HOME nor HOME is set")
         })?;
         write_private(path, &self.content)
             .map_err(|error| Failure::failed(format!("cannot write {}: {error}", path.display())))
@@ -146,24 +121,24 @@ fn write_private(path: &Path, content: &Content) -> io::Result<()> {
             .mode(0o700)
             .create(directory)?;
     }
-    let beside = path.with_extension(format!("toml.{}", std::process::id()));
+    let temporary = path.with_extension(format!("toml.{}", std::process::id()));
     let mut options = fs::OpenOptions::new();
     let mut file = options
         .write(true)
         .create(true)
         .truncate(true)
         .mode(0o600)
-        .open(&beside)?;
+        .open(&temporary)?;
     file.write_all(text.as_bytes())?;
     file.sync_all()?;
-    fs::rename(&beside, path)
+    fs::rename(&temporary, path)
 }
 
 /// Returns the path of the file in `$XDG_CONFIG_HOME`, or else in `~/.config`.
-fn path(surroundings: &Surroundings) -> Option<PathBuf> {
-    let base = match surroundings.variable("XDG_CONFIG_HOME") {
+fn path(invocation: &Invocation) -> Option<PathBuf> {
+    let base = match invocation.variable("XDG_CONFIG_HOME") {
         Some(base) => PathBuf::from(base),
-        None => Path::new(surroundings.variable("HOME")?).join(".config"),
+        None => Path::new(invocation.variable("HOME")?).join(".config"),
     };
     Some(base.join("fleet").join("contexts.toml"))
 }

@@ -4,17 +4,17 @@
 //! order. A verb that needs an environment takes it from its arguments or from `-e`. A missing
 //! argument is an error, so that `env load 8ef9d2f` cannot change the default environment.
 
-use super::flags::Lifted;
-use super::misuse::{Misuse, shown};
-use super::nearest::nearest;
+use super::error::{SyntaxError, shown};
+use super::flags::GlobalFlags;
 use super::positionals::Line;
 use super::words::{
-    DESCRIBE, ENVIRONMENT_VERBS, VARIABLE_VERBS, Verb, find, has_name_shape, is_environment_name,
+    DESCRIBE, ENVIRONMENT_VERBS, VARIABLE_VERBS, Verb, find, has_name_syntax, is_environment_name,
     is_release_reference, is_reserved_verb,
 };
+use crate::nearest::nearest;
 
 /// Handles the words after `env`.
-pub(super) fn dispatch(line: Line, flags: &mut Lifted) -> Result<Vec<String>, Misuse> {
+pub(super) fn dispatch(line: Line, flags: &mut GlobalFlags) -> Result<Vec<String>, SyntaxError> {
     let Some(first) = line.first() else {
         if line.asks_help() {
             return Ok(line.with_first("env".to_owned()).into_tokens());
@@ -23,7 +23,7 @@ pub(super) fn dispatch(line: Line, flags: &mut Lifted) -> Result<Vec<String>, Mi
     };
     if find(VARIABLE_VERBS, first).is_some() {
         variables(line)
-    } else if find(ENVIRONMENT_VERBS, first).is_some() && !is_used_as_name(first, &line, flags) {
+    } else if find(&ENVIRONMENT_VERBS, first).is_some() && !is_used_as_name(first, &line, flags) {
         verb_first(line, flags)
     } else {
         name_first(line, flags)
@@ -31,13 +31,13 @@ pub(super) fn dispatch(line: Line, flags: &mut Lifted) -> Result<Vec<String>, Mi
 }
 
 /// A verb that is also a valid name is read as a name if it stands alone or before another verb.
-fn is_used_as_name(verb: &str, line: &Line, flags: &Lifted) -> bool {
+fn is_used_as_name(verb: &str, line: &Line, flags: &GlobalFlags) -> bool {
     let alone = || line.clone().into_tokens().len() == 1 && flags.environment().is_none();
     !is_reserved_verb(verb) && line.positional(1).map_or_else(alone, is_reserved_verb)
 }
 
 /// Handles `VERB ENV ...` after `env` or `envs`.
-pub(super) fn verb_first(line: Line, flags: &Lifted) -> Result<Vec<String>, Misuse> {
+pub(super) fn verb_first(line: Line, flags: &GlobalFlags) -> Result<Vec<String>, SyntaxError> {
     let Some(first) = line.first().map(str::to_owned) else {
         let verb: &[&str] = if line.asks_help() {
             &["envs"]
@@ -46,12 +46,12 @@ pub(super) fn verb_first(line: Line, flags: &Lifted) -> Result<Vec<String>, Misu
         };
         return Ok(prefixed(verb, line));
     };
-    let verb = find(ENVIRONMENT_VERBS, &first).ok_or_else(|| unknown("env", &first))?;
+    let verb = find(&ENVIRONMENT_VERBS, &first).ok_or_else(|| unknown("env", &first))?;
     environments(verb, line.without_first(), None, flags)
 }
 
 /// Handles `VERB ...` after `vars`, and variable verbs after `env`.
-pub(super) fn variables(line: Line) -> Result<Vec<String>, Misuse> {
+pub(super) fn variables(line: Line) -> Result<Vec<String>, SyntaxError> {
     let Some(first) = line.first().map(str::to_owned) else {
         let verb: &[&str] = if line.asks_help() {
             &["vars"]
@@ -70,7 +70,7 @@ pub(super) fn variables(line: Line) -> Result<Vec<String>, Misuse> {
 }
 
 /// Handles `NAME` and `NAME VERB ...`.
-fn name_first(line: Line, flags: &mut Lifted) -> Result<Vec<String>, Misuse> {
+fn name_first(line: Line, flags: &mut GlobalFlags) -> Result<Vec<String>, SyntaxError> {
     let name = line.first().unwrap_or_default().to_owned();
     let Some(second) = line.positional(1).map(str::to_owned) else {
         check_name(&name)?;
@@ -78,9 +78,9 @@ fn name_first(line: Line, flags: &mut Lifted) -> Result<Vec<String>, Misuse> {
         return environments(&DESCRIBE, line, Some(name), flags);
     };
     let variable = find(VARIABLE_VERBS, &second);
-    let environment = find(ENVIRONMENT_VERBS, &second);
+    let environment = find(&ENVIRONMENT_VERBS, &second);
     if variable.is_none() && environment.is_none() {
-        return Err(neither(&name, &second));
+        return Err(unknown_pair(&name, &second));
     }
     check_name(&name)?;
     let line = line.without_first();
@@ -98,35 +98,35 @@ fn environments(
     verb: &Verb,
     mut line: Line,
     name: Option<String>,
-    flags: &Lifted,
-) -> Result<Vec<String>, Misuse> {
+    flags: &GlobalFlags,
+) -> Result<Vec<String>, SyntaxError> {
     let mut words = vec!["envs", verb.canonical];
     let mut verb = verb;
-    if let [_, ..] = verb.seconds {
+    if !verb.subverbs.is_empty() {
         let Some(word) = line.first().map(str::to_owned) else {
             return incomplete(verb, words, line);
         };
         let typed = format!("env {}", verb.word);
-        verb = find(verb.seconds, &word).ok_or_else(|| unknown(&typed, &word))?;
+        verb = find(verb.subverbs, &word).ok_or_else(|| unknown(&typed, &word))?;
         words.push(verb.canonical);
         line = line.without_first();
     }
     let typed = format!("env {}", words[1..].join(" "));
-    if !verb.ready {
-        return Err(Misuse::NotYet { what: typed });
+    if !verb.available {
+        return Err(SyntaxError::NotYet { command: typed });
     }
     if let Some(name) = name {
-        agree(&name, flags)?;
-        if verb.most == Some(0) {
-            return Err(Misuse::TooMany {
+        check_same_environment(&name, flags)?;
+        if verb.max == 0 {
+            return Err(SyntaxError::TooMany {
+                usage: verb.usage(&typed),
                 verb: typed,
                 extra: name,
-                usage: verb.usage,
             });
         }
         line = line.with_first(name);
     } else if let Some(flag) = flags.environment()
-        && verb.fewest > 0
+        && verb.min > 0
     {
         line = from_flag(verb, line, flag)?;
     }
@@ -138,27 +138,27 @@ fn environments(
     Ok(prefixed(&words, line))
 }
 
-fn incomplete(verb: &Verb, words: Vec<&str>, line: Line) -> Result<Vec<String>, Misuse> {
+fn incomplete(verb: &Verb, words: Vec<&str>, line: Line) -> Result<Vec<String>, SyntaxError> {
     if line.asks_help() {
         return Ok(prefixed(&words, line));
     }
     let typed = format!("env {}", verb.word);
-    if verb.ready {
-        Err(Misuse::TooFew {
+    if verb.available {
+        Err(SyntaxError::TooFew {
+            usage: verb.usage(&typed),
             verb: typed,
-            usage: verb.usage,
         })
     } else {
-        Err(Misuse::NotYet { what: typed })
+        Err(SyntaxError::NotYet { command: typed })
     }
 }
 
 /// Inserts the environment of `-e` after the verb, unless it is already there.
-fn from_flag(verb: &Verb, line: Line, flag: &str) -> Result<Line, Misuse> {
+fn from_flag(verb: &Verb, line: Line, flag: &str) -> Result<Line, SyntaxError> {
     match line.first() {
         Some(first) if first == flag => Ok(line),
-        Some(first) if Some(line.count()) == verb.most || !could_follow(first) => {
-            Err(Misuse::TwoEnvironments {
+        Some(first) if line.count() == verb.max || !is_other_argument(first) => {
+            Err(SyntaxError::TwoEnvironments {
                 name: first.to_owned(),
                 flag: flag.to_owned(),
             })
@@ -168,13 +168,13 @@ fn from_flag(verb: &Verb, line: Line, flag: &str) -> Result<Line, Misuse> {
 }
 
 /// Returns whether a word is an argument other than an environment: a release, a number, ON or OFF.
-fn could_follow(word: &str) -> bool {
-    is_release_reference(word) || !has_name_shape(word)
+fn is_other_argument(word: &str) -> bool {
+    is_release_reference(word) || !has_name_syntax(word)
 }
 
-fn agree(name: &str, flags: &Lifted) -> Result<(), Misuse> {
+fn check_same_environment(name: &str, flags: &GlobalFlags) -> Result<(), SyntaxError> {
     match flags.environment() {
-        Some(flag) if flag != name => Err(Misuse::TwoEnvironments {
+        Some(flag) if flag != name => Err(SyntaxError::TwoEnvironments {
             name: name.to_owned(),
             flag: flag.to_owned(),
         }),
@@ -184,85 +184,84 @@ fn agree(name: &str, flags: &Lifted) -> Result<(), Misuse> {
 
 /// The first word after a verb must be an environment name. A common mistake is to put the release
 /// there.
-fn check_order(verb: &Verb, typed: &str, line: &Line) -> Result<(), Misuse> {
-    let Some(first) = line.first().filter(|_| verb.fewest > 0) else {
+fn check_order(verb: &Verb, typed: &str, line: &Line) -> Result<(), SyntaxError> {
+    let Some(first) = line.first().filter(|_| verb.min > 0) else {
         return Ok(());
     };
     if typed == "env create" {
         return check_name(first);
     }
-    if has_name_shape(first) && !is_release_reference(first) {
+    if has_name_syntax(first) && !is_release_reference(first) {
         return Ok(());
     }
-    let hint = if line.count() < verb.fewest {
-        format!("which environment? usage: fleet {}", verb.usage)
+    let hint = if line.count() < verb.min {
+        format!("which environment? usage: fleet {}", verb.usage(typed))
     } else {
-        format!("the environment comes first: fleet {}", verb.usage)
+        format!("the environment comes first: fleet {}", verb.usage(typed))
     };
-    Err(Misuse::NotAName {
+    Err(SyntaxError::NotAName {
         word: first.to_owned(),
         hint,
     })
 }
 
-fn check_name(word: &str) -> Result<(), Misuse> {
+fn check_name(word: &str) -> Result<(), SyntaxError> {
     if is_environment_name(word) {
         return Ok(());
     }
     let hint = if word.contains('=') {
         format!("to set a variable: fleet env set {}", shown(word))
     } else if is_release_reference(word) {
-        "it reads as a release; environments come first: fleet env ENV VERB".to_owned()
-    } else if has_name_shape(word) {
+        "it looks like a release; environments come first: fleet env ENV VERB".to_owned()
+    } else if has_name_syntax(word) {
         "it is a reserved word".to_owned()
     } else {
-        "names are lowercase letters, digits and dashes, begin with a letter, at most 31".to_owned()
+        "a name has at most 31 lowercase letters, digits and dashes, and starts with a letter"
+            .to_owned()
     };
-    Err(Misuse::NotAName {
+    Err(SyntaxError::NotAName {
         word: word.to_owned(),
         hint,
     })
 }
 
-fn check_count(verb: &Verb, typed: String, line: &Line) -> Result<(), Misuse> {
-    if !verb.ready {
-        return Err(Misuse::NotYet { what: typed });
+fn check_count(verb: &Verb, typed: String, line: &Line) -> Result<(), SyntaxError> {
+    if !verb.available {
+        return Err(SyntaxError::NotYet { command: typed });
     }
     if line.asks_help() {
         return Ok(());
     }
-    if line.count() < verb.fewest {
-        return Err(Misuse::TooFew {
+    if line.count() < verb.min {
+        return Err(SyntaxError::TooFew {
+            usage: verb.usage(&typed),
             verb: typed,
-            usage: verb.usage,
         });
     }
-    if let Some(most) = verb.most
-        && let Some(extra) = line.positional(most)
-    {
-        return Err(Misuse::TooMany {
+    if let Some(extra) = line.positional(verb.max) {
+        return Err(SyntaxError::TooMany {
+            usage: verb.usage(&typed),
             verb: typed,
             extra: extra.to_owned(),
-            usage: verb.usage,
         });
     }
     Ok(())
 }
 
 /// Returns the error for two words of which neither is a verb, and guesses which one is misspelt.
-fn neither(first: &str, second: &str) -> Misuse {
+fn unknown_pair(first: &str, second: &str) -> SyntaxError {
     let is_typo = |word| nearest(word, all_verbs()).is_some();
-    if is_typo(second) || (!is_typo(first) && has_name_shape(first)) {
+    if is_typo(second) || (!is_typo(first) && has_name_syntax(first)) {
         return unknown(&format!("env {}", shown(first)), second);
     }
     match check_name(first) {
-        Err(misuse) if !is_typo(first) => misuse,
+        Err(error) if !is_typo(first) => error,
         _ => unknown("env", first),
     }
 }
 
-fn unknown(noun: &str, word: &str) -> Misuse {
-    Misuse::UnknownVerb {
+fn unknown(noun: &str, word: &str) -> SyntaxError {
+    SyntaxError::UnknownVerb {
         noun: noun.to_owned(),
         word: word.to_owned(),
     }
@@ -271,11 +270,11 @@ fn unknown(noun: &str, word: &str) -> Misuse {
 fn all_verbs() -> impl Iterator<Item = &'static str> {
     VARIABLE_VERBS
         .iter()
-        .chain(ENVIRONMENT_VERBS)
+        .chain(&*ENVIRONMENT_VERBS)
         .map(|verb| verb.word)
 }
 
-fn prefixed(words: &[&str], line: Line) -> Vec<String> {
+pub(super) fn prefixed(words: &[&str], line: Line) -> Vec<String> {
     words
         .iter()
         .map(|word| (*word).to_owned())

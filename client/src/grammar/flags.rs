@@ -1,6 +1,6 @@
 //! Extracts the global flags from any position, so that their values are never read as names.
 
-use super::misuse::Misuse;
+use super::error::SyntaxError;
 use super::positionals::takes_value;
 
 /// The short and long forms of global flags that take a value.
@@ -17,16 +17,16 @@ const BARE: &[(&str, &str)] = &[("-w", "--wait"), ("", "--stale")];
 
 /// The global flags of one line.
 #[derive(Debug, Default, Clone)]
-pub(super) struct Lifted {
+pub(super) struct GlobalFlags {
     /// Long flag and value, in order of appearance, each flag once.
     values: Vec<(&'static str, String)>,
     bare: Vec<&'static str>,
 }
 
-impl Lifted {
+impl GlobalFlags {
     /// Splits the line into its global flags and the rest. `--` ends the flags.
-    pub(super) fn from(argv: &[String]) -> Result<(Self, Vec<String>), Misuse> {
-        let mut lifted = Self::default();
+    pub(super) fn from(argv: &[String]) -> Result<(Self, Vec<String>), SyntaxError> {
+        let mut flags = Self::default();
         let mut rest = Vec::with_capacity(argv.len());
         let mut tokens = argv.iter();
         while let Some(token) = tokens.next() {
@@ -34,8 +34,8 @@ impl Lifted {
                 rest.push(token.clone());
                 rest.extend(tokens.by_ref().cloned());
             } else if let Some(flag) = bare(token) {
-                if !lifted.bare.contains(&flag) {
-                    lifted.bare.push(flag);
+                if !flags.bare.contains(&flag) {
+                    flags.bare.push(flag);
                 }
             } else if let Some((flag, inline)) = with_value(token) {
                 let value = match inline {
@@ -43,9 +43,9 @@ impl Lifted {
                     None => tokens
                         .next()
                         .cloned()
-                        .ok_or(Misuse::FlagWithoutValue { flag })?,
+                        .ok_or(SyntaxError::FlagWithoutValue { flag })?,
                 };
-                lifted.set(flag, value)?;
+                flags.set(flag, value)?;
             } else {
                 rest.push(token.clone());
                 if takes_value(token) {
@@ -53,7 +53,7 @@ impl Lifted {
                 }
             }
         }
-        Ok((lifted, rest))
+        Ok((flags, rest))
     }
 
     /// Returns the value of `-e`.
@@ -65,9 +65,9 @@ impl Lifted {
     }
 
     /// Sets `-e`, or checks that it already has this value.
-    pub(super) fn set_environment(&mut self, name: String) -> Result<(), Misuse> {
+    pub(super) fn set_environment(&mut self, name: String) -> Result<(), SyntaxError> {
         match self.environment() {
-            Some(flag) if flag != name => Err(Misuse::TwoEnvironments {
+            Some(flag) if flag != name => Err(SyntaxError::TwoEnvironments {
                 name,
                 flag: flag.to_owned(),
             }),
@@ -86,10 +86,10 @@ impl Lifted {
             .collect()
     }
 
-    fn set(&mut self, flag: &'static str, value: String) -> Result<(), Misuse> {
+    fn set(&mut self, flag: &'static str, value: String) -> Result<(), SyntaxError> {
         match self.values.iter().find(|(known, _)| *known == flag) {
             Some((_, known)) if *known == value => Ok(()),
-            Some((_, known)) => Err(Misuse::FlagTwice {
+            Some((_, known)) => Err(SyntaxError::FlagTwice {
                 flag,
                 first: known.clone(),
                 second: value,

@@ -1,89 +1,31 @@
 //! Distinguishes positional arguments from options and their values.
 
-const VALUE_OPTIONS: &[&str] = &[
-    "-d",
-    "--description",
-    "-m",
-    "--message",
-    "--interval",
-    "--name",
-    "--manifest",
-    "--whitelist",
-    "--ssl-certificate",
-    "--snapshot",
-    "--nfs-snapshot",
-    "--source-environment",
-    "--size",
-    "--sql-scripts",
-    "--environments",
-    "--ssh-allow-environments",
-    "--newrelic-licence",
-    "--release",
-    "--limit",
-    "-s",
-    "--service",
-    "--count",
-    "--min",
-    "--max",
-    "--cpu",
-    "--memory",
-    "--cpu-limit",
-    "--memory-limit",
-    "--node-labels",
-    "--build-from",
-    "--env-from",
-    "--address",
-    "--ca-fingerprint",
-    "--token",
-    "--token-file",
-    "--ttl",
-    "--uses",
-    "--domain",
-    "--role",
-    "--label",
-    "--deadline",
-    "--keep",
-    "--dir",
-    "--from",
-    "--rps",
-    "--concurrency",
-    "--in-flight",
-    "--rate",
-    "--address-in-flight",
-    "--address-rate",
-    "--body",
-    "--start-time",
-    "--end-time",
-    "--since",
-    "--until",
-    "--tail",
-    "--grep",
-    "--filter",
-    "--syslog",
-    "--otlp",
-    "--otlp-header",
-    "--ca-file",
-    "--cert",
-    "--chain",
-    "--host-key",
-    "--key",
-    "--password-file",
-    "--directory",
-    "--directory-ca",
-    "--email",
-    "--challenge",
-    "--image",
-    "--build-args",
-    "--build-arg",
-    "-u",
-    "--username",
-    "--mirror",
-    "--docker-config",
-];
+use std::collections::BTreeSet;
+use std::sync::LazyLock;
+
+use crate::args::COMMANDS;
+
+/// The options of all commands that take the next word as their value, which is then not a name.
+static VALUE_OPTIONS: LazyLock<BTreeSet<String>> = LazyLock::new(|| {
+    // This one belongs to `env newrelic`, which is not available yet.
+    let mut options = BTreeSet::from(["--newrelic-licence".to_owned()]);
+    let mut commands: Vec<_> = COMMANDS.get_subcommands().collect();
+    while let Some(command) = commands.pop() {
+        commands.extend(command.get_subcommands());
+        for option in command.get_arguments() {
+            if option.get_action().takes_values() && !option.is_require_equals_set() {
+                let longs = option.get_long_and_visible_aliases().into_iter().flatten();
+                options.extend(longs.map(|long| format!("--{long}")));
+                options.extend(option.get_short().map(|short| format!("-{short}")));
+            }
+        }
+    }
+    options
+});
 
 /// Returns whether the next word is the value of this option. Global flags are not included.
 pub(crate) fn takes_value(token: &str) -> bool {
-    VALUE_OPTIONS.contains(&token)
+    VALUE_OPTIONS.contains(token)
 }
 
 /// The words of a command line, and the indices of the positionals among them.

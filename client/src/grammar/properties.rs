@@ -53,7 +53,7 @@ proptest! {
     }
 
     #[test]
-    fn canonical_lines_mean_themselves(line in prop::collection::vec(word(), 0..8)) {
+    fn canonical_is_idempotent(line in prop::collection::vec(word(), 0..8)) {
         prop_assume!(!line.iter().any(|w| w == "help" || w == "--help"));
         if let Ok(once) = canonical(&line) {
             prop_assert_eq!(canonical(&once), Ok(once.clone()));
@@ -62,7 +62,7 @@ proptest! {
 
     /// A verb must never act on an environment, app or release that the user did not type.
     #[test]
-    fn nothing_is_invented(line in prop::collection::vec(word(), 0..8)) {
+    fn every_argument_comes_from_the_input(line in prop::collection::vec(word(), 0..8)) {
         let own = ["envs", "vars", "list", "describe", "recycling", "status", "show", "releases", "--help"];
         for token in canonical(&line).unwrap_or_default() {
             let value = token.strip_prefix("--").and_then(|flag| flag.split_once('='));
@@ -77,7 +77,7 @@ proptest! {
 
     #[test]
     fn a_verb_with_one_word_too_few_is_refused(
-        verb in prop::sample::select(ENVIRONMENT_VERBS.iter().filter(|v| v.fewest >= 2).collect::<Vec<_>>()),
+        verb in prop::sample::select(ENVIRONMENT_VERBS.iter().filter(|v| v.min >= 2).collect::<Vec<_>>()),
         only in word(),
         name_first in any::<bool>(),
     ) {

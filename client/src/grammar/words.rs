@@ -1,209 +1,185 @@
-//! The fixed word lists, and the shapes that keep names and references apart.
+//! The verbs of `env`, and the syntax that distinguishes names from release references.
 
-/// Verbs of variables: `env VERB` means `vars VERB`.
+use std::ops::RangeInclusive;
+use std::sync::LazyLock;
+
+use crate::settings::SETTINGS;
+
+const ANY: usize = usize::MAX;
+
+/// `env VERB` means `vars VERB` for these.
 pub(super) const VARIABLE_VERBS: &[Verb] = &[
-    Verb::now("get", 1, Some(1), "env get NAME"),
-    Verb::now("set", 0, None, "env set NAME=VALUE..."),
-    Verb::now("unset", 1, None, "env unset NAME..."),
-    Verb::now("edit", 0, Some(0), "env edit"),
-    Verb::now("mask", 0, None, "env mask [set|unset NAME...]"),
+    Verb::new("get", 1..=1, "NAME"),
+    Verb::new("set", 0..=ANY, "NAME=VALUE..."),
+    Verb::new("unset", 1..=ANY, "NAME..."),
+    Verb::new("edit", 0..=0, ""),
+    Verb::new("mask", 0..=ANY, "[set|unset NAME...]"),
 ];
 
-/// Verbs of environments: `env VERB` means `envs VERB`.
-pub(super) const ENVIRONMENT_VERBS: &[Verb] = &[
-    Verb::now("list", 0, Some(0), "env list"),
-    Verb::now("create", 1, Some(1), "env create ENV"),
-    Verb::now("destroy", 1, Some(1), "env destroy ENV"),
+/// `env VERB` means `envs VERB` for these.
+pub(super) static ENVIRONMENT_VERBS: LazyLock<Vec<Verb>> = LazyLock::new(|| {
+    let settings = SETTINGS
+        .iter()
+        .map(|setting| Verb::new(setting.verb, 2..=2, setting.arguments));
+    OPERATIONS.iter().copied().chain(settings).collect()
+});
+
+/// The environment verbs that are not in [`SETTINGS`].
+const OPERATIONS: &[Verb] = &[
+    Verb::new("list", 0..=0, ""),
+    Verb::new("create", 1..=1, "ENV"),
+    Verb::new("destroy", 1..=1, "ENV"),
     DESCRIBE,
-    Verb::now("load", 2, Some(2), "env load ENV RELEASE"),
-    Verb::now("activate", 2, Some(2), "env activate ENV RELEASE"),
-    Verb::now(
-        "track",
-        1,
-        Some(2),
-        "env track ENV [BRANCH] [--load|--deploy|--unset]",
-    ),
-    Verb::now("deactivate", 1, Some(1), "env deactivate ENV"),
-    Verb::now("unload", 2, Some(2), "env unload ENV RELEASE"),
-    Verb::now("cancel", 1, Some(1), "env cancel ENV"),
-    Verb::now("recycling", 2, Some(2), "env recycling ENV ON|OFF"),
-    Verb::now("healthcheck", 2, Some(2), "env recycling ENV ON|OFF").meaning("recycling"),
-    Verb::now("guard", 2, Some(2), "env guard ENV SECONDS"),
-    Verb::now("maintenance", 2, Some(2), "env maintenance ENV ON|OFF"),
-    Verb::now("protected", 2, Some(2), "env protected ENV ON|OFF"),
-    Verb::now(
+    Verb::new("load", 2..=2, "ENV RELEASE"),
+    Verb::new("activate", 2..=2, "ENV RELEASE"),
+    Verb::new("track", 1..=2, "ENV [BRANCH] [--load|--deploy|--unset]"),
+    Verb::new("deactivate", 1..=1, "ENV"),
+    Verb::new("unload", 2..=2, "ENV RELEASE"),
+    Verb::new("cancel", 1..=1, "ENV"),
+    Verb::new("healthcheck", 2..=2, "ENV ON|OFF").alias_of("recycling"),
+    Verb::new(
         "autoscaling",
-        0,
-        None,
-        "env autoscaling limits|desired|thresholds|rates|grace-period|policy|targets|cooldown|\
-         describe ENV ...",
+        0..=ANY,
+        "limits|desired|thresholds|rates|grace-period|policy|targets|cooldown|describe ENV ...",
     )
-    .with(AUTOSCALING_VERBS),
-    Verb::now("logs", 1, Some(1), "env logs ENV [OPTIONS]"),
-    Verb::now("cert", 2, Some(2), "env cert ENV CERT"),
-    Verb::now("redirect", 2, Some(2), "env redirect ENV ON|OFF"),
-    Verb::now("whitelist", 2, Some(2), "env whitelist ENV WHITELIST"),
-    Verb::now(
+    .with_subverbs(AUTOSCALING_VERBS),
+    Verb::new("logs", 1..=1, "ENV [OPTIONS]"),
+    Verb::new(
         "limits",
-        1,
-        Some(1),
-        "env limits ENV [--in-flight N] [--rate N[,BURST]] [--address-in-flight N] \
+        1..=1,
+        "ENV [--in-flight N] [--rate N[,BURST]] [--address-in-flight N] \
          [--address-rate N[,BURST]] [--body SIZE]",
     ),
-    Verb::later("workers"),
-    Verb::later("cache").with(&[Verb::later("flush")]),
-    Verb::later("varnish"),
-    Verb::later("nfs"),
-    Verb::later("solr"),
-    Verb::later("newrelic"),
-    Verb::later("sectionio"),
-    // Reserved, so that later versions may use them without taking a name from anybody.
-    Verb::later("rename"),
-    Verb::later("clone"),
-    Verb::later("promote"),
-    Verb::later("rollback"),
-    Verb::later("lock"),
-    Verb::later("unlock"),
-    Verb::later("export"),
-    Verb::later("import"),
-    Verb::later("wait"),
+    Verb::unavailable("workers"),
+    Verb::unavailable("cache").with_subverbs(&[Verb::unavailable("flush")]),
+    Verb::unavailable("varnish"),
+    Verb::unavailable("nfs"),
+    Verb::unavailable("solr"),
+    Verb::unavailable("newrelic"),
+    Verb::unavailable("sectionio"),
+    // Reserved for later versions, so that no environment has these names by then.
+    Verb::unavailable("rename"),
+    Verb::unavailable("clone"),
+    Verb::unavailable("promote"),
+    Verb::unavailable("rollback"),
+    Verb::unavailable("lock"),
+    Verb::unavailable("unlock"),
+    Verb::unavailable("export"),
+    Verb::unavailable("import"),
+    Verb::unavailable("wait"),
 ];
 
-/// What follows `env autoscaling`.
 const AUTOSCALING_VERBS: &[Verb] = &[
-    Verb::now("limits", 3, Some(3), "env autoscaling limits ENV MIN MAX"),
-    Verb::now(
-        "desired",
-        2,
-        Some(3),
-        "env autoscaling desired ENV [RELEASE] COUNT",
-    ),
-    Verb::now(
-        "thresholds",
-        3,
-        Some(3),
-        "env autoscaling thresholds ENV DOWN UP",
-    ),
-    Verb::now("rates", 3, Some(3), "env autoscaling rates ENV REMOVE ADD"),
-    Verb::now(
-        "grace-period",
-        2,
-        Some(2),
-        "env autoscaling grace-period ENV SECONDS",
-    ),
-    Verb::now(
-        "policy",
-        2,
-        Some(2),
-        "env autoscaling policy ENV step|target",
-    ),
-    Verb::now(
+    Verb::new("limits", 3..=3, "ENV MIN MAX"),
+    Verb::new("desired", 2..=3, "ENV [RELEASE] COUNT"),
+    Verb::new("thresholds", 3..=3, "ENV DOWN UP"),
+    Verb::new("rates", 3..=3, "ENV REMOVE ADD"),
+    Verb::new("grace-period", 2..=2, "ENV SECONDS"),
+    Verb::new("policy", 2..=2, "ENV step|target"),
+    Verb::new(
         "targets",
-        1,
-        Some(1),
-        "env autoscaling targets ENV [--cpu N] [--memory N] [--rps N] [--concurrency N]",
+        1..=1,
+        "ENV [--cpu N] [--memory N] [--rps N] [--concurrency N]",
     ),
-    Verb::now(
-        "cooldown",
-        2,
-        Some(2),
-        "env autoscaling cooldown ENV SECONDS",
-    ),
-    Verb::now(
-        "describe",
-        1,
-        Some(2),
-        "env autoscaling describe ENV [RELEASE]",
-    ),
+    Verb::new("cooldown", 2..=2, "ENV SECONDS"),
+    Verb::new("describe", 1..=2, "ENV [RELEASE]"),
 ];
 
-/// What a bare name means.
-pub(super) const DESCRIBE: Verb = Verb::now("describe", 1, Some(1), "env describe ENV");
+/// The verb of `env NAME`.
+pub(super) const DESCRIBE: Verb = Verb::new("describe", 1..=1, "ENV");
 
-/// Words that are no verbs and yet cannot name an environment: they would read as a release.
+/// Words other than verbs that cannot be the name of an environment.
 const RESERVED_NAMES: &[&str] = &["active", "previous", "none", "all", "help"];
 
-/// One verb: its word, how many positionals follow, and whether this version has it.
+/// The settings of version 0.1.0. Do not add newer ones: an environment may already have that name.
+const RESERVED_SETTINGS: &[&str] = &[
+    "cert",
+    "guard",
+    "maintenance",
+    "protected",
+    "recycling",
+    "redirect",
+    "whitelist",
+];
+
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Verb {
     pub(super) word: &'static str,
-    /// The canonical word, where several mean the same.
+    /// Differs from `word` for an alias.
     pub(super) canonical: &'static str,
-    pub(super) fewest: usize,
-    /// `None`: any number.
-    pub(super) most: Option<usize>,
-    pub(super) usage: &'static str,
-    pub(super) ready: bool,
-    /// Second words; the verb is one unit with the second word.
-    pub(super) seconds: &'static [Verb],
+    /// The minimum and maximum number of positional arguments.
+    pub(super) min: usize,
+    pub(super) max: usize,
+    arguments: &'static str,
+    /// Whether this version implements the verb.
+    pub(super) available: bool,
+    /// If there are any, one of them must follow the verb.
+    pub(super) subverbs: &'static [Verb],
 }
 
 impl Verb {
-    pub(super) const fn now(
+    const fn new(
         word: &'static str,
-        fewest: usize,
-        most: Option<usize>,
-        usage: &'static str,
+        count: RangeInclusive<usize>,
+        arguments: &'static str,
     ) -> Self {
         Self {
             word,
             canonical: word,
-            fewest,
-            most,
-            usage,
-            ready: true,
-            seconds: &[],
+            min: *count.start(),
+            max: *count.end(),
+            arguments,
+            available: true,
+            subverbs: &[],
         }
     }
 
-    pub(super) const fn later(word: &'static str) -> Self {
+    const fn unavailable(word: &'static str) -> Self {
         Self {
-            word,
-            canonical: word,
-            fewest: 0,
-            most: None,
-            usage: "",
-            ready: false,
-            seconds: &[],
+            available: false,
+            ..Self::new(word, 0..=ANY, "")
         }
     }
 
-    const fn meaning(mut self, canonical: &'static str) -> Self {
-        self.canonical = canonical;
-        self
+    const fn alias_of(self, canonical: &'static str) -> Self {
+        Self { canonical, ..self }
     }
 
-    const fn with(mut self, seconds: &'static [Self]) -> Self {
-        self.seconds = seconds;
-        self
+    const fn with_subverbs(self, subverbs: &'static [Self]) -> Self {
+        Self { subverbs, ..self }
+    }
+
+    /// Returns the usage line. `command` is the words up to and including this verb.
+    pub(super) fn usage(&self, command: &str) -> String {
+        format!("{command} {}", self.arguments)
+            .trim_end()
+            .to_owned()
     }
 }
 
-/// Finds a verb by its word.
 pub(super) fn find<'a>(verbs: &'a [Verb], word: &str) -> Option<&'a Verb> {
     verbs.iter().find(|verb| verb.word == word)
 }
 
-/// Whether an environment may be created under this name: `[a-z][a-z0-9-]{0,30}`, no word of the
-/// grammar, and nothing that could be a git name.
+/// Returns whether a new environment may have this name: it matches `[a-z][a-z0-9-]{0,30}`, is not
+/// a reserved word, and cannot be read as a git name.
 #[must_use]
 pub fn is_environment_name(word: &str) -> bool {
-    has_name_shape(word) && !is_reserved_verb(word) && !RESERVED_NAMES.contains(&word)
+    has_name_syntax(word) && !is_reserved_verb(word) && !RESERVED_NAMES.contains(&word)
 }
 
 /// `logs` and `track` are not reserved: version 0.1.0 allowed them as names of environments.
 pub(super) fn is_reserved_verb(word: &str) -> bool {
-    let verb = find(VARIABLE_VERBS, word).or(find(ENVIRONMENT_VERBS, word));
-    verb.is_some() && !matches!(word, "logs" | "track")
+    let verb = find(VARIABLE_VERBS, word).or(find(OPERATIONS, word));
+    (verb.is_some() && !matches!(word, "logs" | "track")) || RESERVED_SETTINGS.contains(&word)
 }
 
-/// The shape alone: a name that an older version allowed may since have become a verb.
-pub(super) fn has_name_shape(word: &str) -> bool {
+/// Ignores reserved words, because a name that an older version allowed may now be a verb.
+pub(super) fn has_name_syntax(word: &str) -> bool {
     is_label(word) && word.len() <= 31 && !is_git_name(word)
 }
 
-/// Whether an app may have this name, by the cluster's own rule. Unlike environments, apps may be called like a verb
-/// or a commit.
+/// Applies the cluster's rule for app names, which may also look like a verb or a commit.
 pub(crate) fn is_app_name(word: &str) -> bool {
     is_label(word) && word.len() <= 63 && !word.ends_with('-')
 }
@@ -214,13 +190,13 @@ fn is_label(word: &str) -> bool {
         && bytes.all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-')
 }
 
-/// Whether a word can only mean a release: a git name, an `R` or `B` id, `active` or `previous`.
+/// Returns whether a word refers to a release: a git name, an `R` or `B` id, `active` or `previous`.
 #[must_use]
 pub fn is_release_reference(word: &str) -> bool {
     matches!(word, "active" | "previous") || is_git_name(word) || is_id(word)
 }
 
-/// Seven or more lowercase hex digits, with the number of a second one of that commit.
+/// Matches seven or more lowercase hex digits and an optional number, as in `8ef9d2f-2`.
 fn is_git_name(word: &str) -> bool {
     let hash = match word.split_once('-') {
         Some((hash, number)) if number.bytes().all(|b| b.is_ascii_digit()) => hash,
@@ -230,7 +206,7 @@ fn is_git_name(word: &str) -> bool {
     hash.len() >= 7 && hash.bytes().all(|b| matches!(b, b'0'..=b'9' | b'a'..=b'f'))
 }
 
-/// `R` or `B` and six or more uppercase letters.
+/// Matches `R` or `B` followed by six or more uppercase letters.
 fn is_id(word: &str) -> bool {
     let Some(letters) = word.strip_prefix(['R', 'B']) else {
         return false;

@@ -3,7 +3,7 @@
 use clap::error::{ContextKind, ErrorKind};
 
 use crate::args;
-use crate::grammar::{self, Misuse};
+use crate::grammar::{self, SyntaxError};
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Fault {
@@ -24,10 +24,10 @@ impl Fault {
     pub(super) fn of(argv: &[String]) -> Option<Self> {
         let error = match grammar::canonical(argv) {
             Ok(words) => args::parse(&words).err().filter(clap::Error::use_stderr)?,
-            Err(Misuse::UnknownNoun { word } | Misuse::UnknownVerb { word, .. }) => {
+            Err(SyntaxError::UnknownNoun { word } | SyntaxError::UnknownVerb { word, .. }) => {
                 return Some(Self::Word(word));
             }
-            Err(Misuse::NotYet { .. }) => return Some(Self::NotYet),
+            Err(SyntaxError::NotYet { .. }) => return Some(Self::NotYet),
             Err(_) => return Some(Self::Other),
         };
         let context = |kind| error.get(kind).map(ToString::to_string);

@@ -4,7 +4,7 @@ use super::Suggestion;
 use super::fault::Fault;
 use super::table::{COMMANDS, FLAGS};
 use super::words::{self, Words};
-use crate::grammar::nearest;
+use crate::nearest::nearest;
 
 /// Short flags that have the same meaning in other tools. All long flags are carried over.
 const PORTABLE: &[&str] = &["-a", "-e", "-f", "-o", "-r", "-w"];

@@ -5,26 +5,28 @@ use std::io::{self, Read, Write};
 
 use serde::Serialize;
 
-use super::escape::escape;
 use super::json::to_json;
 use super::task::Tasks;
 use crate::args::Format;
 use crate::exit::Exit;
-use crate::failure::Failure;
-use crate::surroundings::Surroundings;
+use crate::failure::{Failure, Result};
+use crate::invocation::Invocation;
+
+use super::echo::EchoOff;
+use super::escape::escape;
 
 const MAX_INPUT_BYTES: u64 = 8 << 20;
 
 /// The standard streams and the output format.
 pub(crate) struct Console {
-    input: Box<dyn Read + Send>,
-    output: Box<dyn Write + Send>,
-    errors: Box<dyn Write + Send>,
+    stdin: Box<dyn Read + Send>,
+    stdout: Box<dyn Write + Send>,
+    stderr: Box<dyn Write + Send>,
     pub(crate) format: Format,
-    pub(crate) input_is_terminal: bool,
-    pub(crate) output_is_terminal: bool,
-    pub(crate) output_has_colour: bool,
-    pub(crate) errors_are_terminal: bool,
+    pub(crate) stdin_is_terminal: bool,
+    pub(crate) stdout_is_terminal: bool,
+    pub(crate) stdout_has_colour: bool,
+    pub(crate) stderr_is_terminal: bool,
     /// Set by `--id`: standard output gets only the id, and status lines go to standard error.
     pub(crate) id_only: bool,
     colour: bool,
@@ -35,22 +37,21 @@ pub(crate) struct Console {
 
 impl Console {
     /// Takes the streams out of `invocation`.
-    pub(crate) fn new(surroundings: &mut Surroundings, format: Format) -> Self {
-        let plain = surroundings.variable("NO_COLOR").is_some()
-            || surroundings.variable("TERM") == Some("dumb");
+    pub(crate) fn new(invocation: &mut Invocation, format: Format) -> Self {
+        let plain = invocation.variable("NO_COLOR").is_some()
+            || invocation.variable("TERM") == Some("dumb");
         Self {
-            input: std::mem::replace(&mut surroundings.input, Box::new(io::empty())),
-            output: std::mem::replace(&mut surroundings.output, Box::new(io::sink())),
-            errors: std::mem::replace(&mut surroundings.errors, Box::new(io::sink())),
+            stdin: std::mem::replace(&mut invocation.stdin, Box::new(io::empty())),
+            stdout: std::mem::replace(&mut invocation.stdout, Box::new(io::sink())),
+            stderr: std::mem::replace(&mut invocation.stderr, Box::new(io::sink())),
             format,
-            input_is_terminal: surroundings.input_is_terminal,
-            output_is_terminal: surroundings.output_is_terminal,
-            output_has_colour: surroundings.output_is_terminal && !plain,
-            errors_are_terminal: surroundings.errors_are_terminal,
+            stdin_is_terminal: invocation.stdin_is_terminal,
+            stdout_is_terminal: invocation.stdout_is_terminal,
+            stdout_has_colour: invocation.stdout_is_terminal && !plain,
+            stderr_is_terminal: invocation.stderr_is_terminal,
             id_only: false,
-            colour: surroundings.errors_are_terminal && !plain,
-            animated: surroundings.errors_are_terminal
-                && surroundings.variable("TERM") != Some("dumb"),
+            colour: invocation.stderr_is_terminal && !plain,
+            animated: invocation.stderr_is_terminal && invocation.variable("TERM") != Some("dumb"),
             tasks: None,
         }
     }
@@ -59,10 +60,10 @@ impl Console {
         self.format == Format::Json
     }
 
-    /// Returns whether tables have all columns. Scripts written for Anchor and Convox rely on the
+    /// Returns whether tables have all columns. Scripts written for Anchor Fleet and Convox rely on the
     /// columns of those tools, so a pipe gets only these.
     pub(crate) fn is_wide(&self) -> bool {
-        self.output_is_terminal || self.format == Format::Wide
+        self.stdout_is_terminal || self.format == Format::Wide
     }
 
     /// Begins a step that may take long, to be ended by [`Console::end_task`].
@@ -70,10 +71,10 @@ impl Console {
         if self.is_json() {
             return;
         }
-        let terminal = self.animated && (self.output_is_terminal || self.id_only);
+        let terminal = self.animated && (self.stdout_is_terminal || self.id_only);
         let (lines, other) = match self.id_only {
-            true => (&mut self.errors, &mut self.output),
-            false => (&mut self.output, &mut self.errors),
+            true => (&mut self.stderr, &mut self.stdout),
+            false => (&mut self.stdout, &mut self.stderr),
         };
         let attach = || Tasks::attach(lines, other, terminal);
         self.tasks.get_or_insert_with(attach).begin(text);
@@ -96,11 +97,11 @@ impl Console {
     }
 
     /// Prints a result as JSON, or as the text that `text` returns. That text must be escaped.
-    pub(crate) fn result<T: Serialize>(
+    pub(crate) fn print<T: Serialize>(
         &mut self,
         value: &T,
         text: impl FnOnce(&T) -> String,
-    ) -> Result<(), Failure> {
+    ) -> Result {
         let out = match self.format {
             Format::Json => to_json(value),
             Format::Text | Format::Wide => text(value),
@@ -108,8 +109,13 @@ impl Console {
         self.write(&out)
     }
 
+    /// Prints a result that is one line of text, or a JSON object with one field.
+    pub(crate) fn print_field(&mut self, key: &str, value: impl Serialize, text: &str) -> Result {
+        self.print(&serde_json::json!({ key: value }), |_| escape(text) + "\n")
+    }
+
     /// Prints `value` if the format is JSON. For commands that print their text as status lines.
-    pub(crate) fn document<T: Serialize>(&mut self, value: &T) -> Result<(), Failure> {
+    pub(crate) fn print_json<T: Serialize>(&mut self, value: &T) -> Result {
         if self.is_json() {
             return self.write(&to_json(value));
         }
@@ -117,8 +123,8 @@ impl Console {
     }
 
     /// Writes the content of a file: unchanged to a pipe, escaped to a terminal.
-    pub(crate) fn write_file(&mut self, text: &str) -> Result<(), Failure> {
-        if !self.output_is_terminal {
+    pub(crate) fn write_file(&mut self, text: &str) -> Result {
+        if !self.stdout_is_terminal {
             return self.write(text);
         }
         let lines: String = text.lines().map(|line| escape(line) + "\n").collect();
@@ -126,70 +132,77 @@ impl Console {
     }
 
     /// Writes to standard output without escaping.
-    pub(crate) fn write(&mut self, text: &str) -> Result<(), Failure> {
-        self.put(text).map_err(|error| unwritable(&error))
+    pub(crate) fn write(&mut self, text: &str) -> Result {
+        self.write_and_flush(text)
+            .map_err(|error| unwritable(&error))
     }
 
-    fn put(&mut self, text: &str) -> io::Result<()> {
-        self.output.write_all(text.as_bytes())?;
-        self.output.flush()
+    fn write_and_flush(&mut self, text: &str) -> io::Result<()> {
+        self.stdout.write_all(text.as_bytes())?;
+        self.stdout.flush()
     }
 
     /// Like [`Console::write`], but ignores a closed pipe: `fleet deploy | head -1` must still
     /// finish the deploy.
-    fn put_on_the_way(&mut self, text: &str) -> Result<(), Failure> {
-        match self.put(text) {
+    fn write_status(&mut self, text: &str) -> Result {
+        match self.write_and_flush(text) {
             Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
             written => written.map_err(|error| unwritable(&error)),
         }
     }
 
     /// Starts a status line such as `Setting FOO... `, which [`Console::end_step`] completes.
-    pub(crate) fn step(&mut self, text: &str) -> Result<(), Failure> {
-        self.tell(&escape(text))
+    pub(crate) fn begin_step(&mut self, text: &str) -> Result {
+        self.status(&escape(text))
     }
 
     /// Completes the status line, with `OK` if the step succeeded.
-    pub(crate) fn end_step<T>(&mut self, ended: &Result<T, Failure>) -> Result<(), Failure> {
-        self.tell(if ended.is_ok() { "OK\n" } else { "\n" })
+    pub(crate) fn end_step<T>(&mut self, ended: &Result<T>) -> Result {
+        self.status(if ended.is_ok() { "OK\n" } else { "\n" })
     }
 
     /// Prints a status line.
-    pub(crate) fn line(&mut self, text: &str) -> Result<(), Failure> {
-        self.tell(&format!("{}\n", escape(text)))
+    pub(crate) fn line(&mut self, text: &str) -> Result {
+        self.status(&format!("{}\n", escape(text)))
+    }
+
+    /// Prints the status line for a new release, and its id if `--id` is set.
+    pub(crate) fn release_id(&mut self, id: &str) -> Result {
+        self.line(&format!("Release: {id}"))?;
+        self.id(id)
     }
 
     /// Prints the id if `--id` is set.
-    pub(crate) fn id(&mut self, id: &str) -> Result<(), Failure> {
+    pub(crate) fn id(&mut self, id: &str) -> Result {
         if self.id_only && !self.is_json() {
-            return self.put_on_the_way(&format!("{}\n", escape(id)));
+            return self.write_status(&format!("{}\n", escape(id)));
         }
         Ok(())
     }
 
     /// Prints escaped text before the result. Prints nothing if the format is JSON.
-    pub(crate) fn tell(&mut self, text: &str) -> Result<(), Failure> {
+    pub(crate) fn status(&mut self, text: &str) -> Result {
         if self.is_json() {
             return Ok(());
         }
         if self.id_only {
             // A closed standard error must not stop the command.
-            let _ = self.errors.write_all(text.as_bytes());
-            let _ = self.errors.flush();
+            let _ = self.stderr.write_all(text.as_bytes());
+            let _ = self.stderr.flush();
             return Ok(());
         }
-        self.put_on_the_way(text)
+        self.write_status(text)
     }
 
     /// Prints a line to standard error, and ignores write errors.
-    pub(crate) fn remark(&mut self, text: &str) {
-        let _ = writeln!(self.errors, "{}", escape(text));
+    pub(crate) fn eprintln(&mut self, text: &str) {
+        let _ = writeln!(self.stderr, "{}", escape(text));
     }
 
     /// Prints to standard error without a newline.
-    pub(crate) fn remark_part(&mut self, text: &str) {
-        let _ = write!(self.errors, "{}", escape(text));
-        let _ = self.errors.flush();
+    pub(crate) fn eprint(&mut self, text: &str) {
+        let _ = write!(self.stderr, "{}", escape(text));
+        let _ = self.stderr.flush();
     }
 
     /// Prints the error of a command.
@@ -198,12 +211,12 @@ impl Console {
             Exit::TimedOut => "detached",
             _ => "failed",
         });
-        if failure.what.is_empty() {
+        if failure.message.is_empty() {
             return;
         }
         if self.is_json() {
             let _ = self
-                .errors
+                .stderr
                 .write_all(to_json(&json_failure(failure)).as_bytes());
             return;
         }
@@ -212,14 +225,14 @@ impl Console {
         } else {
             ("", "", "")
         };
-        let mut lines = failure.what.lines();
+        let mut lines = failure.message.lines();
         let first = lines.next().unwrap_or_default();
-        let _ = writeln!(self.errors, "{red}error:{end} {}", escape(first));
+        let _ = writeln!(self.stderr, "{red}error:{end} {}", escape(first));
         for line in lines {
-            let _ = writeln!(self.errors, "  {}", escape(line));
+            let _ = writeln!(self.stderr, "  {}", escape(line));
         }
         if let Some(hint) = failure.printed_hint() {
-            let _ = writeln!(self.errors, "{dim}hint:{end} {}", escape(&hint));
+            let _ = writeln!(self.stderr, "{dim}hint:{end} {}", escape(&hint));
         }
     }
 
@@ -228,23 +241,23 @@ impl Console {
         &mut self,
     ) -> (impl Read + use<>, impl Write + use<>, impl Write + use<>) {
         (
-            std::mem::replace(&mut self.input, Box::new(io::empty())),
-            std::mem::replace(&mut self.output, Box::new(io::sink())),
-            std::mem::replace(&mut self.errors, Box::new(io::sink())),
+            std::mem::replace(&mut self.stdin, Box::new(io::empty())),
+            std::mem::replace(&mut self.stdout, Box::new(io::sink())),
+            std::mem::replace(&mut self.stderr, Box::new(io::sink())),
         )
     }
 
-    pub(crate) fn restore_errors(&mut self, errors: impl Write + Send + 'static) {
-        self.errors = Box::new(errors);
+    pub(crate) fn restore_stderr(&mut self, stderr: impl Write + Send + 'static) {
+        self.stderr = Box::new(stderr);
     }
 
     /// Reads one line from standard input, without the line ending.
-    pub(crate) fn read_line(&mut self) -> Result<String, Failure> {
+    pub(crate) fn read_line(&mut self) -> Result<String> {
         let mut bytes = Vec::new();
         let mut byte = [0];
         // A later program may read the same input, so do not read past the line.
         while bytes.len() < 4096 {
-            match self.input.read(&mut byte) {
+            match self.stdin.read(&mut byte) {
                 Ok(0) => break,
                 Ok(_) if byte[0] == b'\n' => break,
                 Ok(_) => bytes.push(byte[0]),
@@ -257,16 +270,25 @@ impl Console {
             .to_owned())
     }
 
+    /// Prompts for a password on the terminal, without echo.
+    pub(crate) fn read_password(&mut self) -> Result<String> {
+        let _echo_off = EchoOff::begin();
+        self.eprint("Password: ");
+        let line = self.read_line();
+        self.eprintln("");
+        line
+    }
+
     /// Reads all of standard input as text.
-    pub(crate) fn read_all(&mut self) -> Result<String, Failure> {
+    pub(crate) fn read_all(&mut self) -> Result<String> {
         decode(self.read_bytes()?).ok_or_else(|| {
             Failure::failed("standard input is not valid text").hint("save the file as UTF-8")
         })
     }
 
-    pub(crate) fn read_bytes(&mut self) -> Result<Vec<u8>, Failure> {
+    pub(crate) fn read_bytes(&mut self) -> Result<Vec<u8>> {
         let mut bytes = Vec::new();
-        let mut limited = (&mut self.input).take(MAX_INPUT_BYTES + 1);
+        let mut limited = (&mut self.stdin).take(MAX_INPUT_BYTES + 1);
         limited
             .read_to_end(&mut bytes)
             .map_err(|error| unreadable(&error))?;
@@ -309,7 +331,7 @@ fn json_failure(failure: &Failure) -> impl Serialize + use<> {
         "error": {
             "exit_code": failure.exit.code(),
             "reason": failure.reason,
-            "message": failure.what,
+            "message": failure.message,
             "hint": failure.hint,
             "candidates": failure.candidates,
         }

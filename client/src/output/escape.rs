@@ -38,7 +38,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn makes_control_visible() {
+    fn escapes_control_characters() {
         assert_eq!(escape("a\x1b]0;title\x07b"), "a\\x1b]0;title\\x07b");
         assert_eq!(escape("\u{9b}2J\u{202e}x\u{7f}"), "\\x9b2J\\u{202e}x\\x7f");
         assert_eq!(escape("a\nb\tc"), "a\\nb\\tc");

@@ -39,7 +39,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nothing_acts_on_a_terminal_and_nothing_is_lost() {
+    fn control_characters_are_escaped_and_round_trip() {
         let nasty = "a\x1b[2J\u{9b}b\u{202e}c\u{7f}\n";
         let text = to_json(&nasty);
         assert!(

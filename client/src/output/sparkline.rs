@@ -5,16 +5,16 @@ const BARS: [char; 8] = ['▁', '▂', '▃', '▄', '▅', '▆', '▇', '█']
 /// Returns one bar for each value, on a scale from 0 to `max`. A value that is missing, negative or
 /// not finite becomes a space.
 #[must_use]
-pub fn sparkline(values: &[Option<f64>], most: f64) -> String {
-    values.iter().map(|value| bar(*value, most)).collect()
+pub fn sparkline(values: &[Option<f64>], max: f64) -> String {
+    values.iter().map(|value| bar(*value, max)).collect()
 }
 
-fn bar(value: Option<f64>, most: f64) -> char {
+fn bar(value: Option<f64>, max: f64) -> char {
     let Some(value) = value.filter(|value| value.is_finite() && *value >= 0.0) else {
         return ' ';
     };
     let full = BARS.len() - 1;
-    let share = if most > 0.0 { value / most } else { 0.0 };
+    let share = if max > 0.0 { value / max } else { 0.0 };
     // The cast saturates.
     let step = (share * full as f64).round() as usize;
     BARS[step.min(full)]
@@ -25,7 +25,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn bars_are_shares_of_the_most() {
+    fn bars_are_scaled_to_the_maximum() {
         let values = [0.0, 1.0, 3.5, 7.0].map(Some);
         assert_eq!(sparkline(&values, 7.0), "▁▂▅█");
         assert_eq!(sparkline(&[Some(1.0), None, Some(2.0)], 2.0), "▅ █");

@@ -1,158 +1,151 @@
-//! The three layouts of the predecessors.
+//! Text tables, in the layouts of Anchor Fleet and Convox, which scripts parse.
 //!
-//! [`Columns`]: header, a rule of dashes, two spaces between, numbers to the right. A column is at
-//! least two wider than its header (which shows only where the cells are narrow, as under
-//! `frontends`), and no line ends in spaces. [`Block`]: names and values between two rules.
-//! [`Plain`]: header in capitals and no rules.
+//! Columns are separated by two spaces, and no line ends in a space. All cells are escaped.
+
+use std::fmt::Display;
 
 use super::escape::escape;
 
-/// Where cells stand in their column.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Align {
-    Left,
-    Right,
+/// A table with one line for each of `rows`, defined column by column.
+pub(crate) struct Table<'a, R> {
+    rows: &'a [R],
+    ruled: bool,
+    columns: Vec<Column>,
 }
 
-/// A table with a header and a rule.
-#[derive(Debug)]
-pub(crate) struct Columns {
-    header: Vec<(&'static str, Align)>,
-    rows: Vec<Vec<String>>,
+struct Column {
+    cells: Vec<String>,
+    width: usize,
+    right_aligned: bool,
 }
 
-impl Columns {
-    pub(crate) fn new(header: &[(&'static str, Align)]) -> Self {
+impl<'a, R> Table<'a, R> {
+    /// The layout of Convox: a header and no rule.
+    pub(crate) fn plain(rows: &'a [R]) -> Self {
         Self {
-            header: header.to_vec(),
-            rows: Vec::new(),
+            rows,
+            ruled: false,
+            columns: Vec::new(),
         }
     }
 
-    /// Adds a row; cells are escaped here.
-    pub(crate) fn row(&mut self, cells: Vec<String>) {
-        self.rows
-            .push(cells.iter().map(|cell| escape(cell)).collect());
+    /// The layout of Anchor Fleet: a rule below the header, and each column at least two characters
+    /// wider than its header.
+    pub(crate) fn ruled(rows: &'a [R]) -> Self {
+        Self {
+            ruled: true,
+            ..Self::plain(rows)
+        }
+    }
+
+    /// Adds a left-aligned column.
+    pub(crate) fn column<D: Display>(mut self, header: &str, cell: impl Fn(&'a R) -> D) -> Self {
+        let cells = self.rows.iter().map(|row| escape(&cell(row).to_string()));
+        let cells = std::iter::once(header.to_owned()).chain(cells).collect();
+        let min_width = if self.ruled { header.len() + 2 } else { 0 };
+        let mut column = Column::new(cells, min_width);
+        if self.ruled {
+            column.cells.insert(1, "-".repeat(column.width));
+        }
+        self.columns.push(column);
+        self
+    }
+
+    /// Adds a right-aligned column.
+    pub(crate) fn right<D: Display>(self, header: &str, cell: impl Fn(&'a R) -> D) -> Self {
+        let mut table = self.column(header, cell);
+        if let Some(column) = table.columns.last_mut() {
+            column.right_aligned = true;
+        }
+        table
+    }
+
+    /// Removes the column that was added last, unless `shown` is set.
+    pub(crate) fn only_if(mut self, shown: bool) -> Self {
+        if !shown {
+            self.columns.pop();
+        }
+        self
     }
 
     pub(crate) fn render(&self) -> String {
-        let floor: Vec<usize> = self
-            .header
-            .iter()
-            .map(|(name, _)| width(name) + 2)
-            .collect();
-        let widths = widths(&floor, &self.rows);
-        let aligns: Vec<Align> = self.header.iter().map(|(_, align)| *align).collect();
-        let names: Vec<String> = self
-            .header
-            .iter()
-            .map(|(name, _)| (*name).to_owned())
-            .collect();
-        let mut out = line(&names, &widths, &aligns);
-        out.push_str(&rule(&widths));
-        for row in &self.rows {
-            out.push_str(&line(row, &widths, &aligns));
-        }
-        out
+        render(&self.columns)
     }
 }
 
-/// Names and values between two rules.
+/// Names and values, one pair on each line.
 #[derive(Debug, Default)]
 pub(crate) struct Block {
-    rows: Vec<Vec<String>>,
+    names: Vec<String>,
+    values: Vec<String>,
 }
 
 impl Block {
-    pub(crate) fn row(&mut self, name: &str, value: impl Into<String>) {
-        self.rows.push(vec![escape(name), escape(&value.into())]);
+    pub(crate) fn row(&mut self, name: &str, value: impl Display) {
+        self.names.push(escape(name));
+        self.values.push(escape(&value.to_string()));
+    }
+
+    /// Adds a row unless `value` is empty.
+    pub(crate) fn optional_row(&mut self, name: &str, value: impl Display) {
+        let value = value.to_string();
+        if !value.is_empty() {
+            self.row(name, value);
+        }
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.rows.is_empty()
+        self.names.is_empty()
     }
 
-    pub(crate) fn render(&self) -> String {
-        let widths = widths(&[0, 0], &self.rows);
-        let mut out = rule(&widths);
-        for row in &self.rows {
-            out.push_str(&line(row, &widths, &[Align::Left, Align::Left]));
+    /// Renders the rows between two rules, as Anchor Fleet does.
+    pub(crate) fn render(self) -> String {
+        let mut columns = self.into_columns();
+        for column in &mut columns {
+            column.cells.insert(0, "-".repeat(column.width));
+            column.cells.push("-".repeat(column.width));
         }
-        out + &rule(&widths)
+        render(&columns)
+    }
+
+    /// Renders the rows without rules, as Convox does.
+    pub(crate) fn render_plain(self) -> String {
+        render(&self.into_columns())
+    }
+
+    fn into_columns(self) -> [Column; 2] {
+        [self.names, self.values].map(|cells| Column::new(cells, 0))
     }
 }
 
-/// A table with a header in capitals; with an empty header, names and values.
-#[derive(Debug)]
-pub(crate) struct Plain {
-    rows: Vec<Vec<String>>,
-}
-
-impl Plain {
-    pub(crate) fn new(header: &[&str]) -> Self {
-        let header: Vec<String> = header.iter().map(|&name| name.to_owned()).collect();
+impl Column {
+    fn new(cells: Vec<String>, min_width: usize) -> Self {
+        // The number of characters is the display width of every valid name.
+        let widths = cells.iter().map(|cell| cell.chars().count());
         Self {
-            rows: if header.is_empty() {
-                Vec::new()
-            } else {
-                vec![header]
-            },
+            width: widths.fold(min_width, usize::max),
+            cells,
+            right_aligned: false,
         }
-    }
-
-    pub(crate) fn row(&mut self, cells: Vec<String>) {
-        self.rows
-            .push(cells.iter().map(|cell| escape(cell)).collect());
-    }
-
-    pub(crate) fn render(&self) -> String {
-        let columns = self.rows.iter().map(Vec::len).max().unwrap_or(0);
-        let widths = widths(&vec![0; columns], &self.rows);
-        let aligns = vec![Align::Left; columns];
-        self.rows
-            .iter()
-            .map(|row| line(row, &widths, &aligns))
-            .collect()
     }
 }
 
-fn widths(floor: &[usize], rows: &[Vec<String>]) -> Vec<usize> {
-    let widest = |column: usize| {
-        rows.iter()
-            .filter_map(move |row| row.get(column))
-            .map(|cell| width(cell))
+fn render(columns: &[Column]) -> String {
+    let line = |index: usize| {
+        let padded = |column: &Column| match (&column.cells[index], column.width) {
+            (cell, width) if column.right_aligned => padding(cell, width) + cell,
+            (cell, width) => cell.clone() + &padding(cell, width),
+        };
+        let cells: Vec<_> = columns.iter().map(padded).collect();
+        cells.join("  ").trim_end_matches(' ').to_owned() + "\n"
     };
-    floor
-        .iter()
-        .enumerate()
-        .map(|(i, &min)| widest(i).max().unwrap_or(0).max(min))
-        .collect()
+    let height = columns.first().map_or(0, |column| column.cells.len());
+    (0..height).map(line).collect()
 }
 
-fn rule(widths: &[usize]) -> String {
-    let dashes: Vec<String> = widths.iter().map(|&width| "-".repeat(width)).collect();
-    dashes.join("  ") + "\n"
-}
-
-fn line(cells: &[String], widths: &[usize], aligns: &[Align]) -> String {
-    let mut out = String::new();
-    for (i, (&column, align)) in widths.iter().zip(aligns).enumerate() {
-        let cell = cells.get(i).map_or("", String::as_str);
-        let padding = " ".repeat(column.saturating_sub(width(cell)));
-        let gap = if i == 0 { "" } else { "  " };
-        match align {
-            Align::Left => out.extend([gap, cell, &padding]),
-            Align::Right => out.extend([gap, &padding, cell]),
-        }
-    }
-    out.truncate(out.trim_end_matches(' ').len());
-    out.push('\n');
-    out
-}
-
-/// Width in characters; exact for all names the grammar allows.
-fn width(text: &str) -> usize {
-    text.chars().count()
+/// `format!` cannot do this: it panics for a width above 65,535, which a variable can have.
+fn padding(cell: &str, width: usize) -> String {
+    " ".repeat(width - cell.chars().count())
 }
 
 #[cfg(test)]
@@ -160,10 +153,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn columns_are_as_wide_as_the_header_and_two() {
-        let mut table = Columns::new(&[("name", Align::Left), ("n", Align::Right)]);
-        table.row(vec!["a".to_owned(), "10".to_owned()]);
-        table.row(vec!["\x1b[2Jlonger".to_owned(), "7".to_owned()]);
+    fn ruled_columns_are_wider_than_their_header() {
+        let rows = [("a", 10), ("\x1b[2Jlonger", 7)];
+        let table = Table::ruled(&rows)
+            .column("name", |row| row.0)
+            .right("n", |row| row.1);
         assert_eq!(
             table.render(),
             "name             n\n-------------  ---\na               10\n\\x1b[2Jlonger    7\n"
@@ -171,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn blocks_end_no_line_in_spaces() {
+    fn no_line_of_a_block_ends_in_a_space() {
         let mut block = Block::default();
         block.row("previous release", "");
         block.row("name", "prod");
@@ -183,8 +177,9 @@ mod tests {
 
     #[test]
     fn plain_tables_have_no_rules() {
-        let mut table = Plain::new(&["ID", "STATUS"]);
-        table.row(vec!["RABCDEFGHIJ".to_owned(), String::new()]);
+        let table = Table::plain(&["RABCDEFGHIJ"])
+            .column("ID", |id| id)
+            .column("STATUS", |_| "");
         assert_eq!(table.render(), "ID           STATUS\nRABCDEFGHIJ\n");
     }
 }

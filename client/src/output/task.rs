@@ -14,7 +14,7 @@ use super::escape::escape;
 
 const DOT_INTERVAL: Duration = Duration::from_secs(3);
 /// In a pipe, the reason for the delay is written once after this time.
-const SLOW: Duration = Duration::from_secs(20);
+const EXPLAIN_AFTER: Duration = Duration::from_secs(20);
 
 type Stream = Box<dyn Write + Send>;
 
@@ -31,7 +31,7 @@ struct Screen {
 
 struct Task {
     text: String,
-    began: Instant,
+    started: Instant,
     spinner: Option<ProgressBar>,
     /// Whether the text was written and still lacks its newline.
     open: bool,
@@ -40,7 +40,7 @@ struct Task {
 }
 
 /// A writer for other output on the same screen. It suspends the current step while it writes.
-struct Beside {
+struct SharedWriter {
     tasks: Tasks,
     /// `None` selects the stream that shows the steps.
     stream: Option<Stream>,
@@ -55,12 +55,12 @@ impl Tasks {
             terminal,
             task: None,
         })));
-        let beside = |stream| {
+        let shared = |stream| {
             let tasks = tasks.clone();
-            Box::new(LineWriter::new(Beside { tasks, stream }))
+            Box::new(LineWriter::new(SharedWriter { tasks, stream }))
         };
-        *other = beside(Some(take(other)));
-        *lines = beside(None);
+        *other = shared(Some(take(other)));
+        *lines = shared(None);
         if !terminal {
             tokio::spawn(tick(Arc::downgrade(&tasks.0)));
         }
@@ -73,7 +73,7 @@ impl Tasks {
         screen.task = Some(Task {
             spinner: screen.terminal.then(|| spinner(&text)),
             text,
-            began: Instant::now(),
+            started: Instant::now(),
             open: false,
             waiting_for: None,
             explained: false,
@@ -132,7 +132,7 @@ async fn tick(screen: Weak<Mutex<Screen>>) {
         };
         let mut screen = tasks.lock();
         let slow = screen.task.as_mut();
-        let slow = slow.filter(|task| !task.explained && task.began.elapsed() >= SLOW);
+        let slow = slow.filter(|task| !task.explained && task.started.elapsed() >= EXPLAIN_AFTER);
         let reason = slow.and_then(|task| {
             let reason = task.waiting_for.take()?;
             task.explained = true;
@@ -142,7 +142,7 @@ async fn tick(screen: Weak<Mutex<Screen>>) {
     }
 }
 
-impl Write for Beside {
+impl Write for SharedWriter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let screen = &mut *self.tasks.lock();
         let task = screen.task.as_mut();

@@ -1,99 +1,116 @@
-//! Moments as the two predecessors print them.
+//! Formats of points in time.
+
+use std::fmt;
 
 use fleet_proto::v1::Instant;
 use jiff::Timestamp;
+use serde::{Serialize, Serializer};
 
-/// `2015-06-09 01:50:25+00:00`, empty for no moment.
-pub(crate) fn stamp(at: Option<&Instant>) -> String {
-    format(at, "%Y-%m-%d %H:%M:%S+00:00")
-}
+/// An optional point in time. If it is absent, it is empty in text and `null` in JSON.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Time(pub(crate) Option<Instant>);
 
-/// `2019-01-01T00:00:49Z`, for lines of a log.
-pub(crate) fn to_the_second(at: Option<&Instant>) -> String {
-    format(at, "%Y-%m-%dT%H:%M:%SZ")
-}
-
-/// `2019-01-01T00:00:49.120Z`, for JSON.
-pub(crate) fn rfc3339(at: Option<&Instant>) -> Option<String> {
-    at.map(|at| format(Some(at), "%Y-%m-%dT%H:%M:%S%.3fZ"))
-}
-
-/// `5 minutes ago`, empty for no moment. The future is `now`: clocks differ.
-pub(crate) fn ago(at: Option<&Instant>, now_ms: u64) -> String {
-    let Some(at) = at else { return String::new() };
-    let seconds = now_ms.saturating_sub(at.unix_ms) / 1_000;
-    let (count, unit) = match seconds {
-        0 => return "now".to_owned(),
-        s if s < 60 => (s, "second"),
-        s if s < 3_600 => (s / 60, "minute"),
-        s if s < 86_400 => (s / 3_600, "hour"),
-        s if s < 86_400 * 30 => (s / 86_400, "day"),
-        s if s < 86_400 * 365 => (s / (86_400 * 30), "month"),
-        s => (s / (86_400 * 365), "year"),
-    };
-    let plural = if count == 1 { "" } else { "s" };
-    format!("{count} {unit}{plural} ago")
-}
-
-/// `7s`, `1m12s`, `2h3m` from one moment to another; empty unless both are known.
-pub(crate) fn elapsed(from: Option<&Instant>, to: Option<&Instant>) -> String {
-    let (Some(from), Some(to)) = (from, to) else {
-        return String::new();
-    };
-    let seconds = to.unix_ms.saturating_sub(from.unix_ms) / 1_000;
-    match (seconds / 3_600, seconds / 60 % 60, seconds % 60) {
-        (0, 0, seconds) => format!("{seconds}s"),
-        (0, minutes, seconds) => format!("{minutes}m{seconds}s"),
-        (hours, minutes, _) => format!("{hours}h{minutes}m"),
+/// `2015-06-09 01:50:25+00:00`, as in the tables of Anchor Fleet.
+impl fmt::Display for Time {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.format("%Y-%m-%d %H:%M:%S+00:00"))
     }
 }
 
-fn format(at: Option<&Instant>, layout: &str) -> String {
-    let millis = at.and_then(|at| i64::try_from(at.unix_ms).ok());
-    let moment = millis.and_then(|ms| Timestamp::from_millisecond(ms).ok());
-    moment.map_or_else(String::new, |moment| moment.strftime(layout).to_string())
+impl Serialize for Time {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        self.0
+            .map(|_| self.to_the_millisecond())
+            .serialize(serializer)
+    }
+}
+
+impl Time {
+    /// `2019-01-01T00:00:49Z`.
+    pub(crate) fn to_the_second(self) -> String {
+        self.format("%Y-%m-%dT%H:%M:%SZ")
+    }
+
+    /// `2019-01-01T00:00:49.120Z`.
+    pub(crate) fn to_the_millisecond(self) -> String {
+        self.format("%Y-%m-%dT%H:%M:%S%.3fZ")
+    }
+
+    /// `5 minutes ago`. A time in the future is `now`, because clocks differ.
+    pub(crate) fn ago(self, now_ms: u64) -> String {
+        let Some(at) = self.0 else {
+            return String::new();
+        };
+        let (count, unit) = match now_ms.saturating_sub(at.unix_ms) / 1_000 {
+            0 => return "now".to_owned(),
+            s if s < 60 => (s, "second"),
+            s if s < 3_600 => (s / 60, "minute"),
+            s if s < 86_400 => (s / 3_600, "hour"),
+            s if s < 86_400 * 30 => (s / 86_400, "day"),
+            s if s < 86_400 * 365 => (s / (86_400 * 30), "month"),
+            s => (s / (86_400 * 365), "year"),
+        };
+        let plural = if count == 1 { "" } else { "s" };
+        format!("{count} {unit}{plural} ago")
+    }
+
+    /// Returns the duration as `7s`, `1m12s` or `2h3m`, or nothing unless both times are present.
+    pub(crate) fn until(self, end: Self) -> String {
+        let Some((start, end)) = self.0.zip(end.0) else {
+            return String::new();
+        };
+        let seconds = end.unix_ms.saturating_sub(start.unix_ms) / 1_000;
+        match (seconds / 3_600, seconds / 60 % 60, seconds % 60) {
+            (0, 0, seconds) => format!("{seconds}s"),
+            (0, minutes, seconds) => format!("{minutes}m{seconds}s"),
+            (hours, minutes, _) => format!("{hours}h{minutes}m"),
+        }
+    }
+
+    fn format(self, layout: &str) -> String {
+        let millis = self.0.and_then(|at| i64::try_from(at.unix_ms).ok());
+        let time = millis.and_then(|ms| Timestamp::from_millisecond(ms).ok());
+        time.map_or_else(String::new, |time| time.strftime(layout).to_string())
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    #[test]
-    fn prints_moments() {
-        let at = Instant {
-            unix_ms: 1_433_814_625_120,
-        };
-        assert_eq!(stamp(Some(&at)), "2015-06-09 01:50:25+00:00");
-        assert_eq!(to_the_second(Some(&at)), "2015-06-09T01:50:25Z");
-        assert_eq!(
-            rfc3339(Some(&at)).as_deref(),
-            Some("2015-06-09T01:50:25.120Z")
-        );
-        assert_eq!(stamp(None), "");
-        assert_eq!(stamp(Some(&Instant { unix_ms: u64::MAX })), "");
+    fn at(unix_ms: u64) -> Time {
+        Time(Some(Instant { unix_ms }))
     }
 
     #[test]
-    fn measures_between() {
-        let at = |seconds: u64| Instant {
-            unix_ms: seconds * 1_000,
-        };
-        let took = |seconds: u64| elapsed(Some(&at(5)), Some(&at(5 + seconds)));
-        assert_eq!(took(7), "7s");
-        assert_eq!(took(72), "1m12s");
-        assert_eq!(took(7_390), "2h3m");
-        assert_eq!(elapsed(Some(&at(5)), Some(&at(4))), "0s");
-        assert_eq!(elapsed(None, Some(&at(4))), "");
+    fn formats_absolute_times() {
+        let time = at(1_433_814_625_120);
+        assert_eq!(time.to_string(), "2015-06-09 01:50:25+00:00");
+        assert_eq!(time.to_the_second(), "2015-06-09T01:50:25Z");
+        assert_eq!(serde_json::json!(time), "2015-06-09T01:50:25.120Z");
+        assert!(serde_json::json!(Time(None)).is_null());
+        assert_eq!(Time(None).to_string(), "");
+        assert_eq!(at(u64::MAX).to_string(), "");
     }
 
     #[test]
-    fn counts_back() {
-        let at = |seconds: u64| ago(Some(&Instant { unix_ms: 0 }), seconds * 1_000);
-        assert_eq!(at(0), "now");
-        assert_eq!(at(1), "1 second ago");
-        assert_eq!(at(119), "1 minute ago");
-        assert_eq!(at(300), "5 minutes ago");
-        assert_eq!(at(86_400 * 2), "2 days ago");
-        assert_eq!(ago(Some(&Instant { unix_ms: 5_000 }), 0), "now");
+    fn formats_durations() {
+        let after = |seconds: u64| at(5_000).until(at(5_000 + seconds * 1_000));
+        assert_eq!(after(7), "7s");
+        assert_eq!(after(72), "1m12s");
+        assert_eq!(after(7_390), "2h3m");
+        assert_eq!(at(5_000).until(at(4_000)), "0s");
+        assert_eq!(Time(None).until(at(4_000)), "");
+    }
+
+    #[test]
+    fn formats_relative_times() {
+        let ago = |seconds: u64| at(0).ago(seconds * 1_000);
+        assert_eq!(ago(0), "now");
+        assert_eq!(ago(1), "1 second ago");
+        assert_eq!(ago(119), "1 minute ago");
+        assert_eq!(ago(300), "5 minutes ago");
+        assert_eq!(ago(86_400 * 2), "2 days ago");
+        assert_eq!(at(5_000).ago(0), "now");
     }
 }

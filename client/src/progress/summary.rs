@@ -4,13 +4,13 @@ use fleet_proto::v1::{
     ProgressLine, ProgressOutcome, RolloutProgress, ServiceProgress, WaitTarget,
 };
 
-use crate::failure::Failure;
+use crate::failure::Result;
 use crate::output::Console;
 
 /// `deploy` prints seven other lines, and at most ten in total.
-const SERVICE_LINES: usize = 3;
+const MAX_SERVICE_LINES: usize = 3;
 /// The maximum number of URLs or variables in one line.
-const NAMES: usize = 3;
+const MAX_NAMES: usize = 3;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Stage {
@@ -21,7 +21,7 @@ enum Stage {
 }
 
 pub(super) struct Summary {
-    place: String,
+    target_name: String,
     stage: Stage,
     /// A cluster of version 0.1.0 does not send this. In that case only the release id is set.
     rollout: RolloutProgress,
@@ -30,7 +30,7 @@ pub(super) struct Summary {
 impl Summary {
     pub(super) fn new(target: &WaitTarget) -> Self {
         Self {
-            place: format!("{}/{}", target.app, target.environment),
+            target_name: format!("{}/{}", target.app, target.environment),
             stage: Stage::Waiting,
             rollout: RolloutProgress {
                 release: target.release.clone(),
@@ -39,11 +39,7 @@ impl Summary {
         }
     }
 
-    pub(super) fn show(
-        &mut self,
-        console: &mut Console,
-        line: &ProgressLine,
-    ) -> Result<(), Failure> {
+    pub(super) fn show(&mut self, console: &mut Console, line: &ProgressLine) -> Result {
         if !line.source.is_empty() || console.is_json() {
             return Ok(());
         }
@@ -57,9 +53,9 @@ impl Summary {
         match (self.stage, line.phase.as_str()) {
             _ if line.r#final => return self.end(console, line.outcome()),
             (Stage::Rolling, "watching") if self.rollout.guard_ms > 0 => {
-                self.switched(console)?;
+                self.end_rolling(console)?;
                 for warning in &self.rollout.warnings {
-                    console.remark(&format!("warning: {warning}"));
+                    console.eprintln(&format!("warning: {warning}"));
                 }
                 let seconds = self.rollout.guard_ms / 1000;
                 console.begin_task(&format!("Checking the new release for {seconds} s"));
@@ -88,25 +84,28 @@ impl Summary {
 
     fn title(&self) -> String {
         let rollout = &self.rollout;
-        let mut title = format!("Promoting {} in {}", rollout.release, self.place);
+        let mut title = format!("Promoting {} in {}", rollout.release, self.target_name);
         if !rollout.outgoing.is_empty() {
             title += &format!(", replacing {}", rollout.outgoing);
         }
         if !rollout.changed_variables.is_empty() {
-            title += &format!(", changing {}", some_of(&rollout.changed_variables, ", "));
+            title += &format!(
+                ", changing {}",
+                join_truncated(&rollout.changed_variables, ", ")
+            );
         }
         title
     }
 
-    fn switched(&self, console: &mut Console) -> Result<(), Failure> {
+    fn end_rolling(&self, console: &mut Console) -> Result {
         console.end_task("OK");
         let lines = services(&self.rollout.services);
         lines.iter().try_for_each(|line| console.line(line))
     }
 
-    fn end(&self, console: &mut Console, outcome: ProgressOutcome) -> Result<(), Failure> {
+    fn end(&self, console: &mut Console, outcome: ProgressOutcome) -> Result {
         match (outcome, self.stage) {
-            (ProgressOutcome::Ok, Stage::Rolling) => self.switched(console)?,
+            (ProgressOutcome::Ok, Stage::Rolling) => self.end_rolling(console)?,
             (ProgressOutcome::Ok, _) | (_, Stage::Reverting) => console.end_task("OK"),
             _ => console.end_task("failed"),
         }
@@ -117,7 +116,7 @@ impl Summary {
             .map(|service| service.url.clone());
         let urls: Vec<_> = urls.filter(|url| !url.is_empty()).collect();
         if outcome == ProgressOutcome::Ok && !urls.is_empty() {
-            console.line(&format!("URL: {}", some_of(&urls, " ")))?;
+            console.line(&format!("URL: {}", join_truncated(&urls, " ")))?;
         }
         Ok(())
     }
@@ -130,8 +129,8 @@ fn services(all: &[ServiceProgress]) -> Vec<String> {
         let desired: u32 = services.iter().map(|s| s.desired).sum();
         format!("  {name}: {healthy} of {desired} healthy")
     };
-    let (named, rest) = match all.len() > SERVICE_LINES {
-        true => all.split_at(SERVICE_LINES - 1),
+    let (named, rest) = match all.len() > MAX_SERVICE_LINES {
+        true => all.split_at(MAX_SERVICE_LINES - 1),
         false => (all, &[][..]),
     };
     let named = named.chunks(1).map(|one| line(&one[0].name, one));
@@ -139,8 +138,8 @@ fn services(all: &[ServiceProgress]) -> Vec<String> {
     named.chain(rest).collect()
 }
 
-fn some_of(names: &[String], separator: &str) -> String {
-    match names.split_at_checked(NAMES) {
+fn join_truncated(names: &[String], separator: &str) -> String {
+    match names.split_at_checked(MAX_NAMES) {
         Some((first, rest)) if !rest.is_empty() => {
             format!("{} and {} more", first.join(separator), rest.len())
         }

@@ -1,13 +1,11 @@
-use fleet_proto::v1::{App, AppStatus};
+use fleet_proto::v1::App;
 use serde::Serialize;
 
-use super::{release_cell, word};
-use crate::output::{Plain, rfc3339};
+use super::{List, enum_name, release_cell};
+use crate::output::{Block, Table, Time};
 
 /// `apps list`.
-#[derive(Debug, Serialize)]
-#[serde(transparent)]
-pub(crate) struct AppList(Vec<AppView>);
+pub(crate) type AppList = List<AppView>;
 
 /// `apps info`.
 #[derive(Debug, Serialize)]
@@ -20,23 +18,23 @@ pub(crate) struct AppView {
     locked: bool,
     generation: u32,
     builds: u32,
-    created: Option<String>,
-    updated: Option<String>,
+    created: Time,
+    updated: Time,
 }
 
 impl From<&App> for AppView {
     fn from(app: &App) -> Self {
         Self {
             name: app.name.clone(),
-            status: word(app.status, "APP_STATUS_", AppStatus::as_str_name).to_lowercase(),
+            status: enum_name(app.status().as_str_name(), "APP_STATUS_").to_lowercase(),
             release_id: app.release_id.clone(),
             release: app.release.clone(),
             environments: app.environments.clone(),
             locked: app.locked,
             generation: app.generation,
             builds: app.builds,
-            created: rfc3339(app.created.as_ref()),
-            updated: rfc3339(app.updated.as_ref()),
+            created: Time(app.created),
+            updated: Time(app.updated),
         }
     }
 }
@@ -47,34 +45,22 @@ impl AppView {
     }
 
     pub(crate) fn text(&self, wide: bool) -> String {
-        let mut table = Plain::new(&[]);
-        for (name, value) in [
-            ("Name", self.name.clone()),
-            ("Status", self.status.clone()),
-            ("Generation", self.generation.to_string()),
-            ("Locked", self.locked.to_string()),
-            ("Release", self.release(wide)),
-        ] {
-            table.row(vec![name.to_owned(), value]);
-        }
-        table.render()
+        let mut block = Block::default();
+        block.row("Name", &self.name);
+        block.row("Status", &self.status);
+        block.row("Generation", self.generation);
+        block.row("Locked", self.locked);
+        block.row("Release", self.release(wide));
+        block.render_plain()
     }
 }
 
 impl AppList {
-    pub(crate) fn new(apps: &[App]) -> Self {
-        Self(apps.iter().map(AppView::from).collect())
-    }
-
     pub(crate) fn text(&self, wide: bool) -> String {
-        let mut table = Plain::new(&["APP", "STATUS", "RELEASE"]);
-        for app in &self.0 {
-            table.row(vec![
-                app.name.clone(),
-                app.status.clone(),
-                app.release(wide),
-            ]);
-        }
-        table.render()
+        Table::plain(&self.0)
+            .column("APP", |app| &app.name)
+            .column("STATUS", |app| &app.status)
+            .column("RELEASE", |app| app.release(wide))
+            .render()
     }
 }

@@ -6,13 +6,14 @@ mod settings;
 use fleet_proto::v1::{DescribeAutoscalingResponse, ScaledRelease};
 use serde::Serialize;
 
-use crate::output::{Block, rfc3339};
+use crate::output::{Block, Time};
 use service::ServiceView;
+
 pub(super) use settings::SettingsView;
 
 #[derive(Debug, Serialize)]
 pub(crate) struct AutoscalingView {
-    at: Option<String>,
+    at: Time,
     app: String,
     environment: String,
     #[serde(flatten)]
@@ -33,11 +34,11 @@ struct ReleaseView {
 impl AutoscalingView {
     /// Starts with an empty line, like `env describe`. The history is drawn as bars if `bars` is
     /// set, and is printed as numbers otherwise.
-    pub(crate) fn text(&self, drawn: bool) -> String {
+    pub(crate) fn text(&self, bars: bool) -> String {
         let mut block = Block::default();
-        block.row("name", &*self.environment);
-        block.row("autoscaling min", self.autoscaling_min.to_string());
-        block.row("autoscaling max", self.autoscaling_max.to_string());
+        block.row("name", &self.environment);
+        block.row("autoscaling min", self.autoscaling_min);
+        block.row("autoscaling max", self.autoscaling_max);
         self.settings.rows(&mut block);
         let mut out = format!("\n{}", block.render());
         for release in &self.releases {
@@ -47,7 +48,7 @@ impl AutoscalingView {
             }
             for service in &release.services {
                 out.push('\n');
-                out.push_str(&service.text(&name, drawn));
+                out.push_str(&service.text(&name, bars));
             }
         }
         out
@@ -55,15 +56,15 @@ impl AutoscalingView {
 }
 
 impl From<&DescribeAutoscalingResponse> for AutoscalingView {
-    fn from(answer: &DescribeAutoscalingResponse) -> Self {
+    fn from(response: &DescribeAutoscalingResponse) -> Self {
         Self {
-            at: rfc3339(answer.at.as_ref()),
-            app: answer.app.clone(),
-            environment: answer.environment.clone(),
-            settings: SettingsView::from(&answer.settings.unwrap_or_default()),
-            autoscaling_min: answer.min,
-            autoscaling_max: answer.max,
-            releases: answer.releases.iter().map(ReleaseView::from).collect(),
+            at: Time(response.at),
+            app: response.app.clone(),
+            environment: response.environment.clone(),
+            settings: SettingsView::from(&response.settings.unwrap_or_default()),
+            autoscaling_min: response.min,
+            autoscaling_max: response.max,
+            releases: response.releases.iter().map(ReleaseView::from).collect(),
         }
     }
 }

@@ -7,8 +7,8 @@ use fleet_proto::v1::{
 };
 use serde::Serialize;
 
-use super::local::FoundedView;
-use crate::output::{Align, Block, Columns, escape, rfc3339, stamp};
+use super::local::InitView;
+use crate::output::{Block, Table, Time, escape};
 
 /// `cluster backup FILE`.
 #[derive(Debug, Serialize)]
@@ -16,7 +16,7 @@ pub(crate) struct BackupView {
     path: String,
     cluster_id: String,
     index: u64,
-    taken: Option<String>,
+    taken: Time,
     bytes: u64,
     artefacts: u64,
     artefact_bytes: u64,
@@ -30,7 +30,7 @@ impl BackupView {
             path: path.display().to_string(),
             cluster_id: head.cluster_id.clone(),
             index: head.index,
-            taken: rfc3339(head.taken.as_ref()),
+            taken: Time(head.taken),
             bytes: tail.bytes,
             artefacts: head.artefacts,
             artefact_bytes: head.artefact_bytes,
@@ -41,12 +41,12 @@ impl BackupView {
 
     pub(crate) fn text(&self) -> String {
         let mut block = Block::default();
-        block.row("backup", &*self.path);
-        block.row("cluster", &*self.cluster_id);
-        block.row("index", self.index.to_string());
-        block.row("bytes", self.bytes.to_string());
-        block.row("artefacts", self.artefacts.to_string());
-        block.row("state hash", &*self.state_hash);
+        block.row("backup", &self.path);
+        block.row("cluster", &self.cluster_id);
+        block.row("index", self.index);
+        block.row("bytes", self.bytes);
+        block.row("artefacts", self.artefacts);
+        block.row("state hash", &self.state_hash);
         block.render()
     }
 }
@@ -57,53 +57,47 @@ pub(crate) struct BackupList {
     every_ms: Option<u64>,
     keep: Option<u32>,
     directory: Option<String>,
-    next: Option<String>,
+    next: Time,
     failure: Option<String>,
-    backups: Vec<TakenView>,
-    #[serde(skip)]
-    next_stamp: String,
+    backups: Vec<BackupRow>,
 }
 
 #[derive(Debug, Serialize)]
-struct TakenView {
+struct BackupRow {
     index: u64,
-    taken: Option<String>,
+    taken: Time,
     node_id: u64,
     node: String,
     path: String,
     bytes: u64,
     state_hash: String,
-    #[serde(skip)]
-    stamp: String,
 }
 
-impl From<&TakenBackup> for TakenView {
+impl From<&TakenBackup> for BackupRow {
     fn from(taken: &TakenBackup) -> Self {
         Self {
             index: taken.index,
-            taken: rfc3339(taken.taken.as_ref()),
+            taken: Time(taken.taken),
             node_id: taken.node_id,
             node: taken.node.clone(),
             path: taken.path.clone(),
             bytes: taken.bytes,
             state_hash: taken.state_hash.clone(),
-            stamp: stamp(taken.taken.as_ref()),
         }
     }
 }
 
 impl From<&ListBackupsResponse> for BackupList {
-    fn from(answer: &ListBackupsResponse) -> Self {
-        let schedule = answer.schedule.as_ref();
+    fn from(response: &ListBackupsResponse) -> Self {
+        let schedule = response.schedule.as_ref();
         let directory = schedule.map(|schedule| schedule.directory.clone());
         Self {
             every_ms: schedule.map(|schedule| schedule.every_ms),
             keep: schedule.map(|schedule| schedule.keep),
             directory: directory.filter(|directory| !directory.is_empty()),
-            next: rfc3339(answer.next.as_ref()),
-            failure: Some(answer.failure.clone()).filter(|failure| !failure.is_empty()),
-            backups: answer.backups.iter().map(TakenView::from).collect(),
-            next_stamp: stamp(answer.next.as_ref()),
+            next: Time(response.next),
+            failure: Some(response.failure.clone()).filter(|failure| !failure.is_empty()),
+            backups: response.backups.iter().map(BackupRow::from).collect(),
         }
     }
 }
@@ -112,46 +106,34 @@ impl BackupList {
     pub(crate) fn text(&self) -> String {
         let mut block = Block::default();
         match self.every_ms {
-            Some(every) => block.row("every", span(every)),
+            Some(every) => block.row("every", interval(every)),
             None => block.row(
                 "every",
-                "never: fleet cluster backup schedule 1d takes one a day",
+                "never (for daily backups: fleet cluster backup schedule 1d)",
             ),
         }
         if let Some(keep) = self.keep {
-            block.row("kept", keep.to_string());
+            block.row("kept", keep);
             let own = "backups in the leader's data directory";
             block.row("directory", self.directory.as_deref().unwrap_or(own));
-            block.row("next", &*self.next_stamp);
+            block.row("next", self.next);
         }
-        if let Some(failure) = &self.failure {
-            block.row("last failed", &**failure);
-        }
+        block.optional_row("last failed", self.failure.as_deref().unwrap_or_default());
         if self.backups.is_empty() {
             return block.render();
         }
-        let mut table = Columns::new(&[
-            ("taken", Align::Left),
-            ("index", Align::Right),
-            ("bytes", Align::Right),
-            ("node", Align::Left),
-            ("path", Align::Left),
-        ]);
-        for backup in &self.backups {
-            table.row(vec![
-                backup.stamp.clone(),
-                backup.index.to_string(),
-                backup.bytes.to_string(),
-                format!("{} ({})", backup.node_id, backup.node),
-                backup.path.clone(),
-            ]);
-        }
+        let table = Table::ruled(&self.backups)
+            .column("taken", |backup| backup.taken)
+            .right("index", |backup| backup.index)
+            .right("bytes", |backup| backup.bytes)
+            .column("node", |b| format!("{} ({})", b.node_id, b.node))
+            .column("path", |backup| &backup.path);
         format!("{}\nTaken:\n{}", block.render(), table.render())
     }
 }
 
 /// Formats an interval as it is typed: `1d`, `12h`, `90s`.
-fn span(ms: u64) -> String {
+fn interval(ms: u64) -> String {
     let seconds = ms / 1_000;
     for (unit, length) in [("d", 86_400), ("h", 3_600), ("m", 60)] {
         if seconds >= length && seconds.is_multiple_of(length) {
@@ -165,7 +147,7 @@ fn span(ms: u64) -> String {
 #[derive(Debug, Serialize)]
 pub(crate) struct RestoredView {
     #[serde(flatten)]
-    founded: FoundedView,
+    init: InitView,
     restored_from: String,
     index: u64,
     state_hash: String,
@@ -174,14 +156,14 @@ pub(crate) struct RestoredView {
 }
 
 impl From<&RestoreResponse> for RestoredView {
-    fn from(answer: &RestoreResponse) -> Self {
+    fn from(response: &RestoreResponse) -> Self {
         Self {
-            founded: FoundedView::from(&answer.founded.clone().unwrap_or_default()),
-            restored_from: answer.restored_from.clone(),
-            index: answer.index,
-            state_hash: answer.state_hash.clone(),
-            artefacts: answer.artefacts,
-            lost: answer.lost.clone(),
+            init: InitView::from(&response.founded.clone().unwrap_or_default()),
+            restored_from: response.restored_from.clone(),
+            index: response.index,
+            state_hash: response.state_hash.clone(),
+            artefacts: response.artefacts,
+            lost: response.lost.clone(),
         }
     }
 }
@@ -190,17 +172,16 @@ impl RestoredView {
     pub(crate) fn text(&self) -> String {
         let mut block = Block::default();
         block.row("restored from", format!("cluster {}", self.restored_from));
-        block.row("index", self.index.to_string());
+        block.row("index", self.index);
         block.row(
             "state hash",
             format!("{}, as in the backup", self.state_hash),
         );
-        block.row("artefacts", self.artefacts.to_string());
-        let mut out = format!("{}\n{}", block.render(), self.founded.text());
+        block.row("artefacts", self.artefacts);
+        let mut out = format!("{}\n{}", block.render(), self.init.text());
         if !self.lost.is_empty() {
             out.push_str(
-                "\nNo copy is left of the artefacts of these builds; an upload of the same content \
-                 brings them back:\n",
+                "\nThe artefacts of these builds are lost. Upload the same content to restore them:\n",
             );
             for build in &self.lost {
                 out.push_str(&format!(" - {}\n", escape(build)));
@@ -233,20 +214,20 @@ struct DamageView {
 }
 
 impl From<&RecoverResponse> for RecoveredView {
-    fn from(answer: &RecoverResponse) -> Self {
+    fn from(response: &RecoverResponse) -> Self {
         Self {
-            cluster_id: answer.cluster_id.clone(),
-            node_id: answer.node_id,
-            name: answer.name.clone(),
-            generation: answer.generation,
-            last_index: answer.last_index,
-            index: answer.index,
-            state_hash: answer.state_hash.clone(),
-            removed: answer.removed.clone(),
-            set_aside: answer.set_aside.clone(),
-            damage: (!answer.damage.is_empty()).then(|| DamageView {
-                reason: answer.damage.clone(),
-                lost_entries: answer.lost_entries,
+            cluster_id: response.cluster_id.clone(),
+            node_id: response.node_id,
+            name: response.name.clone(),
+            generation: response.generation,
+            last_index: response.last_index,
+            index: response.index,
+            state_hash: response.state_hash.clone(),
+            removed: response.removed.clone(),
+            set_aside: response.set_aside.clone(),
+            damage: (!response.damage.is_empty()).then(|| DamageView {
+                reason: response.damage.clone(),
+                lost_entries: response.lost_entries,
             }),
         }
     }
@@ -255,18 +236,18 @@ impl From<&RecoverResponse> for RecoveredView {
 impl RecoveredView {
     pub(crate) fn text(&self) -> String {
         let mut block = Block::default();
-        block.row("cluster", &*self.cluster_id);
+        block.row("cluster", &self.cluster_id);
         block.row(
-            "goes on with",
+            "remaining node",
             format!("node {} ({})", self.node_id, self.name),
         );
-        block.row("generation", self.generation.to_string());
-        block.row("index", self.index.to_string());
-        block.row("state hash", &*self.state_hash);
-        block.row("no members any more", self.removed.join(", "));
+        block.row("generation", self.generation);
+        block.row("index", self.index);
+        block.row("state hash", &self.state_hash);
+        block.row("removed members", self.removed.join(", "));
         block.row("old log kept in", self.set_aside.join(", "));
         if let Some(damage) = &self.damage {
-            block.row("log damaged", &*damage.reason);
+            block.row("log damaged", &damage.reason);
             block.row("lost entries", format!("{} or more", damage.lost_entries));
         }
         format!(

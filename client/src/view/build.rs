@@ -1,21 +1,15 @@
-use fleet_proto::v1::{
-    Build, BuildImage, BuildLogsResponse, BuildStatus, CreateBuildResponse, Instant,
-};
+use fleet_proto::v1::{Build, BuildImage, BuildLogsResponse, BuildStatus, CreateBuildResponse};
 use indicatif::HumanBytes;
 use serde::Serialize;
 
-use super::{PromotionView, left, word};
-use crate::output::{
-    Columns, Plain, ago, elapsed, escape, escape_lines, rfc3339, stamp, to_the_second,
-};
+use super::{List, PromotionView, enum_name, release_cell};
+use crate::output::{Block, Table, Time, escape, escape_lines};
 
-/// The maximum length of a message in the table, as in Anchor.
-const MESSAGE: usize = 32;
+/// The maximum length of a message in the table, as in Anchor Fleet.
+const MESSAGE_WIDTH: usize = 32;
 
 /// `release list` and `builds`.
-#[derive(Debug, Serialize)]
-#[serde(transparent)]
-pub(crate) struct BuildList(Vec<BuildView>);
+pub(crate) type BuildList = List<BuildView>;
 
 /// `builds info`.
 #[derive(Debug, Serialize)]
@@ -35,12 +29,8 @@ pub(crate) struct BuildView {
     size: u64,
     loaded_in: Vec<String>,
     images: Vec<ImageView>,
-    created: Option<String>,
-    updated: Option<String>,
-    #[serde(skip)]
-    created_at: Option<Instant>,
-    #[serde(skip)]
-    updated_at: Option<Instant>,
+    created: Time,
+    updated: Time,
 }
 
 #[derive(Debug, Serialize)]
@@ -72,7 +62,7 @@ impl From<&Build> for BuildView {
         Self {
             name: build.name.clone(),
             id: build.id.clone(),
-            status: word(build.status, "BUILD_STATUS_", BuildStatus::as_str_name),
+            status: enum_name(build.status().as_str_name(), "BUILD_STATUS_"),
             state: match build.status() {
                 BuildStatus::Creating => "running",
                 BuildStatus::Available => "complete",
@@ -88,59 +78,38 @@ impl From<&Build> for BuildView {
             size: build.size,
             loaded_in: build.loaded_in.clone(),
             images: build.images.iter().map(ImageView::from).collect(),
-            created: rfc3339(build.created.as_ref()),
-            updated: rfc3339(build.updated.as_ref()),
-            created_at: build.created,
-            updated_at: build.updated,
+            created: Time(build.created),
+            updated: Time(build.updated),
         }
     }
 }
 
 impl BuildList {
-    pub(crate) fn new(builds: &[Build]) -> Self {
-        Self(builds.iter().map(BuildView::from).collect())
-    }
-
     /// `builds`.
     pub(crate) fn table(&self, now_ms: u64, wide: bool) -> String {
-        let header = [
-            "ID",
-            "STATUS",
-            "RELEASE",
-            "STARTED",
-            "ELAPSED",
-            "DESCRIPTION",
-        ];
-        let mut table = Plain::new(&header);
-        for build in &self.0 {
-            table.row(vec![
-                build.id.clone(),
-                build.state.to_owned(),
-                super::release_cell(&build.release_id, &build.name, wide, &build.release_id),
-                ago(build.created_at.as_ref(), now_ms),
-                build.elapsed(),
-                build.description.clone(),
-            ]);
-        }
-        table.render()
+        let release = |b: &BuildView| release_cell(&b.release_id, &b.name, wide, &b.release_id);
+        Table::plain(&self.0)
+            .column("ID", |build| &build.id)
+            .column("STATUS", |build| build.state)
+            .column("RELEASE", release)
+            .column("STARTED", |build| build.created.ago(now_ms))
+            .column("ELAPSED", BuildView::elapsed)
+            .column("DESCRIPTION", |build| &build.description)
+            .render()
     }
 
     /// `release list`.
     pub(crate) fn library(&self, wide: bool) -> String {
-        let header = left(["name", "status", "modified", "message", "loaded in", "id"]);
-        let columns = header.len() - usize::from(!wide);
-        let mut table = Columns::new(&header[..columns]);
+        let table = Table::ruled(&self.0)
+            .column("name", |build| &build.name)
+            .column("status", |build| &build.status)
+            .column("modified", |build| build.updated)
+            .column("message", |build| truncate(&build.message))
+            .column("loaded in", |build| build.loaded_in.join(", "))
+            .column("id", |build| &build.id)
+            .only_if(wide);
         let mut reasons = String::new();
         for build in &self.0 {
-            let cells = [
-                build.name.clone(),
-                build.status.clone(),
-                stamp(build.updated_at.as_ref()),
-                cut(&build.message),
-                build.loaded_in.join(", "),
-                build.id.clone(),
-            ];
-            table.row(cells[..columns].to_vec());
             for (i, line) in escape_lines(&build.reason).iter().enumerate() {
                 if i == 0 {
                     reasons.push_str(&format!("\n{} FAILED: {line}\n", escape(&build.name)));
@@ -155,53 +124,42 @@ impl BuildList {
 
 impl BuildView {
     pub(crate) fn text(&self) -> String {
-        let mut table = Plain::new(&[]);
-        for (name, value) in [
-            ("Id", self.id.clone()),
-            ("Status", self.state.to_owned()),
-            ("Release", self.release_id.clone()),
-            ("Description", self.description.clone()),
-            ("Started", to_the_second(self.created_at.as_ref())),
-            ("Elapsed", self.elapsed()),
-        ] {
-            table.row(vec![name.to_owned(), value]);
-        }
+        let mut block = Block::default();
+        block.row("Id", &self.id);
+        block.row("Status", self.state);
+        block.row("Release", &self.release_id);
+        block.row("Description", &self.description);
+        block.row("Started", self.created.to_the_second());
+        block.row("Elapsed", self.elapsed());
         let mut reason = String::new();
         for line in escape_lines(&self.reason) {
             reason.push_str(&format!("{line}\n"));
         }
-        table.render() + &reason + &self.images()
+        block.render_plain() + &reason + &self.images()
     }
 
     fn images(&self) -> String {
         if self.images.is_empty() {
             return String::new();
         }
-        let mut table = Plain::new(&["SERVICES", "IMAGE", "ARCH", "LAYERS", "SIZE", "SOURCE"]);
-        for image in &self.images {
-            let known = |text: String| {
-                if image.id.is_empty() {
-                    "-".into()
-                } else {
-                    text
-                }
-            };
-            table.row(vec![
-                image.services.join(", "),
-                known(format!("{:.12}", image.id)),
-                known(image.architecture.clone()),
-                known(image.layers.to_string()),
-                known(HumanBytes(image.size).to_string()),
-                image.source.clone(),
-            ]);
-        }
+        let if_built = |image: &ImageView, text: String| match image.id.is_empty() {
+            true => "-".to_owned(),
+            false => text,
+        };
+        let table = Table::plain(&self.images)
+            .column("SERVICES", |i| i.services.join(", "))
+            .column("IMAGE", |i| if_built(i, format!("{:.12}", i.id)))
+            .column("ARCH", |i| if_built(i, i.architecture.clone()))
+            .column("LAYERS", |i| if_built(i, i.layers.to_string()))
+            .column("SIZE", |i| if_built(i, HumanBytes(i.size).to_string()))
+            .column("SOURCE", |i| &i.source);
         format!("\n{}", table.render())
     }
 
     /// Returns the duration of a finished build.
     fn elapsed(&self) -> String {
         match self.state {
-            "complete" | "failed" => elapsed(self.created_at.as_ref(), self.updated_at.as_ref()),
+            "complete" | "failed" => self.created.until(self.updated),
             _ => String::new(),
         }
     }
@@ -221,15 +179,15 @@ pub(crate) struct BuiltView {
 }
 
 impl From<&CreateBuildResponse> for BuiltView {
-    fn from(answer: &CreateBuildResponse) -> Self {
-        let receipt = answer.receipt.clone().unwrap_or_default();
-        let build = answer.build.clone().unwrap_or_default();
+    fn from(response: &CreateBuildResponse) -> Self {
+        let receipt = response.receipt.clone().unwrap_or_default();
+        let build = response.build.clone().unwrap_or_default();
         Self {
             app: receipt.app,
             environment: receipt.environment,
             build_id: build.id,
             build: build.name,
-            release_id: answer.release_id.clone(),
+            release_id: response.release_id.clone(),
             log_index: receipt.log_index,
             notices: receipt.notices,
             promotion: None,
@@ -244,25 +202,26 @@ pub(crate) struct BuildLogView(Vec<BuildLogLine>);
 
 #[derive(Debug, Serialize)]
 struct BuildLogLine {
-    at: Option<String>,
+    at: Time,
     text: String,
 }
 
 impl BuildLogView {
-    pub(crate) fn add(&mut self, answer: &BuildLogsResponse) {
-        self.0.extend(answer.lines.iter().map(|line| BuildLogLine {
-            at: rfc3339(line.at.as_ref()),
-            text: line.text.clone(),
-        }));
+    pub(crate) fn add(&mut self, response: &BuildLogsResponse) {
+        self.0
+            .extend(response.lines.iter().map(|line| BuildLogLine {
+                at: Time(line.at),
+                text: line.text.clone(),
+            }));
     }
 }
 
 /// Truncates the first line to [`MESSAGE_WIDTH`] characters, including a final `...`.
-fn cut(message: &str) -> String {
+fn truncate(message: &str) -> String {
     let first = message.lines().next().unwrap_or_default();
-    if first.chars().count() <= MESSAGE {
+    if first.chars().count() <= MESSAGE_WIDTH {
         return first.to_owned();
     }
-    let kept: String = first.chars().take(MESSAGE - 3).collect();
+    let kept: String = first.chars().take(MESSAGE_WIDTH - 3).collect();
     kept + "..."
 }

@@ -1,4 +1,4 @@
-//! Certificates.
+//! `cert list`, `cert show` and `cert add`.
 
 mod acme;
 
@@ -6,8 +6,8 @@ use fleet_proto::v1::Certificate;
 use serde::Serialize;
 
 use self::acme::AcmeView;
-use super::left;
-use crate::output::{Columns, rfc3339, stamp};
+use super::List;
+use crate::output::{Table, Time, escape};
 
 const DAY_MS: i128 = 86_400_000;
 
@@ -17,11 +17,11 @@ pub(crate) struct CertificateView {
     common_name: String,
     organization: String,
     names: Vec<String>,
-    begins: Option<String>,
-    expires: Option<String>,
+    begins: Time,
+    expires: Time,
     /// The number of whole days until it expires; negative after that.
     days_left: Option<i64>,
-    uploaded: Option<String>,
+    uploaded: Time,
     environments: Vec<String>,
     issuer: String,
     /// Present for a certificate that is ordered with ACME.
@@ -29,8 +29,6 @@ pub(crate) struct CertificateView {
     /// `cert show`: its certificates as PEM.
     #[serde(skip_serializing_if = "Option::is_none")]
     chain: Option<String>,
-    #[serde(skip)]
-    stamps: [String; 2],
 }
 
 impl CertificateView {
@@ -42,10 +40,10 @@ impl CertificateView {
             common_name: certificate.common_name.clone(),
             organization: certificate.organization.clone(),
             names: certificate.names.clone(),
-            begins: rfc3339(certificate.begins.as_ref()),
-            expires: rfc3339(certificate.expires.as_ref()),
+            begins: Time(certificate.begins),
+            expires: Time(certificate.expires),
             days_left: days.and_then(|days| i64::try_from(days).ok()),
-            uploaded: rfc3339(certificate.uploaded.as_ref()),
+            uploaded: Time(certificate.uploaded),
             environments: certificate.environments.clone(),
             issuer: certificate.issuer.clone(),
             acme: certificate
@@ -53,7 +51,6 @@ impl CertificateView {
                 .as_ref()
                 .map(|acme| AcmeView::new(acme, certificate)),
             chain: None,
-            stamps: [certificate.expires, certificate.uploaded].map(|at| stamp(at.as_ref())),
         }
     }
 
@@ -63,7 +60,7 @@ impl CertificateView {
     }
 
     /// Returns the state of the ACME order, if there is one.
-    pub(crate) fn ordered(&self) -> Option<String> {
+    pub(crate) fn order_status(&self) -> Option<String> {
         self.acme.as_ref().map(AcmeView::line)
     }
 
@@ -72,60 +69,41 @@ impl CertificateView {
         if let Some(acme) = &self.acme {
             return acme.line();
         }
-        format!(
-            "{}; it ends {}",
-            crate::output::escape(&self.names.join(", ")),
-            self.end()
-        )
+        let names = escape(&self.names.join(", "));
+        format!("{names}; it expires {}", self.expiry())
     }
 
     /// Returns the expiry date and the remaining days.
-    fn end(&self) -> String {
-        let date = &self.stamps[0];
+    fn expiry(&self) -> String {
+        let date = self.expires;
         match self.days_left {
             None => String::new(),
             Some(1) => format!("{date} (1 day)"),
             Some(days @ 0..) => format!("{date} ({days} days)"),
-            Some(_) => format!("{date} (over)"),
+            Some(_) => format!("{date} (expired)"),
         }
     }
 }
 
 /// `cert list`.
-#[derive(Debug, Serialize)]
-#[serde(transparent)]
-pub(crate) struct CertificateList(Vec<CertificateView>);
+pub(crate) type CertificateList = List<CertificateView>;
 
 impl CertificateList {
-    pub(crate) fn new(certificates: &[Certificate], now_ms: u64) -> Self {
+    pub(crate) fn at(certificates: &[Certificate], now_ms: u64) -> Self {
         let all = certificates.iter();
         Self(all.map(|one| CertificateView::new(one, now_ms)).collect())
     }
 
     pub(crate) fn text(&self) -> String {
-        let columns = left([
-            "name",
-            "common name",
-            "organization",
-            "expires",
-            "uploaded",
-            "issuer",
-            "environments",
-            "order",
-        ]);
-        let mut table = Columns::new(&columns);
-        for one in &self.0 {
-            table.row(vec![
-                one.name.clone(),
-                one.common_name.clone(),
-                one.organization.clone(),
-                one.end(),
-                one.stamps[1].clone(),
-                one.issuer.clone(),
-                one.environments.join(", "),
-                one.ordered().unwrap_or_default(),
-            ]);
-        }
-        table.render()
+        Table::ruled(&self.0)
+            .column("name", |cert| &cert.name)
+            .column("common name", |cert| &cert.common_name)
+            .column("organization", |cert| &cert.organization)
+            .column("expires", CertificateView::expiry)
+            .column("uploaded", |cert| cert.uploaded)
+            .column("issuer", |cert| &cert.issuer)
+            .column("environments", |cert| cert.environments.join(", "))
+            .column("order", |cert| cert.order_status().unwrap_or_default())
+            .render()
     }
 }

@@ -1,9 +1,9 @@
-use fleet_proto::v1::{ClusterMember, ClusterStatusResponse, RaftRole};
+use fleet_proto::v1::{ClusterMember, ClusterStatusResponse};
 use serde::Serialize;
 
+use super::enum_name;
 use super::problem::{self, ProblemView};
-use super::word;
-use crate::output::{Align, Block, Columns};
+use crate::output::{Block, Table};
 
 /// `cluster status`.
 #[derive(Debug, Serialize)]
@@ -44,7 +44,7 @@ impl From<&ClusterMember> for MemberView {
             node_id: member.node_id,
             name: member.name.clone(),
             address: member.address.clone(),
-            raft_role: word(member.raft_role, "RAFT_ROLE_", RaftRole::as_str_name).to_lowercase(),
+            raft_role: enum_name(member.raft_role().as_str_name(), "RAFT_ROLE_").to_lowercase(),
             matched_index: member.matched_index,
         }
     }
@@ -83,52 +83,36 @@ impl ClusterView {
             id => format!("node {id} at {}", self.leader_address),
         };
         let mut block = Block::default();
-        block.row("cluster", &*self.cluster_id);
+        block.row("cluster", &self.cluster_id);
         if !self.restored_from.is_empty() {
             block.row("restored from", format!("cluster {}", self.restored_from));
         }
         if self.generation > 0 {
-            block.row("generation", self.generation.to_string());
+            block.row("generation", self.generation);
         }
         block.row("leader", leader);
-        block.row("term", self.term.to_string());
-        block.row("committed", self.committed_index.to_string());
-        block.row("applied", self.applied_index.to_string());
-        block.row("snapshot", self.snapshot_index.to_string());
-        block.row("state hash", &*self.state_hash);
+        block.row("term", self.term);
+        block.row("committed", self.committed_index);
+        block.row("applied", self.applied_index);
+        block.row("snapshot", self.snapshot_index);
+        block.row("state hash", &self.state_hash);
         for fingerprint in &self.ca_fingerprints {
-            block.row("ca fingerprint", &**fingerprint);
+            block.row("ca fingerprint", fingerprint);
         }
-        if !self.rotation.is_empty() {
-            block.row("ca rotation", &*self.rotation);
-        }
-        block.row("format level", self.format_level.to_string());
-        block.row("route generation", self.route_generation.to_string());
+        block.optional_row("ca rotation", &self.rotation);
+        block.row("format level", self.format_level);
+        block.row("route generation", self.route_generation);
         block.row(
             "answered by",
             format!("node {}, version {}", self.node_id, self.version),
         );
-        let mut members = Columns::new(&[
-            ("node", Align::Right),
-            ("name", Align::Left),
-            ("address", Align::Left),
-            ("role", Align::Left),
-            ("matched", Align::Right),
-        ]);
-        for member in &self.members {
-            let matched = if member.matched_index == 0 {
-                String::new()
-            } else {
-                member.matched_index.to_string()
-            };
-            members.row(vec![
-                member.node_id.to_string(),
-                member.name.clone(),
-                member.address.clone(),
-                member.raft_role.clone(),
-                matched,
-            ]);
-        }
+        let matched = |member: &MemberView| Some(member.matched_index).filter(|index| *index > 0);
+        let members = Table::ruled(&self.members)
+            .right("node", |member| member.node_id)
+            .column("name", |member| &member.name)
+            .column("address", |member| &member.address)
+            .column("role", |member| &member.raft_role)
+            .right("matched", |member| super::or_empty(matched(member)));
         let out = format!("{}\nMembers:\n{}", block.render(), members.render());
         out + &problem::section(&self.problem_details, &self.problems)
     }

@@ -22,8 +22,8 @@ impl From<&ClusterConfig> for ConfigView {
 impl ConfigView {
     pub(crate) fn text(&self) -> String {
         let mut block = Block::default();
-        block.row("default environment", &*self.default_environment);
-        block.row("domain", &*self.domain);
+        block.row("default environment", &self.default_environment);
+        block.row("domain", &self.domain);
         block.render()
     }
 }

@@ -1,9 +1,8 @@
-//! `env describe`, in Anchor's layout. Rows that Anchor did not have appear only when they differ
+//! `env describe`, in Anchor Fleet's layout. Rows that Anchor Fleet did not have appear only when they differ
 //! from the default.
 
 use fleet_proto::v1::{
-    Endpoint, EnvironmentDescription, LoadedRelease, LoadedStatus, PreviousReleaseState, Rollout,
-    RolloutPhase, Waiting,
+    Endpoint, EnvironmentDescription, LoadedRelease, PreviousReleaseState, Rollout, Waiting,
 };
 use indicatif::HumanBytes;
 use serde::Serialize;
@@ -11,17 +10,22 @@ use serde::Serialize;
 use super::autoscaling::SettingsView;
 use super::environment::EnvironmentView;
 use super::whitelist::LimitView;
-use super::{label, on_off, release_cell, word};
-use crate::output::{Align, Block, Columns, escape, escape_lines, rfc3339, stamp};
+use super::{enum_name, label, on_off, release_cell};
+use crate::output::{Block, Table, Time, escape, escape_lines};
+use crate::settings::SETTINGS;
 
 #[derive(Debug, Serialize)]
 pub(crate) struct DescriptionView {
     #[serde(flatten)]
     environment: EnvironmentView,
+    #[serde(flatten)]
+    pub(super) settings: SettingValues,
+    #[serde(skip)]
     whitelist: String,
+    #[serde(skip)]
     recycling: bool,
-    maintenance: bool,
-    redirect: bool,
+    #[serde(skip)]
+    setting_rows: Vec<(&'static str, String)>,
     requests: Option<LimitView>,
     address_requests: Option<LimitView>,
     /// The maximum size of a request body.
@@ -41,6 +45,16 @@ pub(crate) struct DescriptionView {
     waiting: Vec<WaitingView>,
 }
 
+/// The JSON values of [`SETTINGS`], in the order of that table.
+#[derive(Debug, Default)]
+pub(super) struct SettingValues(Vec<(String, serde_json::Value)>);
+
+impl Serialize for SettingValues {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_map(self.0.iter().map(|(key, value)| (key, value)))
+    }
+}
+
 #[derive(Debug, Serialize)]
 struct LoadedReleaseView {
     name: String,
@@ -53,12 +67,8 @@ struct LoadedReleaseView {
     reason: String,
     services: Vec<ServiceView>,
     endpoints: Vec<EndpointView>,
-    loaded: Option<String>,
-    updated: Option<String>,
-    #[serde(skip)]
-    loaded_text: String,
-    #[serde(skip)]
-    updated_text: String,
+    loaded: Time,
+    updated: Time,
 }
 
 #[derive(Debug, Serialize)]
@@ -82,9 +92,7 @@ struct WaitingView {
     text: String,
     reason: String,
     hint: String,
-    since: Option<String>,
-    #[serde(skip)]
-    since_text: String,
+    since: Time,
 }
 
 #[derive(Debug, Serialize)]
@@ -95,34 +103,23 @@ struct RolloutView {
     outgoing: String,
     incoming_id: String,
     outgoing_id: String,
-    started: Option<String>,
-    deadline: Option<String>,
+    started: Time,
+    deadline: Time,
 }
 
 impl DescriptionView {
-    /// Starts with an empty line, as in Anchor.
+    /// Starts with an empty line, as in Anchor Fleet.
     pub(crate) fn text(&self, wide: bool) -> String {
         let mut out = format!("\n{}", self.properties(wide).render());
         if !self.releases.is_empty() {
-            out.push_str(&format!(
-                "\nReleases:\n{}",
-                self.releases_table(wide).render()
-            ));
+            out.push_str(&format!("\nReleases:\n{}", self.releases_table(wide)));
         }
-        for release in self
-            .releases
-            .iter()
-            .filter(|release| !release.reason.is_empty())
-        {
-            out.push_str(&format!(
-                "\n{} {}:\n",
-                escape(&label(&release.release_id, &release.name)),
-                release.status
-            ));
-            let lines = escape_lines(&release.reason);
-            lines
-                .iter()
-                .for_each(|line| out.push_str(&format!("  {line}\n")));
+        for release in self.releases.iter().filter(|r| !r.reason.is_empty()) {
+            let name = escape(&label(&release.release_id, &release.name));
+            out.push_str(&format!("\n{name} {}:\n", release.status));
+            for line in escape_lines(&release.reason) {
+                out.push_str(&format!("  {line}\n"));
+            }
         }
         let mut endpoints = Block::default();
         for EndpointView { name, host, port } in &self.endpoints {
@@ -136,9 +133,7 @@ impl DescriptionView {
         }
         if !self.waiting.is_empty() {
             out.push_str("\nWaiting:\n");
-            self.waiting
-                .iter()
-                .for_each(|waiting| out.push_str(&waiting.lines()));
+            out.extend(self.waiting.iter().map(WaitingView::lines));
         }
         out
     }
@@ -151,29 +146,23 @@ impl DescriptionView {
             _ => String::new(),
         };
         let mut block = Block::default();
-        block.row("name", &*environment.name);
-        block.row("status", &*environment.status);
-        block.row("whitelist", &*self.whitelist);
-        block.row("ssl certificate", &*environment.ssl_certificate);
-        block.row("created", &*environment.created_text);
-        block.row("updated", &*environment.updated_text);
+        block.row("name", &environment.name);
+        block.row("status", &environment.status);
+        block.row("whitelist", &self.whitelist);
+        block.row("ssl certificate", &environment.ssl_certificate);
+        block.row("created", environment.created);
+        block.row("updated", environment.updated);
         block.row("health check", on_off(self.recycling));
         block.row("tracked branches", self.tracked_branches.join(", "));
         block.row("previous release", previous);
-        block.row("autoscaling min", self.autoscaling_min.to_string());
-        block.row("autoscaling max", self.autoscaling_max.to_string());
+        block.row("autoscaling min", self.autoscaling_min);
+        block.row("autoscaling max", self.autoscaling_max);
         let settings = self.autoscaling.as_ref();
-        if let Some(settings) = settings.filter(|settings| settings.out_of_the_ordinary()) {
+        if let Some(settings) = settings.filter(|settings| settings.differs_from_default()) {
             settings.rows(&mut block);
         }
-        if environment.protected {
-            block.row("protected", "ON");
-        }
-        if self.maintenance {
-            block.row("maintenance mode", "ON");
-        }
-        if !self.redirect {
-            block.row("redirect to https", "OFF");
+        for (name, value) in &self.setting_rows {
+            block.row(name, value);
         }
         if let Some(limit) = &self.requests {
             block.row("request limits", limit.text());
@@ -190,41 +179,30 @@ impl DescriptionView {
         block
     }
 
-    fn releases_table(&self, wide: bool) -> Columns {
-        let header = [
-            ("name", Align::Left),
-            ("status", Align::Left),
-            ("loaded", Align::Left),
-            ("updated", Align::Left),
-            ("frontends", Align::Right),
-            ("id", Align::Left),
-        ];
-        let columns = header.len() - usize::from(!wide);
-        let mut table = Columns::new(&header[..columns]);
-        for release in &self.releases {
-            let status = match release.status.as_str() {
+    fn releases_table(&self, wide: bool) -> String {
+        // At format level 1, `frontends` leaves out services that have their own `scale`.
+        let frontends = |release: &LoadedReleaseView| {
+            let healthy = release.services.iter().map(|service| service.healthy);
+            release.frontends.max(healthy.sum())
+        };
+        Table::ruled(&self.releases)
+            .column("name", |release| &release.name)
+            .column("status", |release| match release.status.as_str() {
                 "ACTIVE" => "* ACTIVE *",
                 other => other,
-            };
-            // At format level 1, `frontends` leaves out services that have their own `scale`.
-            let healthy: u32 = release.services.iter().map(|service| service.healthy).sum();
-            let cells = [
-                release.name.clone(),
-                status.to_owned(),
-                release.loaded_text.clone(),
-                release.updated_text.clone(),
-                release.frontends.max(healthy).to_string(),
-                release.release_id.clone(),
-            ];
-            table.row(cells[..columns].to_vec());
-        }
-        table
+            })
+            .column("loaded", |release| release.loaded)
+            .column("updated", |release| release.updated)
+            .right("frontends", frontends)
+            .column("id", |release| &release.release_id)
+            .only_if(wide)
+            .render()
     }
 }
 
 impl WaitingView {
     fn lines(&self) -> String {
-        let since = match self.since_text.as_str() {
+        let since = match self.since.to_string().as_str() {
             "" => String::new(),
             since => format!(" (since {since})"),
         };
@@ -242,7 +220,7 @@ impl RolloutView {
         let incoming = label(&self.incoming_id, &self.incoming);
         match (outgoing.as_str(), incoming.as_str()) {
             ("", incoming) => format!("{}: {incoming}", self.phase),
-            (outgoing, "") => format!("{}: {outgoing} leaves", self.phase),
+            (outgoing, "") => format!("{}: deactivating {outgoing}", self.phase),
             (outgoing, incoming) => format!("{}: {incoming} replaces {outgoing}", self.phase),
         }
     }
@@ -257,12 +235,18 @@ impl From<&EnvironmentDescription> for DescriptionView {
             PreviousReleaseState::Never | PreviousReleaseState::Unspecified => "never",
         };
         let environment = description.environment.clone().unwrap_or_default();
+        let settings = SETTINGS.iter().filter_map(|setting| {
+            Some((setting.verb.replace('-', "_"), (setting.json)(description)?))
+        });
         Self {
             environment: EnvironmentView::from(&environment),
             whitelist: description.whitelist.clone(),
             recycling: description.recycling,
-            maintenance: description.maintenance,
-            redirect: !description.no_redirect,
+            settings: SettingValues(settings.collect()),
+            setting_rows: SETTINGS
+                .iter()
+                .filter_map(|setting| (setting.row)(description))
+                .collect(),
             requests: description.requests.as_ref().map(LimitView::from),
             address_requests: description.address_requests.as_ref().map(LimitView::from),
             body_bytes: Some(description.body_bytes).filter(|bytes| *bytes > 0),
@@ -301,17 +285,15 @@ impl From<&LoadedRelease> for LoadedReleaseView {
             name: release.name.clone(),
             release_id: release.release_id.clone(),
             build_id: release.build_id.clone(),
-            status: word(release.status, "LOADED_STATUS_", LoadedStatus::as_str_name),
+            status: enum_name(release.status().as_str_name(), "LOADED_STATUS_"),
             active: release.active,
             frontends: release.frontends,
             frontends_desired: release.frontends_desired,
             reason: release.reason.clone(),
             services: release.services.iter().map(service).collect(),
             endpoints: release.endpoints.iter().map(EndpointView::from).collect(),
-            loaded: rfc3339(release.loaded.as_ref()),
-            updated: rfc3339(release.updated.as_ref()),
-            loaded_text: stamp(release.loaded.as_ref()),
-            updated_text: stamp(release.updated.as_ref()),
+            loaded: Time(release.loaded),
+            updated: Time(release.updated),
         }
     }
 }
@@ -332,8 +314,7 @@ impl From<&Waiting> for WaitingView {
             text: waiting.text.clone(),
             reason: waiting.reason.clone(),
             hint: waiting.hint.clone(),
-            since: rfc3339(waiting.since.as_ref()),
-            since_text: stamp(waiting.since.as_ref()),
+            since: Time(waiting.since),
         }
     }
 }
@@ -342,13 +323,13 @@ impl From<&Rollout> for RolloutView {
     fn from(rollout: &Rollout) -> Self {
         Self {
             id: rollout.id,
-            phase: word(rollout.phase, "ROLLOUT_PHASE_", RolloutPhase::as_str_name),
+            phase: enum_name(rollout.phase().as_str_name(), "ROLLOUT_PHASE_"),
             incoming: rollout.incoming.clone(),
             outgoing: rollout.outgoing.clone(),
             incoming_id: rollout.incoming_id.clone(),
             outgoing_id: rollout.outgoing_id.clone(),
-            started: rfc3339(rollout.started.as_ref()),
-            deadline: rfc3339(rollout.deadline.as_ref()),
+            started: Time(rollout.started),
+            deadline: Time(rollout.deadline),
         }
     }
 }

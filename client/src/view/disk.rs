@@ -6,7 +6,7 @@ use fleet_proto::v1::DiskUsageResponse;
 use indicatif::HumanBytes;
 use serde::Serialize;
 
-use crate::output::{Align, Block, Columns};
+use crate::output::{Block, Table};
 
 #[derive(Debug, Serialize)]
 pub(crate) struct DiskUsageView {
@@ -33,17 +33,16 @@ impl DiskUsageView {
     pub(crate) fn text(&self) -> String {
         let size = |bytes| HumanBytes(bytes).to_string();
         let mut block = Block::default();
-        block.row("data", &*self.data_dir);
+        block.row("data", &self.data_dir);
         block.row("disk size", size(self.total_bytes));
         block.row("used by fleet", size(self.bytes_by_kind.values().sum()));
         block.row("free", size(self.free_bytes));
         block.row("reserve", size(self.reserve_bytes));
         let mut kinds: Vec<_> = self.bytes_by_kind.iter().collect();
         kinds.sort_by_key(|(_, bytes)| Reverse(**bytes));
-        let mut table = Columns::new(&[("kind", Align::Left), ("size", Align::Right)]);
-        for (kind, bytes) in kinds {
-            table.row(vec![kind.clone(), size(*bytes)]);
-        }
+        let table = Table::ruled(&kinds)
+            .column("kind", |(kind, _)| kind)
+            .right("size", |(_, bytes)| size(**bytes));
         format!("{}\n{}", block.render(), table.render())
     }
 }

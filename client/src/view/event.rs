@@ -1,14 +1,14 @@
 use fleet_proto::v1::Event;
 use serde::Serialize;
 
-use crate::output::{escape, rfc3339, to_the_second};
+use crate::output::{Time, escape};
 
 /// One line of `events`.
 #[derive(Debug, Serialize)]
 pub(crate) struct EventView {
     log_index: u64,
     ordinal: u32,
-    at: Option<String>,
+    at: Time,
     kind: String,
     actor: String,
     text: String,
@@ -17,8 +17,6 @@ pub(crate) struct EventView {
     release: String,
     node_id: u64,
     frontend: String,
-    #[serde(skip)]
-    at_text: String,
 }
 
 impl From<&Event> for EventView {
@@ -26,7 +24,7 @@ impl From<&Event> for EventView {
         Self {
             log_index: event.log_index,
             ordinal: event.ordinal,
-            at: rfc3339(event.at.as_ref()),
+            at: Time(event.at),
             kind: event.kind.clone(),
             actor: event.actor.clone(),
             text: event.text.clone(),
@@ -35,7 +33,6 @@ impl From<&Event> for EventView {
             release: event.release.clone(),
             node_id: event.node_id,
             frontend: event.frontend.clone(),
-            at_text: to_the_second(event.at.as_ref()),
         }
     }
 }
@@ -53,7 +50,7 @@ impl EventView {
         } else {
             format!(" [{}]", self.actor)
         };
-        let line = format!("{} {scope} {}{actor}", self.at_text, self.text);
-        escape(&line) + "\n"
+        let at = self.at.to_the_second();
+        escape(&format!("{at} {scope} {}{actor}", self.text)) + "\n"
     }
 }

@@ -73,8 +73,8 @@ fn prod() -> EnvironmentDescription {
     }
 }
 
-/// The output of Anchor's `fleet env describe prod`, byte for byte.
-const SEED: &str = "
+/// The output of Anchor Fleet's `fleet env describe prod`, byte for byte.
+const ANCHOR_DESCRIBE: &str = "
 ----------------  -------------------------
 name              prod
 status            RUNNING
@@ -104,8 +104,8 @@ www       www.prod.ancora.f.nchr.io
 ";
 
 #[test]
-fn describe_prints_the_predecessors_page() {
-    assert_eq!(DescriptionView::from(&prod()).text(false), SEED);
+fn describe_has_the_layout_of_anchor_fleet() {
+    assert_eq!(DescriptionView::from(&prod()).text(false), ANCHOR_DESCRIBE);
 }
 
 #[test]
@@ -135,7 +135,7 @@ fn previous_release_has_three_states() {
 }
 
 #[test]
-fn describe_tells_what_is_out_of_the_ordinary() {
+fn describe_adds_rows_for_unusual_states() {
     let mut description = prod();
     let environment = description.environment.as_mut().unwrap();
     environment.protected = true;
@@ -162,10 +162,15 @@ fn describe_tells_what_is_out_of_the_ordinary() {
         "describe_busy",
         DescriptionView::from(&description).text(false)
     );
-    assert_snapshot!(
-        "describe_busy_json",
-        to_json(&DescriptionView::from(&description))
-    );
+    let mut view = DescriptionView::from(&description);
+    // Settings are checked by key, so that a new one does not change the snapshot.
+    let json = serde_json::json!(view);
+    assert_eq!(json["whitelist"], "allow-all");
+    for key in ["recycling", "maintenance", "redirect"] {
+        assert_eq!(json[key], true, "{key}");
+    }
+    view.settings = Default::default();
+    assert_snapshot!("describe_busy_json", to_json(&view));
 }
 
 #[test]
@@ -366,7 +371,7 @@ fn cluster_status() {
 }
 
 #[test]
-fn what_lets_machines_in() {
+fn join_tokens_and_node_init() {
     let tokens = [
         JoinToken {
             id: "43jbgj4s".to_owned(),
@@ -394,7 +399,7 @@ fn what_lets_machines_in() {
     assert_eq!(view.text(), "fj1.worker.mfrgg.7uk5zemq.nb2wk.aaaaaaa\n");
     assert_snapshot!("node_token_create_json", to_json(&view));
 
-    let founded = InitResponse {
+    let init = InitResponse {
         cluster_id: "c0ffee".to_owned(),
         node_id: 1,
         name: "a".to_owned(),
@@ -403,7 +408,7 @@ fn what_lets_machines_in() {
         domain: "example.org".to_owned(),
         authority: "mfrgg".to_owned(),
     };
-    assert_snapshot!("node_init", FoundedView::from(&founded).text());
+    assert_snapshot!("node_init", InitView::from(&init).text());
 }
 
 #[test]

@@ -3,8 +3,8 @@
 use fleet_proto::v1::{HostKeyResponse, SshKey};
 use serde::Serialize;
 
-use super::left;
-use crate::output::{Block, Columns, escape, rfc3339, stamp};
+use super::List;
+use crate::output::{Block, Table, Time, escape};
 
 #[derive(Debug, Serialize)]
 pub(crate) struct KeyView {
@@ -15,32 +15,31 @@ pub(crate) struct KeyView {
     push: bool,
     /// `None` means all environments.
     environments: Option<Vec<String>>,
-    created: Option<String>,
-    #[serde(skip)]
-    created_text: String,
+    created: Time,
+}
+
+impl From<&SshKey> for KeyView {
+    fn from(key: &SshKey) -> Self {
+        Self {
+            name: key.name.clone(),
+            fingerprint: key.fingerprint.clone(),
+            public_key: key.public_key.clone(),
+            shell: key.shell,
+            push: key.push,
+            environments: (!key.all_environments).then(|| key.environments.clone()),
+            created: Time(key.created),
+        }
+    }
 }
 
 impl KeyView {
-    pub(crate) fn new(key: SshKey) -> Self {
-        Self {
-            name: key.name,
-            fingerprint: key.fingerprint,
-            public_key: key.public_key,
-            shell: key.shell,
-            push: key.push,
-            environments: (!key.all_environments).then_some(key.environments),
-            created: rfc3339(key.created.as_ref()),
-            created_text: stamp(key.created.as_ref()),
-        }
-    }
-
     pub(crate) fn text(&self) -> String {
         let mut block = Block::default();
         block.row("name", &self.name);
         block.row("access", self.access());
         block.row("environments", self.environments());
         block.row("fingerprint", &self.fingerprint);
-        block.row("created", &self.created_text);
+        block.row("created", self.created);
         format!("{}\n{}\n", block.render(), escape(&self.public_key))
     }
 
@@ -62,26 +61,16 @@ impl KeyView {
     }
 }
 
-#[derive(Debug, Serialize)]
-#[serde(transparent)]
-pub(crate) struct KeyList(Vec<KeyView>);
+pub(crate) type KeyList = List<KeyView>;
 
 impl KeyList {
-    pub(crate) fn new(keys: Vec<SshKey>) -> Self {
-        Self(keys.into_iter().map(KeyView::new).collect())
-    }
-
     pub(crate) fn text(&self) -> String {
-        let mut table = Columns::new(&left(["name", "access", "environments", "fingerprint"]));
-        for key in &self.0 {
-            table.row(vec![
-                key.name.clone(),
-                key.access().to_owned(),
-                key.environments(),
-                key.fingerprint.clone(),
-            ]);
-        }
-        table.render()
+        Table::ruled(&self.0)
+            .column("name", |key| &key.name)
+            .column("access", KeyView::access)
+            .column("environments", KeyView::environments)
+            .column("fingerprint", |key| &key.fingerprint)
+            .render()
     }
 }
 

@@ -3,11 +3,11 @@
 use fleet_proto::v1::{InitResponse, JoinResponse, LocalProcess, LocalStatusResponse};
 use serde::Serialize;
 
-use crate::output::{Align, Block, Columns, escape, rfc3339, stamp};
+use crate::output::{Block, Table, Time, escape};
 
 /// `node init`. This is the only output that shows the operator token.
 #[derive(Debug, Serialize)]
-pub(crate) struct FoundedView {
+pub(crate) struct InitView {
     cluster_id: String,
     node_id: u64,
     name: String,
@@ -17,29 +17,29 @@ pub(crate) struct FoundedView {
     operator_token: String,
 }
 
-impl From<&InitResponse> for FoundedView {
-    fn from(answer: &InitResponse) -> Self {
+impl From<&InitResponse> for InitView {
+    fn from(response: &InitResponse) -> Self {
         Self {
-            cluster_id: answer.cluster_id.clone(),
-            node_id: answer.node_id,
-            name: answer.name.clone(),
-            address: answer.address.clone(),
-            domain: answer.domain.clone(),
-            ca_fingerprint: answer.authority.clone(),
-            operator_token: answer.operator_token.clone(),
+            cluster_id: response.cluster_id.clone(),
+            node_id: response.node_id,
+            name: response.name.clone(),
+            address: response.address.clone(),
+            domain: response.domain.clone(),
+            ca_fingerprint: response.authority.clone(),
+            operator_token: response.operator_token.clone(),
         }
     }
 }
 
-impl FoundedView {
+impl InitView {
     pub(crate) fn text(&self) -> String {
         let mut block = Block::default();
-        block.row("cluster", &*self.cluster_id);
+        block.row("cluster", &self.cluster_id);
         block.row("node", format!("{} ({})", self.node_id, self.name));
-        block.row("address", &*self.address);
-        block.row("domain", &*self.domain);
-        block.row("ca fingerprint", &*self.ca_fingerprint);
-        block.row("operator token", &*self.operator_token);
+        block.row("address", &self.address);
+        block.row("domain", &self.domain);
+        block.row("ca fingerprint", &self.ca_fingerprint);
+        block.row("operator token", &self.operator_token);
         format!(
             "{}\nA token for the next machine: fleet node token create\n\
              On the next machine: fleet node join {} --token TOKEN\n",
@@ -59,12 +59,12 @@ pub(crate) struct JoinedView {
 }
 
 impl From<&JoinResponse> for JoinedView {
-    fn from(answer: &JoinResponse) -> Self {
+    fn from(response: &JoinResponse) -> Self {
         Self {
-            cluster_id: answer.cluster_id.clone(),
-            node_id: answer.node_id,
-            name: answer.name.clone(),
-            address: answer.address.clone(),
+            cluster_id: response.cluster_id.clone(),
+            node_id: response.node_id,
+            name: response.name.clone(),
+            address: response.address.clone(),
         }
     }
 }
@@ -89,9 +89,7 @@ pub(crate) struct LocalView {
     domain: String,
     addresses: Vec<String>,
     ca_fingerprints: Vec<String>,
-    certificate_expires: Option<String>,
-    #[serde(skip)]
-    certificate_until: String,
+    certificate_expires: Time,
     #[serde(skip_serializing_if = "String::is_empty")]
     refused: String,
     problems: Vec<String>,
@@ -129,8 +127,7 @@ impl From<&LocalStatusResponse> for LocalView {
             domain: status.domain.clone(),
             addresses: status.addresses.clone(),
             ca_fingerprints: status.authorities.clone(),
-            certificate_expires: rfc3339(status.certificate_expires.as_ref()),
-            certificate_until: stamp(status.certificate_expires.as_ref()),
+            certificate_expires: Time(status.certificate_expires),
             refused: status.refused.clone(),
             problems: status.problems.clone(),
             version: status.version.clone(),
@@ -149,41 +146,30 @@ impl LocalView {
         let mut block = Block::default();
         if self.initialised {
             block.row("node", format!("{} ({})", self.node_id, self.name));
-            block.row("cluster", &*self.cluster_id);
-            block.row("domain", &*self.domain);
+            block.row("cluster", &self.cluster_id);
+            block.row("domain", &self.domain);
             block.row("addresses", self.addresses.join(", "));
             for fingerprint in &self.ca_fingerprints {
-                block.row("ca fingerprint", &**fingerprint);
+                block.row("ca fingerprint", fingerprint);
             }
-            block.row("certificate until", &*self.certificate_until);
-            if !self.refused.is_empty() {
-                block.row("refused", &*self.refused);
-            }
+            block.row("certificate until", self.certificate_expires);
+            block.optional_row("refused", &self.refused);
             for problem in &self.problems {
-                block.row("problem", &**problem);
+                block.row("problem", problem);
             }
         } else {
             block.row(
                 "node",
-                "of no cluster: fleet node init, or fleet node join HOST:PORT",
+                "not in a cluster: fleet node init, or fleet node join HOST:PORT",
             );
         }
-        block.row("version", &*self.version);
-        block.row("data", &*self.data_dir);
-        let mut table = Columns::new(&[
-            ("process", Align::Left),
-            ("pid", Align::Right),
-            ("state", Align::Left),
-            ("restarts", Align::Right),
-        ]);
-        for process in &self.processes {
-            table.row(vec![
-                process.name.clone(),
-                process.pid.to_string(),
-                process.state.clone(),
-                process.restarts.to_string(),
-            ]);
-        }
+        block.row("version", &self.version);
+        block.row("data", &self.data_dir);
+        let table = Table::ruled(&self.processes)
+            .column("process", |process| &process.name)
+            .right("pid", |process| process.pid)
+            .column("state", |process| &process.state)
+            .right("restarts", |process| process.restarts);
         format!("{}\nProcesses:\n{}", block.render(), table.render())
     }
 }

@@ -14,7 +14,7 @@ pub(crate) struct Masking {
 impl Masking {
     /// Masks nothing if `reveal` is set or the output is not a terminal.
     pub(crate) fn on(console: &Console, masked: &[String], reveal: bool) -> Self {
-        if reveal || !console.output_is_terminal {
+        if reveal || !console.stdout_is_terminal {
             return Self::default();
         }
         Self {

@@ -1,21 +1,17 @@
 use std::collections::BTreeMap;
 
-use fleet_proto::v1::{
-    Capability, CapabilityLevel, IngressState, Node, NodeDescription, NodeRole, NodeState, RaftRole,
-};
+use fleet_proto::v1::{Capability, IngressState, Node, NodeDescription};
 use serde::Serialize;
 
 use super::problem::{self, ProblemView};
-use super::word;
-use crate::output::{Align, Block, Columns, escape, rfc3339, stamp};
+use super::{List, enum_name, role_names};
+use crate::output::{Block, Table, Time, escape};
 
 /// `node list`.
-#[derive(Debug, Serialize)]
-#[serde(transparent)]
-pub(crate) struct NodeList(Vec<NodeView>);
+pub(crate) type NodeList = List<NodeView>;
 
 #[derive(Debug, Serialize)]
-struct NodeView {
+pub(crate) struct NodeView {
     id: u64,
     name: String,
     address: String,
@@ -27,70 +23,45 @@ struct NodeView {
     labels: BTreeMap<String, String>,
     /// "promoted", "demoted", or empty if the cluster chooses.
     vote: String,
-    last_seen: Option<String>,
-    joined: Option<String>,
+    last_seen: Time,
+    joined: Time,
     clock_offset_ms: Option<i64>,
     problem_details: Vec<ProblemView>,
-    #[serde(skip)]
-    last_seen_text: String,
-    #[serde(skip)]
-    joined_text: String,
 }
 
 impl From<&Node> for NodeView {
     fn from(node: &Node) -> Self {
-        let role = |role: &i32| word(*role, "NODE_ROLE_", NodeRole::as_str_name).to_lowercase();
         Self {
             id: node.id,
             name: node.name.clone(),
             address: node.address.clone(),
-            state: word(node.state, "NODE_STATE_", NodeState::as_str_name),
-            roles: node.roles.iter().map(role).collect(),
-            raft_role: word(node.raft_role, "RAFT_ROLE_", RaftRole::as_str_name).to_lowercase(),
+            state: enum_name(node.state().as_str_name(), "NODE_STATE_"),
+            roles: role_names(&node.roles),
+            raft_role: enum_name(node.raft_role().as_str_name(), "RAFT_ROLE_").to_lowercase(),
             frontends: node.frontends,
             version: node.version.clone(),
             labels: node.labels.clone(),
             vote: node.vote.clone(),
-            last_seen: rfc3339(node.last_seen.as_ref()),
-            joined: rfc3339(node.joined.as_ref()),
+            last_seen: Time(node.last_seen),
+            joined: Time(node.joined),
             clock_offset_ms: node.clock_offset_ms,
             problem_details: node.problem_details.iter().map(Into::into).collect(),
-            last_seen_text: stamp(node.last_seen.as_ref()),
-            joined_text: stamp(node.joined.as_ref()),
         }
     }
 }
 
 impl NodeList {
-    pub(crate) fn new(nodes: &[Node]) -> Self {
-        Self(nodes.iter().map(NodeView::from).collect())
-    }
-
     pub(crate) fn text(&self) -> String {
-        let mut table = Columns::new(&[
-            ("id", Align::Right),
-            ("name", Align::Left),
-            ("state", Align::Left),
-            ("raft", Align::Left),
-            ("roles", Align::Left),
-            ("frontends", Align::Right),
-            ("address", Align::Left),
-            ("last seen", Align::Left),
-            ("version", Align::Left),
-        ]);
-        for node in &self.0 {
-            table.row(vec![
-                node.id.to_string(),
-                node.name.clone(),
-                node.state.clone(),
-                node.raft_role.clone(),
-                node.roles.join(", "),
-                node.frontends.to_string(),
-                node.address.clone(),
-                node.last_seen_text.clone(),
-                node.version.clone(),
-            ]);
-        }
+        let table = Table::ruled(&self.0)
+            .right("id", |node| node.id)
+            .column("name", |node| &node.name)
+            .column("state", |node| &node.state)
+            .column("raft", |node| &node.raft_role)
+            .column("roles", |node| node.roles.join(", "))
+            .right("frontends", |node| node.frontends)
+            .column("address", |node| &node.address)
+            .column("last seen", |node| node.last_seen)
+            .column("version", |node| &node.version);
         let problems = self.0.iter().flat_map(|node| &node.problem_details);
         table.render() + &problem::section(problems, &[])
     }
@@ -114,12 +85,8 @@ pub(crate) struct NodeDescriptionView {
     problems: Vec<String>,
     /// For a draining node: the remaining frontends and what each waits for.
     left: Vec<String>,
-    drain_until: Option<String>,
-    #[serde(skip)]
-    drain_until_text: String,
-    certificate_expires: Option<String>,
-    #[serde(skip)]
-    certificate_until: String,
+    drain_until: Time,
+    certificate_expires: Time,
 }
 
 #[derive(Debug, Serialize)]
@@ -134,17 +101,12 @@ struct IngressView {
     applied_generation: u64,
     connected: bool,
     listen: Vec<String>,
-    last_seen: Option<String>,
+    last_seen: Time,
 }
 
 impl From<&Capability> for CapabilityView {
     fn from(capability: &Capability) -> Self {
-        let level = word(
-            capability.level,
-            "CAPABILITY_LEVEL_",
-            CapabilityLevel::as_str_name,
-        )
-        .to_lowercase();
+        let level = enum_name(capability.level().as_str_name(), "CAPABILITY_LEVEL_").to_lowercase();
         Self {
             name: capability.name.clone(),
             level,
@@ -159,7 +121,7 @@ impl From<&IngressState> for IngressView {
             applied_generation: ingress.applied_generation,
             connected: ingress.connected,
             listen: ingress.listen.clone(),
-            last_seen: rfc3339(ingress.last_seen.as_ref()),
+            last_seen: Time(ingress.last_seen),
         }
     }
 }
@@ -184,10 +146,8 @@ impl From<&NodeDescription> for NodeDescriptionView {
             ingress: description.ingress.as_ref().map(IngressView::from),
             problems: description.problems.clone(),
             left: description.left.clone(),
-            drain_until: rfc3339(description.drain_until.as_ref()),
-            drain_until_text: stamp(description.drain_until.as_ref()),
-            certificate_expires: rfc3339(description.certificate_expires.as_ref()),
-            certificate_until: stamp(description.certificate_expires.as_ref()),
+            drain_until: Time(description.drain_until),
+            certificate_expires: Time(description.certificate_expires),
         }
     }
 }
@@ -195,18 +155,18 @@ impl From<&NodeDescription> for NodeDescriptionView {
 impl NodeDescriptionView {
     pub(crate) fn text(&self) -> String {
         let mut out = self.properties().render();
-        let mut ladder = Block::default();
+        let mut capabilities = Block::default();
         for capability in &self.capabilities {
-            ladder.row(
+            capabilities.row(
                 &capability.name,
                 format!("{}: {}", capability.level, capability.text),
             );
         }
-        if !ladder.is_empty() {
-            out.push_str(&format!("\nCapabilities:\n{}", ladder.render()));
+        if !capabilities.is_empty() {
+            out.push_str(&format!("\nCapabilities:\n{}", capabilities.render()));
         }
         if !self.left.is_empty() {
-            out.push_str("\nLeft on it:\n");
+            out.push_str("\nRemaining frontends:\n");
             self.left
                 .iter()
                 .for_each(|left| out.push_str(&format!(" - {}\n", escape(left))));
@@ -223,32 +183,30 @@ impl NodeDescriptionView {
             .collect();
         let (cpu, memory) = (self.cpu_millicores_placed, self.memory_bytes_placed >> 20);
         let mut block = Block::default();
-        block.row("id", node.id.to_string());
-        block.row("name", &*node.name);
-        block.row("state", &*node.state);
+        block.row("id", node.id);
+        block.row("name", &node.name);
+        block.row("state", &node.state);
         block.row("roles", node.roles.join(", "));
-        if self.drain_until.is_some() {
-            block.row("deadline", &*self.drain_until_text);
-        }
-        let wish = match node.vote.as_str() {
+        block.optional_row("deadline", self.drain_until);
+        let preference = match node.vote.as_str() {
             "" => String::new(),
-            wish => format!(" ({wish})"),
+            preference => format!(" ({preference})"),
         };
-        block.row("raft", format!("{}{wish}", node.raft_role));
-        block.row("address", &*node.address);
-        block.row("frontends reached at", &*self.advertise_host);
+        block.row("raft", format!("{}{preference}", node.raft_role));
+        block.row("address", &node.address);
+        block.row("frontends reached at", &self.advertise_host);
         block.row("labels", labels.join(", "));
         let about = [&*self.kernel, &*self.architecture];
         let about: Vec<&str> = about.into_iter().filter(|word| !word.is_empty()).collect();
         block.row("host", format!("{} ({})", self.hostname, about.join(", ")));
-        block.row("version", &*node.version);
-        block.row("joined", &*node.joined_text);
-        block.row("last seen", &*node.last_seen_text);
+        block.row("version", &node.version);
+        block.row("joined", node.joined);
+        block.row("last seen", node.last_seen);
         if let Some(offset) = node.clock_offset_ms {
             block.row("clock offset", format!("{offset:+} ms"));
         }
-        block.row("certificate until", &*self.certificate_until);
-        block.row("frontends", node.frontends.to_string());
+        block.row("certificate until", self.certificate_expires);
+        block.row("frontends", node.frontends);
         block.row(
             "cpu",
             format!("{cpu} of {} millicores placed", self.cpu_millicores),
@@ -258,7 +216,7 @@ impl NodeDescriptionView {
             format!("{memory} of {} MiB placed", self.memory_bytes >> 20),
         );
         if let Some(ingress) = &self.ingress {
-            let session = if ingress.connected {
+            let state = if ingress.connected {
                 ""
             } else {
                 ", not connected"
@@ -267,7 +225,7 @@ impl NodeDescriptionView {
             let generation = ingress.applied_generation;
             block.row(
                 "ingress",
-                format!("{listen}, route generation {generation}{session}"),
+                format!("{listen}, route generation {generation}{state}"),
             );
         }
         block

@@ -1,10 +1,10 @@
 //! `status`, `top` and `why`.
 
-use fleet_proto::v1::{EnvironmentOverview, ExplainResponse, GetOverviewResponse, Instant};
+use fleet_proto::v1::{EnvironmentOverview, ExplainResponse, GetOverviewResponse};
 use serde::Serialize;
 
 use super::problem::{self, ProblemView};
-use crate::output::{Plain, ago, rfc3339, to_the_second};
+use crate::output::{Table, Time};
 
 /// The maximum number of problems that the text shows for one environment.
 const MAX_PROBLEMS: usize = 3;
@@ -28,12 +28,10 @@ struct EnvironmentRow {
     desired: u32,
     requests_per_second: Option<f64>,
     errors_per_second: Option<f64>,
-    deployed: Option<String>,
+    deployed: Time,
     deployed_by: String,
     deploying: bool,
     problems: Vec<String>,
-    #[serde(skip)]
-    deployed_at: Option<Instant>,
 }
 
 impl From<EnvironmentOverview> for EnvironmentRow {
@@ -47,35 +45,27 @@ impl From<EnvironmentOverview> for EnvironmentRow {
             desired: row.desired,
             requests_per_second: row.requests_per_second,
             errors_per_second: row.errors_per_second,
-            deployed: rfc3339(row.deployed.as_ref()),
+            deployed: Time(row.deployed),
             deployed_by: row.deployed_by,
             deploying: row.deploying,
             problems: row.problems,
-            deployed_at: row.deployed,
         }
     }
 }
 
 impl EnvironmentRow {
-    fn cells(&self, now_ms: u64) -> Vec<String> {
-        let rate = |rate: Option<f64>| rate.map_or(String::new(), |rate| format!("{rate:.1}"));
-        let cells = [
-            self.app.clone(),
-            self.environment.clone(),
-            match self.release_id.as_str() {
-                "" => String::new(),
-                id => super::label(id, &self.release),
-            },
-            format!("{}/{}", self.ready, self.desired),
-            rate(self.requests_per_second),
-            rate(self.errors_per_second),
-            match self.deploying {
-                true => "in progress".to_owned(),
-                false => ago(self.deployed_at.as_ref(), now_ms),
-            },
-            self.deployed_by.clone(),
-        ];
-        cells.map(or_dash).into()
+    fn release(&self) -> String {
+        match self.release_id.as_str() {
+            "" => String::new(),
+            id => super::label(id, &self.release),
+        }
+    }
+
+    fn last_deploy(&self, now_ms: u64) -> String {
+        match self.deploying {
+            true => "in progress".to_owned(),
+            false => self.deployed.ago(now_ms),
+        }
     }
 
     fn problem_lines(&self) -> Vec<String> {
@@ -101,16 +91,19 @@ impl OverviewView {
     }
 
     pub(crate) fn text(&self, now_ms: u64) -> String {
-        let header = [
-            "APP", "ENV", "RELEASE", "READY", "REQ/S", "ERR/S", "DEPLOYED", "BY",
-        ];
-        let mut table = Plain::new(&header);
-        let mut problems = Vec::new();
-        for row in &self.environments {
-            table.row(row.cells(now_ms));
-            problems.extend(row.problem_lines());
-        }
-        let table = match self.environments.is_empty() {
+        let rows = &self.environments;
+        let rate = |rate: Option<f64>| rate.map_or("-".to_owned(), |rate| format!("{rate:.1}"));
+        let table = Table::plain(rows)
+            .column("APP", |row| or_dash(&row.app))
+            .column("ENV", |row| or_dash(&row.environment))
+            .column("RELEASE", |row| or_dash(&row.release()))
+            .column("READY", |row| format!("{}/{}", row.ready, row.desired))
+            .column("REQ/S", |row| rate(row.requests_per_second))
+            .column("ERR/S", |row| rate(row.errors_per_second))
+            .column("DEPLOYED", |row| or_dash(&row.last_deploy(now_ms)))
+            .column("BY", |row| or_dash(&row.deployed_by));
+        let problems: Vec<_> = rows.iter().flat_map(|row| row.problem_lines()).collect();
+        let table = match rows.is_empty() {
             true => "No apps. Create one with: fleet apps create NAME\n".to_owned(),
             false => table.render(),
         };
@@ -126,26 +119,23 @@ pub(crate) struct ExplanationList {
 
 #[derive(Debug, Serialize)]
 struct ExplanationRow {
-    at: Option<String>,
+    at: Time,
     current: bool,
     app: String,
     environment: String,
     text: String,
     user: String,
-    #[serde(skip)]
-    at_text: String,
 }
 
 impl ExplanationList {
     pub(crate) fn new(response: ExplainResponse) -> Self {
         let rows = response.explanations.into_iter().map(|row| ExplanationRow {
-            at: rfc3339(row.at.as_ref()),
+            at: Time(row.at),
             current: row.current,
             app: row.app,
             environment: row.environment,
             text: row.text,
             user: row.user,
-            at_text: to_the_second(row.at.as_ref()),
         });
         Self {
             explanations: rows.collect(),
@@ -154,27 +144,21 @@ impl ExplanationList {
     }
 
     pub(crate) fn text(&self) -> String {
-        let mut table = Plain::new(&["WHEN", "WHERE", "BY", "REASON"]);
-        for row in &self.explanations {
-            let since = if row.current { "since " } else { "" };
-            table.row(vec![
-                format!("{since}{}", row.at_text),
-                match row.app.as_str() {
-                    "" => "cluster".to_owned(),
-                    app => format!("{app}/{}", row.environment),
-                },
-                or_dash(row.user.clone()),
-                row.text.clone(),
-            ]);
-        }
+        let table = Table::plain(&self.explanations)
+            .column("WHEN", |row| {
+                let since = if row.current { "since " } else { "" };
+                format!("{since}{}", row.at.to_the_second())
+            })
+            .column("WHERE", |row| match row.app.as_str() {
+                "" => "cluster".to_owned(),
+                app => format!("{app}/{}", row.environment),
+            })
+            .column("BY", |row| or_dash(&row.user))
+            .column("REASON", |row| &row.text);
         table.render() + if self.stale { STALE } else { "" }
     }
 }
 
-fn or_dash(cell: String) -> String {
-    if cell.is_empty() {
-        "-".to_owned()
-    } else {
-        cell
-    }
+fn or_dash(cell: &str) -> String {
+    if cell.is_empty() { "-" } else { cell }.to_owned()
 }

@@ -1,16 +1,14 @@
 use fleet_proto::v1::Problem;
 use serde::Serialize;
 
-use crate::output::{escape, rfc3339, stamp};
+use crate::output::{Time, escape};
 
 #[derive(Debug, Serialize)]
 pub(super) struct ProblemView {
     node_id: u64,
     kind: String,
     message: String,
-    since: Option<String>,
-    #[serde(skip)]
-    since_text: String,
+    since: Time,
 }
 
 impl From<&Problem> for ProblemView {
@@ -19,8 +17,7 @@ impl From<&Problem> for ProblemView {
             node_id: problem.node_id,
             kind: problem.kind.clone(),
             message: problem.message.clone(),
-            since: rfc3339(problem.since.as_ref()),
-            since_text: stamp(problem.since.as_ref()),
+            since: Time(problem.since),
         }
     }
 }
@@ -35,7 +32,7 @@ pub(super) fn section<'a>(
     let mut lines = String::new();
     for problem in details {
         others.retain(|message| **message != problem.message);
-        let (message, since) = (escape(&problem.message), &problem.since_text);
+        let (message, since) = (escape(&problem.message), problem.since);
         lines += &format!(" - {message} (since {since})\n");
     }
     for message in others {

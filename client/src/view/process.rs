@@ -1,13 +1,11 @@
-use fleet_proto::v1::{Instant, Process, ProcessStatus};
+use fleet_proto::v1::Process;
 use serde::Serialize;
 
-use super::word;
-use crate::output::{Plain, ago, elapsed, rfc3339};
+use super::{List, enum_name};
+use crate::output::{Block, Table, Time};
 
 /// `ps`.
-#[derive(Debug, Serialize)]
-#[serde(transparent)]
-pub(crate) struct ProcessList(Vec<ProcessView>);
+pub(crate) type ProcessList = List<ProcessView>;
 
 #[derive(Debug, Serialize)]
 pub(crate) struct ProcessView {
@@ -18,7 +16,7 @@ pub(crate) struct ProcessView {
     status: String,
     release: String,
     release_id: String,
-    started: Option<String>,
+    started: Time,
     command: String,
     node_id: u64,
     node: String,
@@ -31,16 +29,14 @@ pub(crate) struct ProcessView {
     memory_bytes: u64,
     #[serde(skip_serializing_if = "Option::is_none")]
     job: Option<JobView>,
-    #[serde(skip)]
-    started_at: Option<Instant>,
 }
 
 #[derive(Debug, Serialize)]
 struct JobView {
     user: String,
     timer: String,
-    created: Option<String>,
-    ended: Option<String>,
+    created: Time,
+    ended: Time,
     exit_status: Option<u32>,
     #[serde(skip)]
     duration: String,
@@ -53,15 +49,10 @@ impl From<&Process> for ProcessView {
             app: process.app.clone(),
             environment: process.environment.clone(),
             service: process.service.clone(),
-            status: word(
-                process.status,
-                "PROCESS_STATUS_",
-                ProcessStatus::as_str_name,
-            )
-            .to_lowercase(),
+            status: enum_name(process.status().as_str_name(), "PROCESS_STATUS_").to_lowercase(),
             release: process.release.clone(),
             release_id: process.release_id.clone(),
-            started: rfc3339(process.started.as_ref()),
+            started: Time(process.started),
             command: process.command.clone(),
             node_id: process.node_id,
             node: process.node.clone(),
@@ -74,12 +65,11 @@ impl From<&Process> for ProcessView {
             job: process.job.as_ref().map(|job| JobView {
                 user: job.user.clone(),
                 timer: job.timer.clone(),
-                created: rfc3339(job.created.as_ref()),
-                ended: rfc3339(job.ended.as_ref()),
+                created: Time(job.created),
+                ended: Time(job.ended),
                 exit_status: job.exit_status,
-                duration: elapsed(process.started.as_ref(), job.ended.as_ref()),
+                duration: Time(process.started).until(Time(job.ended)),
             }),
-            started_at: process.started,
         }
     }
 }
@@ -89,54 +79,40 @@ impl ProcessView {
         super::release_cell(&self.release_id, &self.release, wide, &self.release_id)
     }
 
+    /// `ps info`.
     pub(crate) fn text(&self, now_ms: u64, wide: bool) -> String {
-        let mut table = Plain::new(&[]);
-        let mut row = |name: &str, value: &str| {
-            if !value.is_empty() {
-                table.row(vec![name.to_owned(), value.to_owned()]);
-            }
-        };
-        row("Id", &self.id);
-        row("App", &self.app);
-        row("Environment", &self.environment);
-        row("Command", &self.command);
-        row("Node", &self.node);
-        row("Address", &self.address);
-        row("Release", &self.release(wide));
-        row("Service", &self.service);
-        row("Started", &ago(self.started_at.as_ref(), now_ms));
-        row("Status", &self.status);
-        row("Reason", &self.reason);
+        let mut block = Block::default();
+        block.optional_row("Id", &self.id);
+        block.optional_row("App", &self.app);
+        block.optional_row("Environment", &self.environment);
+        block.optional_row("Command", &self.command);
+        block.optional_row("Node", &self.node);
+        block.optional_row("Address", &self.address);
+        block.optional_row("Release", self.release(wide));
+        block.optional_row("Service", &self.service);
+        block.optional_row("Started", self.started.ago(now_ms));
+        block.optional_row("Status", &self.status);
+        block.optional_row("Reason", &self.reason);
         if let Some(job) = &self.job {
-            let status = job.exit_status.map(|status| status.to_string());
-            row("Exit status", &status.unwrap_or_default());
-            row("Duration", &job.duration);
-            row("Timer", &job.timer);
-            row("User", &job.user);
+            block.optional_row("Exit status", super::or_empty(job.exit_status));
+            block.optional_row("Duration", &job.duration);
+            block.optional_row("Timer", &job.timer);
+            block.optional_row("User", &job.user);
         }
-        table.render()
+        block.render_plain()
     }
 }
 
 impl ProcessList {
-    pub(crate) fn new(processes: &[Process]) -> Self {
-        Self(processes.iter().map(ProcessView::from).collect())
-    }
-
     /// Has the columns of Convox. JSON also has the environment and the node.
     pub(crate) fn text(&self, now_ms: u64, wide: bool) -> String {
-        let header = ["ID", "SERVICE", "STATUS", "RELEASE", "STARTED", "COMMAND"];
-        let mut table = Plain::new(&header);
-        for process in &self.0 {
-            table.row(vec![
-                process.id.clone(),
-                process.service.clone(),
-                process.status.clone(),
-                process.release(wide),
-                ago(process.started_at.as_ref(), now_ms),
-                process.command.clone(),
-            ]);
-        }
-        table.render()
+        Table::plain(&self.0)
+            .column("ID", |process| &process.id)
+            .column("SERVICE", |process| &process.service)
+            .column("STATUS", |process| &process.status)
+            .column("RELEASE", |process| process.release(wide))
+            .column("STARTED", |process| process.started.ago(now_ms))
+            .column("COMMAND", |process| &process.command)
+            .render()
     }
 }

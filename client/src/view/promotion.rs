@@ -21,7 +21,7 @@ pub(crate) struct PromotionView {
 }
 
 impl PromotionView {
-    pub(crate) fn begun(receipt: &Receipt, attached: bool) -> Self {
+    pub(crate) fn started(receipt: &Receipt, attached: bool) -> Self {
         Self {
             app: receipt.app.clone(),
             environment: receipt.environment.clone(),

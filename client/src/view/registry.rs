@@ -3,12 +3,11 @@
 use fleet_proto::v1::Registry;
 use serde::Serialize;
 
-use crate::output::Plain;
+use super::List;
+use crate::output::Table;
 
 /// `registries list`.
-#[derive(Debug, Serialize)]
-#[serde(transparent)]
-pub(crate) struct RegistryList(Vec<RegistryView>);
+pub(crate) type RegistryList = List<RegistryView>;
 
 /// `registries add`.
 #[derive(Debug, Serialize)]
@@ -18,34 +17,31 @@ pub(crate) struct AddedRegistries {
 }
 
 #[derive(Debug, Serialize)]
-struct RegistryView {
+pub(crate) struct RegistryView {
     server: String,
     username: String,
     mirrors: Vec<String>,
     insecure: bool,
 }
 
-impl RegistryList {
-    pub(crate) fn new(registries: Vec<Registry>) -> Self {
-        let views = registries.into_iter().map(|registry| RegistryView {
-            server: registry.server,
-            username: registry.username,
-            mirrors: registry.mirrors,
+impl From<&Registry> for RegistryView {
+    fn from(registry: &Registry) -> Self {
+        Self {
+            server: registry.server.clone(),
+            username: registry.username.clone(),
+            mirrors: registry.mirrors.clone(),
             insecure: registry.insecure,
-        });
-        Self(views.collect())
-    }
-
-    pub(crate) fn text(&self) -> String {
-        let mut table = Plain::new(&["SERVER", "USERNAME", "INSECURE", "MIRRORS"]);
-        for registry in &self.0 {
-            table.row(vec![
-                registry.server.clone(),
-                registry.username.clone(),
-                if registry.insecure { "yes" } else { "no" }.to_owned(),
-                registry.mirrors.join(", "),
-            ]);
         }
-        table.render()
+    }
+}
+
+impl RegistryList {
+    pub(crate) fn text(&self) -> String {
+        Table::plain(&self.0)
+            .column("SERVER", |registry| &registry.server)
+            .column("USERNAME", |registry| &registry.username)
+            .column("INSECURE", |registry| super::yes_no(registry.insecure))
+            .column("MIRRORS", |registry| registry.mirrors.join(", "))
+            .render()
     }
 }

@@ -1,18 +1,16 @@
 use std::collections::BTreeMap;
 
-use fleet_proto::v1::{CreateFromResponse, Instant, Release, ReleaseStatus};
+use fleet_proto::v1::{CreateFromResponse, Release, ReleaseStatus};
 use serde::Serialize;
 
-use super::{Masking, PromotionView};
-use crate::output::{Plain, ago, elapsed, rfc3339, to_the_second};
+use super::{List, Masking, PromotionView};
+use crate::output::{Block, Table, Time};
 
 /// `releases`.
-#[derive(Debug, Serialize)]
-#[serde(transparent)]
-pub(crate) struct ReleaseList(Vec<ReleaseRow>);
+pub(crate) type ReleaseList = List<ReleaseRow>;
 
 #[derive(Debug, Serialize)]
-struct ReleaseRow {
+pub(crate) struct ReleaseRow {
     id: String,
     app: String,
     environment: String,
@@ -20,19 +18,13 @@ struct ReleaseRow {
     status: &'static str,
     build_id: String,
     build: String,
-    created: Option<String>,
+    created: Time,
     user: String,
     description: String,
     name: String,
-    activated: Option<String>,
-    deactivated: Option<String>,
+    activated: Time,
+    deactivated: Time,
     rollback_of: Option<String>,
-    #[serde(skip)]
-    created_at: Option<Instant>,
-    #[serde(skip)]
-    activated_at: Option<Instant>,
-    #[serde(skip)]
-    deactivated_at: Option<Instant>,
 }
 
 impl From<&Release> for ReleaseRow {
@@ -50,7 +42,7 @@ impl From<&Release> for ReleaseRow {
             },
             build_id: release.build_id.clone(),
             build: release.build.clone(),
-            created: rfc3339(release.created.as_ref()),
+            created: Time(release.created),
             description: release.description.clone(),
             user: release.user.clone(),
             // A cluster of 0.1.0 sends only the name of the build.
@@ -58,62 +50,41 @@ impl From<&Release> for ReleaseRow {
                 "" => release.build.clone(),
                 name => name.to_owned(),
             },
-            activated: rfc3339(release.activated.as_ref()),
-            deactivated: rfc3339(release.deactivated.as_ref()),
+            activated: Time(release.activated),
+            deactivated: Time(release.deactivated),
             rollback_of: Some(release.rollback_of.clone()).filter(|id| !id.is_empty()),
-            created_at: release.created,
-            activated_at: release.activated,
-            deactivated_at: release.deactivated,
         }
     }
 }
 
 impl ReleaseRow {
     /// `since 5 minutes ago`, or `2 hours ago for 1h3m`.
-    fn active(&self, moment: impl Fn(&Instant) -> String) -> String {
-        match (&self.activated_at, &self.deactivated_at) {
+    fn active(&self, format: impl Fn(Time) -> String) -> String {
+        let (start, end) = (self.activated, self.deactivated);
+        match (start.0, end.0) {
             (None, _) => String::new(),
-            (Some(from), None) => format!("since {}", moment(from)),
-            (Some(from), to) => {
-                format!("{} for {}", moment(from), elapsed(Some(from), to.as_ref()))
-            }
+            (_, None) => format!("since {}", format(start)),
+            _ => format!("{} for {}", format(start), start.until(end)),
         }
     }
 }
 
 impl ReleaseList {
-    pub(crate) fn new(releases: &[Release]) -> Self {
-        Self(releases.iter().map(ReleaseRow::from).collect())
-    }
-
     /// Scripts read the description as the rest of the line, so only `wide` has columns after it.
     pub(crate) fn text(&self, now_ms: u64, wide: bool) -> String {
-        let header = [
-            "ID",
-            "STATUS",
-            "BUILD",
-            "CREATED",
-            "DESCRIPTION",
-            "NAME",
-            "USER",
-            "ACTIVE",
-        ];
-        let columns = if wide { header.len() } else { 5 };
-        let mut table = Plain::new(&header[..columns]);
-        for release in &self.0 {
-            let cells = [
-                release.id.clone(),
-                release.status.to_owned(),
-                release.build_id.clone(),
-                ago(release.created_at.as_ref(), now_ms),
-                release.description.clone(),
-                release.name.clone(),
-                release.user.clone(),
-                release.active(|at| ago(Some(at), now_ms)),
-            ];
-            table.row(cells[..columns].to_vec());
-        }
-        table.render()
+        Table::plain(&self.0)
+            .column("ID", |release| &release.id)
+            .column("STATUS", |release| release.status)
+            .column("BUILD", |release| &release.build_id)
+            .column("CREATED", |release| release.created.ago(now_ms))
+            .column("DESCRIPTION", |release| &release.description)
+            .column("NAME", |release| &release.name)
+            .only_if(wide)
+            .column("USER", |release| &release.user)
+            .only_if(wide)
+            .column("ACTIVE", |release| release.active(|at| at.ago(now_ms)))
+            .only_if(wide)
+            .render()
     }
 }
 
@@ -130,7 +101,7 @@ impl From<&Release> for ReleaseView {
     fn from(release: &Release) -> Self {
         Self {
             row: ReleaseRow::from(release),
-            variables: release.variables.clone().into_iter().collect(),
+            variables: release.variables.clone(),
             masked: release.masked.clone(),
         }
     }
@@ -138,39 +109,21 @@ impl From<&Release> for ReleaseView {
 
 impl ReleaseView {
     pub(crate) fn text(&self, masking: &Masking, wide: bool) -> String {
-        let mut table = Plain::new(&[]);
-        for (name, value) in [
-            ("Id", self.row.id.clone()),
-            ("Build", self.row.build_id.clone()),
-            ("Created", to_the_second(self.row.created_at.as_ref())),
-            ("Description", self.row.description.clone()),
-        ] {
-            table.row(vec![name.to_owned(), value]);
+        let (row, mut block) = (&self.row, Block::default());
+        block.row("Id", &row.id);
+        block.row("Build", &row.build_id);
+        block.row("Created", row.created.to_the_second());
+        block.row("Description", &row.description);
+        if wide {
+            block.optional_row("Name", &row.name);
+            block.optional_row("Status", row.status);
+            block.optional_row("User", &row.user);
+            block.optional_row("Active", row.active(Time::to_the_second));
         }
-        for (name, value) in [
-            ("Name", self.row.name.clone()),
-            ("Status", self.row.status.to_owned()),
-            ("User", self.row.user.clone()),
-            ("Active", self.row.active(|at| to_the_second(Some(at)))),
-        ] {
-            if wide && !value.is_empty() {
-                table.row(vec![name.to_owned(), value]);
-            }
-        }
-        // One row for each variable. Only the first row has the label.
-        let mut pairs: Vec<String> = self
-            .variables
-            .iter()
-            .map(|(name, value)| masking.pair(name, value))
-            .collect();
-        if pairs.is_empty() {
-            pairs.push(String::new());
-        }
-        for (i, pair) in pairs.into_iter().enumerate() {
-            let name = if i == 0 { "Env" } else { "" };
-            table.row(vec![name.to_owned(), pair]);
-        }
-        table.render()
+        let mut pairs = self.variables.iter().map(|(k, v)| masking.pair(k, v));
+        block.row("Env", pairs.next().unwrap_or_default());
+        pairs.for_each(|pair| block.row("", pair));
+        block.render_plain()
     }
 }
 
@@ -186,13 +139,13 @@ pub(crate) struct CreatedReleaseView {
 }
 
 impl From<&CreateFromResponse> for CreatedReleaseView {
-    fn from(answer: &CreateFromResponse) -> Self {
-        let receipt = answer.receipt.clone().unwrap_or_default();
+    fn from(response: &CreateFromResponse) -> Self {
+        let receipt = response.receipt.clone().unwrap_or_default();
         Self {
             app: receipt.app,
             environment: receipt.environment,
             release_id: receipt.release_id,
-            description: answer.description.clone(),
+            description: response.description.clone(),
             log_index: receipt.log_index,
             promotion: None,
         }

@@ -1,8 +1,8 @@
-use fleet_proto::v1::{ListServicesResponse, Service, ServicePort, ServiceStatus};
+use fleet_proto::v1::{ListServicesResponse, Service, ServicePort};
 use serde::Serialize;
 
-use super::word;
-use crate::output::Plain;
+use super::enum_name;
+use crate::output::Table;
 
 /// `scale` and `services`.
 #[derive(Debug, Serialize)]
@@ -46,11 +46,7 @@ impl From<&ServicePort> for PortView {
 
 impl From<&Service> for ServiceView {
     fn from(service: &Service) -> Self {
-        let status = word(
-            service.status,
-            "SERVICE_STATUS_",
-            ServiceStatus::as_str_name,
-        );
+        let status = enum_name(service.status().as_str_name(), "SERVICE_STATUS_");
         Self {
             name: service.name.clone(),
             domain: service.domain.clone(),
@@ -68,12 +64,12 @@ impl From<&Service> for ServiceView {
 }
 
 impl From<&ListServicesResponse> for ServiceList {
-    fn from(answer: &ListServicesResponse) -> Self {
+    fn from(response: &ListServicesResponse) -> Self {
         Self {
-            app: answer.app.clone(),
-            environment: answer.environment.clone(),
-            release_id: answer.release_id.clone(),
-            services: answer.services.iter().map(ServiceView::from).collect(),
+            app: response.app.clone(),
+            environment: response.environment.clone(),
+            release_id: response.release_id.clone(),
+            services: response.services.iter().map(ServiceView::from).collect(),
         }
     }
 }
@@ -81,44 +77,30 @@ impl From<&ListServicesResponse> for ServiceList {
 impl ServiceList {
     /// `scale`. Scripts count the columns, so none may be omitted.
     pub(crate) fn counts(&self) -> String {
-        let header = [
-            "SERVICE", "DESIRED", "RUNNING", "CPU", "MEMORY", "GPU", "MIN", "MAX", "STATUS",
-        ];
-        let mut table = Plain::new(&header);
-        for service in &self.services {
-            table.row(vec![
-                service.name.clone(),
-                service.desired.to_string(),
-                service.running.to_string(),
-                service.cpu_millicores.to_string(),
-                service.memory_bytes.div_ceil(1 << 20).to_string(),
-                service.gpu.to_string(),
-                service.min.to_string(),
-                service.max.to_string(),
-                service.status.clone(),
-            ]);
-        }
-        table.render()
+        Table::plain(&self.services)
+            .column("SERVICE", |service| &service.name)
+            .column("DESIRED", |service| service.desired)
+            .column("RUNNING", |service| service.running)
+            .column("CPU", |service| service.cpu_millicores)
+            .column("MEMORY", |service| service.memory_bytes.div_ceil(1 << 20))
+            .column("GPU", |service| service.gpu)
+            .column("MIN", |service| service.min)
+            .column("MAX", |service| service.max)
+            .column("STATUS", |service| &service.status)
+            .render()
     }
 
     /// `services`: `443:3000`, or the bare port of an internal one.
     pub(crate) fn hosts(&self) -> String {
-        let mut table = Plain::new(&["SERVICE", "DOMAIN", "PORTS"]);
-        for service in &self.services {
-            let ports: Vec<String> = service
-                .ports
-                .iter()
-                .map(|port| match port.outside {
-                    Some(outside) => format!("{outside}:{}", port.inside),
-                    None => port.inside.to_string(),
-                })
-                .collect();
-            table.row(vec![
-                service.name.clone(),
-                service.domain.clone(),
-                ports.join(" "),
-            ]);
-        }
-        table.render()
+        let port = |port: &PortView| match port.outside {
+            Some(outside) => format!("{outside}:{}", port.inside),
+            None => port.inside.to_string(),
+        };
+        let ports = |service: &ServiceView| Vec::from_iter(service.ports.iter().map(port));
+        Table::plain(&self.services)
+            .column("SERVICE", |service| &service.name)
+            .column("DOMAIN", |service| &service.domain)
+            .column("PORTS", |service| ports(service).join(" "))
+            .render()
     }
 }

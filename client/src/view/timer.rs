@@ -1,37 +1,33 @@
 //! Timers and their runs.
 
-use fleet_proto::v1::{Instant, ProcessStatus, Timer, TimerRun};
+use fleet_proto::v1::{Timer, TimerRun};
 use serde::Serialize;
 
-use super::word;
-use crate::output::{Plain, elapsed, rfc3339, to_the_second};
+use super::{List, enum_name};
+use crate::output::{Table, Time};
 
 /// `timers list`.
-#[derive(Debug, Serialize)]
-#[serde(transparent)]
-pub(crate) struct TimerList(Vec<TimerView>);
+pub(crate) type TimerList = List<TimerView>;
 
 #[derive(Debug, Serialize)]
-struct TimerView {
+pub(crate) struct TimerView {
     name: String,
     schedule: String,
     service: String,
     command: String,
     concurrency: String,
     parallel_count: Option<u32>,
-    next: Moment,
+    next: Time,
     last: Option<RunView>,
 }
 
 /// `timers history` and `timers run`.
-#[derive(Debug, Serialize)]
-#[serde(transparent)]
-pub(crate) struct TimerRunList(Vec<RunView>);
+pub(crate) type TimerRunList = List<RunView>;
 
 #[derive(Debug, Serialize)]
-struct RunView {
+pub(crate) struct RunView {
     timer: String,
-    time: Moment,
+    time: Time,
     manual: bool,
     user: String,
     job: String,
@@ -40,68 +36,49 @@ struct RunView {
     node: String,
     status: String,
     exit_status: Option<u32>,
-    started: Moment,
-    ended: Moment,
+    started: Time,
+    ended: Time,
     duration_ms: Option<u64>,
     reason: String,
 }
 
-#[derive(Debug)]
-struct Moment(Option<Instant>);
-
-impl Serialize for Moment {
-    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        rfc3339(self.0.as_ref()).serialize(serializer)
+impl From<&Timer> for TimerView {
+    fn from(timer: &Timer) -> Self {
+        Self {
+            name: timer.name.clone(),
+            schedule: timer.schedule.clone(),
+            service: timer.service.clone(),
+            command: timer.command.clone(),
+            concurrency: timer.concurrency.clone(),
+            parallel_count: timer.parallel_count,
+            next: Time(timer.next),
+            last: timer.last.as_ref().map(RunView::from),
+        }
     }
 }
 
 impl TimerList {
-    pub(crate) fn new(timers: Vec<Timer>) -> Self {
-        let views = timers.into_iter().map(|timer| TimerView {
-            name: timer.name,
-            schedule: timer.schedule,
-            service: timer.service,
-            command: timer.command,
-            concurrency: timer.concurrency,
-            parallel_count: timer.parallel_count,
-            next: Moment(timer.next),
-            last: timer.last.map(RunView::from),
-        });
-        Self(views.collect())
-    }
-
     pub(crate) fn text(&self) -> String {
-        let mut table = Plain::new(&["NAME", "SCHEDULE", "SERVICE", "NEXT", "LAST", "COMMAND"]);
-        for timer in &self.0 {
-            table.row(vec![
-                timer.name.clone(),
-                timer.schedule.clone(),
-                timer.service.clone(),
-                timer
-                    .next
-                    .0
-                    .map_or("never".into(), |at| to_the_second(Some(&at))),
-                timer
-                    .last
-                    .as_ref()
-                    .map(|run| run.status.clone())
-                    .unwrap_or_default(),
-                timer.command.clone(),
-            ]);
-        }
-        table.render()
+        Table::plain(&self.0)
+            .column("NAME", |timer| &timer.name)
+            .column("SCHEDULE", |timer| &timer.schedule)
+            .column("SERVICE", |timer| &timer.service)
+            .column("NEXT", |timer| match timer.next.0 {
+                Some(_) => timer.next.to_the_second(),
+                None => "never".to_owned(),
+            })
+            .column("LAST", |t| t.last.as_ref().map_or("", |run| &run.status))
+            .column("COMMAND", |timer| &timer.command)
+            .render()
     }
 }
 
-impl From<TimerRun> for RunView {
-    fn from(run: TimerRun) -> Self {
+impl From<&TimerRun> for RunView {
+    fn from(run: &TimerRun) -> Self {
+        let run = run.clone();
         let (status, reason) = match &run.process {
             Some(process) => {
-                let status = word(
-                    process.status,
-                    "PROCESS_STATUS_",
-                    ProcessStatus::as_str_name,
-                );
+                let status = enum_name(process.status().as_str_name(), "PROCESS_STATUS_");
                 (status.to_lowercase(), process.reason.clone())
             }
             None => ("skipped".to_owned(), run.skip_reason),
@@ -111,7 +88,7 @@ impl From<TimerRun> for RunView {
         let span = process.started.zip(job.ended);
         Self {
             timer: run.timer,
-            time: Moment(run.time),
+            time: Time(run.time),
             manual: run.manual,
             user: job.user,
             job: process.id,
@@ -120,8 +97,8 @@ impl From<TimerRun> for RunView {
             node: process.node,
             status,
             exit_status: job.exit_status,
-            started: Moment(process.started),
-            ended: Moment(job.ended),
+            started: Time(process.started),
+            ended: Time(job.ended),
             duration_ms: span.map(|(start, end)| end.unix_ms.saturating_sub(start.unix_ms)),
             reason,
         }
@@ -129,29 +106,20 @@ impl From<TimerRun> for RunView {
 }
 
 impl TimerRunList {
-    pub(crate) fn new(runs: Vec<TimerRun>) -> Self {
-        Self(runs.into_iter().map(RunView::from).collect())
-    }
-
     pub(crate) fn text(&self) -> String {
-        let mut table = Plain::new(&["TIME", "TIMER", "JOB", "STATUS", "EXIT", "DURATION", "NOTE"]);
-        for run in &self.0 {
-            let mut notes = Vec::from_iter(run.manual.then(|| format!("run by {}", run.user)));
-            if !run.reason.is_empty() {
-                notes.push(run.reason.clone());
-            }
-            table.row(vec![
-                to_the_second(run.time.0.as_ref()),
-                run.timer.clone(),
-                run.job.clone(),
-                run.status.clone(),
-                run.exit_status
-                    .map(|code| code.to_string())
-                    .unwrap_or_default(),
-                elapsed(run.started.0.as_ref(), run.ended.0.as_ref()),
-                notes.join("; "),
-            ]);
-        }
-        table.render()
+        let notes = |run: &RunView| {
+            let user = run.manual.then(|| format!("run by {}", run.user));
+            let reason = Some(run.reason.clone()).filter(|reason| !reason.is_empty());
+            Vec::from_iter(user.into_iter().chain(reason)).join("; ")
+        };
+        Table::plain(&self.0)
+            .column("TIME", |run| run.time.to_the_second())
+            .column("TIMER", |run| &run.timer)
+            .column("JOB", |run| &run.job)
+            .column("STATUS", |run| &run.status)
+            .column("EXIT", |run| super::or_empty(run.exit_status))
+            .column("DURATION", |run| run.started.until(run.ended))
+            .column("NOTE", notes)
+            .render()
     }
 }

@@ -22,15 +22,15 @@ pub(crate) struct VariablesView {
 }
 
 impl From<&ListVariablesResponse> for VariablesView {
-    fn from(answer: &ListVariablesResponse) -> Self {
+    fn from(response: &ListVariablesResponse) -> Self {
         Self {
-            app: answer.app.clone(),
-            environment: answer.environment.clone(),
-            release_id: answer.release_id.clone(),
-            variables: answer.variables.clone().into_iter().collect(),
-            masked: answer.masked.clone(),
-            pending: answer.pending.clone(),
-            running: answer.running.clone().into_iter().collect(),
+            app: response.app.clone(),
+            environment: response.environment.clone(),
+            release_id: response.release_id.clone(),
+            variables: response.variables.clone(),
+            masked: response.masked.clone(),
+            pending: response.pending.clone(),
+            running: response.running.clone(),
         }
     }
 }
@@ -71,13 +71,13 @@ pub(crate) struct VariableChangeView {
 }
 
 impl From<&ChangeVariablesResponse> for VariableChangeView {
-    fn from(answer: &ChangeVariablesResponse) -> Self {
-        let receipt = answer.receipt.clone().unwrap_or_default();
+    fn from(response: &ChangeVariablesResponse) -> Self {
+        let receipt = response.receipt.clone().unwrap_or_default();
         Self {
             app: receipt.app,
             environment: receipt.environment,
             release_id: receipt.release_id,
-            description: answer.description.clone(),
+            description: response.description.clone(),
             changed: !receipt.unchanged,
             log_index: receipt.log_index,
             notices: receipt.notices,

@@ -3,8 +3,8 @@
 use fleet_proto::v1::{RequestLimit, Whitelist};
 use serde::Serialize;
 
-use super::left;
-use crate::output::{Columns, escape, rfc3339};
+use super::{List, yes_no};
+use crate::output::{Table, Time, escape};
 
 #[derive(Debug, Serialize)]
 pub(crate) struct WhitelistView {
@@ -13,22 +13,24 @@ pub(crate) struct WhitelistView {
     most_rules: u32,
     read_only: bool,
     environments: Vec<String>,
-    created: Option<String>,
+    created: Time,
 }
 
-impl WhitelistView {
-    pub(crate) fn new(whitelist: &Whitelist) -> Self {
+impl From<&Whitelist> for WhitelistView {
+    fn from(whitelist: &Whitelist) -> Self {
         Self {
             name: whitelist.name.clone(),
             rules: whitelist.rules.clone(),
             most_rules: whitelist.most_rules,
             read_only: whitelist.read_only,
             environments: whitelist.environments.clone(),
-            created: rfc3339(whitelist.created.as_ref()),
+            created: Time(whitelist.created),
         }
     }
+}
 
-    /// Prints the rules in Anchor's format.
+impl WhitelistView {
+    /// Prints the rules in Anchor Fleet's format.
     pub(crate) fn text(&self) -> String {
         let rules = self.rules.iter();
         rules.map(|rule| format!(" - {}\n", escape(rule))).collect()
@@ -36,27 +38,16 @@ impl WhitelistView {
 }
 
 /// `whitelist list`.
-#[derive(Debug, Serialize)]
-#[serde(transparent)]
-pub(crate) struct WhitelistList(Vec<WhitelistView>);
+pub(crate) type WhitelistList = List<WhitelistView>;
 
 impl WhitelistList {
-    pub(crate) fn new(whitelists: &[Whitelist]) -> Self {
-        Self(whitelists.iter().map(WhitelistView::new).collect())
-    }
-
     pub(crate) fn text(&self) -> String {
-        let yes = |is: bool| if is { "yes" } else { "no" }.to_owned();
-        let mut table = Columns::new(&left(["name", "rules", "in use", "read only"]));
-        for one in &self.0 {
-            table.row(vec![
-                one.name.clone(),
-                format!("{}/{}", one.rules.len(), one.most_rules),
-                yes(!one.environments.is_empty()),
-                yes(one.read_only),
-            ]);
-        }
-        table.render()
+        Table::ruled(&self.0)
+            .column("name", |list| &list.name)
+            .column("rules", |l| format!("{}/{}", l.rules.len(), l.most_rules))
+            .column("in use", |list| yes_no(!list.environments.is_empty()))
+            .column("read only", |list| yes_no(list.read_only))
+            .render()
     }
 }
 
@@ -71,12 +62,12 @@ pub(crate) struct LimitView {
 impl LimitView {
     /// `100 in flight, 50 a second (100 at once)`.
     pub(crate) fn text(&self) -> String {
-        let mut said = Vec::new();
-        said.extend(self.in_flight.map(|most| format!("{most} in flight")));
+        let mut parts = Vec::new();
+        parts.extend(self.in_flight.map(|max| format!("{max} in flight")));
         if let (Some(rate), Some(burst)) = (self.per_second, self.burst) {
-            said.push(format!("{rate} a second ({burst} at once)"));
+            parts.push(format!("{rate} a second ({burst} at once)"));
         }
-        said.join(", ")
+        parts.join(", ")
     }
 }
 

@@ -5,14 +5,14 @@ use fleet_proto::v1::{RequestLimit, RequestRate};
 use tonic::Code;
 
 use crate::fake::{Fake, status};
-use crate::run::line;
+use crate::run::fleet;
 
 #[tokio::test]
-async fn whitelists_are_listed_and_described_as_they_always_were() {
+async fn whitelists_are_listed_and_described() {
     let fake = Fake::default();
     let address = fake.serve().await;
     for words in ["whitelist", "whitelist list"] {
-        let listed = line(words, &[&address]).run().await;
+        let listed = fleet(words, &[&address]).run().await;
         insta::allow_duplicates! {
             insta::assert_snapshot!(listed.output, @r"
             name       rules    in use    read only
@@ -23,15 +23,15 @@ async fn whitelists_are_listed_and_described_as_they_always_were() {
             ");
         }
     }
-    let described = line("whitelist describe office", &[&address]).run().await;
+    let described = fleet("whitelist describe office", &[&address]).run().await;
     assert_eq!(described.output, " - 10.0.0.0/8\n - 192.0.2.7/32\n");
-    let json = line("whitelist describe office -o json", &[&address])
+    let json = fleet("whitelist describe office -o json", &[&address])
         .run()
         .await;
     let json: serde_json::Value = serde_json::from_str(&json.output).unwrap();
     assert_eq!(json["rules"][1], "192.0.2.7/32");
     assert_eq!(json["environments"][0], "shop/prod");
-    let json = line("whitelist -o json", &[&address]).run().await;
+    let json = fleet("whitelist -o json", &[&address]).run().await;
     let json: serde_json::Value = serde_json::from_str(&json.output).unwrap();
     assert_eq!(
         (&json[0]["read_only"], &json[1]["most_rules"]),
@@ -40,13 +40,13 @@ async fn whitelists_are_listed_and_described_as_they_always_were() {
 }
 
 #[tokio::test]
-async fn whitelists_are_made_changed_and_destroyed() {
+async fn whitelists_are_created_changed_and_destroyed() {
     let fake = Fake::default();
     let address = fake.serve().await;
-    for (words, said) in [
+    for (words, expected) in [
         (
             "whitelist create guests",
-            "Whitelist guests is created; it allows nobody yet\n",
+            "Whitelist guests is created; it allows no client yet\n",
         ),
         (
             "whitelist allow office 192.0.2.7",
@@ -61,54 +61,54 @@ async fn whitelists_are_made_changed_and_destroyed() {
             "Whitelist guests is destroyed\n",
         ),
     ] {
-        let ended = line(words, &[&address]).run().await;
+        let outcome = fleet(words, &[&address]).run().await;
         assert_eq!(
-            (ended.exit, &*ended.output),
-            (Exit::Done, said),
+            (outcome.exit, &*outcome.output),
+            (Exit::Done, expected),
             "{}",
-            ended.errors
+            outcome.errors
         );
     }
-    let methods: Vec<_> = fake.seen().iter().map(|call| call.method).collect();
+    let methods: Vec<_> = fake.calls().into_iter().map(|call| call.method).collect();
     assert_eq!(methods, ["create", "allow", "revoke", "destroy"]);
 
-    let (sentence, hint) = (
+    let (message, hint) = (
         "\"10.0.0.1/8\" has bits beyond its prefix",
         "that network is 10.0.0.0/8",
     );
-    fake.refuse(status(
+    fake.fail_next(status(
         Code::InvalidArgument,
-        sentence,
+        message,
         "INVALID_VALUE",
         hint,
         &[],
     ));
-    let ended = line("whitelist allow office 10.0.0.1/8", &[&address])
+    let outcome = fleet("whitelist allow office 10.0.0.1/8", &[&address])
         .run()
         .await;
-    assert_eq!(ended.exit, Exit::Usage);
-    assert_eq!(ended.errors, format!("error: {sentence}\nhint: {hint}\n"));
-    let ended = line("whitelist allow office", &[&address]).run().await;
-    assert_eq!(ended.exit, Exit::Usage);
+    assert_eq!(outcome.exit, Exit::Usage);
+    assert_eq!(outcome.errors, format!("error: {message}\nhint: {hint}\n"));
+    let outcome = fleet("whitelist allow office", &[&address]).run().await;
+    assert_eq!(outcome.exit, Exit::Usage);
 }
 
 #[tokio::test]
-async fn an_environment_is_given_a_whitelist_and_limits() {
+async fn the_whitelist_and_limits_of_an_environment_are_set() {
     let fake = Fake::default();
     let address = fake.serve().await;
     for words in ["env whitelist prod office", "env prod whitelist office"] {
-        let ended = line(&format!("{words} -a shop"), &[&address]).run().await;
+        let outcome = fleet(&format!("{words} -a shop"), &[&address]).run().await;
         assert_eq!(
-            ended.output, "Whitelist office is now that of environment prod\n",
+            outcome.output, "Environment prod now uses whitelist office\n",
             "{words}"
         );
     }
     let words = "env prod limits --in-flight 100 --rate 50 --address-rate 5,20 --address-in-flight off \
          --body 10m";
-    let ended = line(&format!("{words} -a shop"), &[&address]).run().await;
+    let outcome = fleet(&format!("{words} -a shop"), &[&address]).run().await;
     assert_eq!(
-        ended.output,
-        "Limits of requests are now changed for environment prod\n"
+        outcome.output,
+        "Changed the request limits of environment prod\n"
     );
     let sent = fake.script.lock().unwrap().limits.remove(0);
     let rate = |per_second, burst| Some(RequestRate { per_second, burst });
@@ -127,9 +127,9 @@ async fn an_environment_is_given_a_whitelist_and_limits() {
         })
     );
     assert_eq!(sent.body_bytes, Some(10 << 20));
-    let seen = fake.seen();
-    assert!(seen[..2].iter().all(|call| call.release == "office"));
-    assert_eq!(seen[2].method, "set_request_limits");
-    let ended = line("env limits prod -a shop", &[&address]).run().await;
-    assert_eq!(ended.exit, Exit::Usage, "{}", ended.errors);
+    let calls = fake.calls();
+    assert!(calls[..2].iter().all(|call| call.release == "office"));
+    assert_eq!(calls[2].method, "SetRequestLimits");
+    let outcome = fleet("env limits prod -a shop", &[&address]).run().await;
+    assert_eq!(outcome.exit, Exit::Usage, "{}", outcome.errors);
 }

@@ -9,10 +9,10 @@ use fleet_proto::v1::{
 use tonic::Code;
 
 use crate::fake::{Fake, status};
-use crate::run::line;
+use crate::run::fleet;
 
 #[tokio::test]
-async fn what_decides_counts_is_sent_and_told() {
+async fn autoscaling_settings_are_sent_and_printed() {
     let fake = Fake::default();
     let address = fake.serve().await;
     let table = [
@@ -57,21 +57,21 @@ async fn what_decides_counts_is_sent_and_told() {
             Change::CooldownSeconds(120),
         ),
     ];
-    for (words, now, change) in table {
-        let ended = line(words, &[&address]).run().await;
-        let told = format!("Autoscaling of environment prod: {now}\n");
-        assert_eq!(ended.output, told, "{words}: {}", ended.errors);
+    for (words, text, change) in table {
+        let outcome = fleet(words, &[&address]).run().await;
+        let expected = format!("Autoscaling of environment prod: {text}\n");
+        assert_eq!(outcome.output, expected, "{words}: {}", outcome.errors);
         let sent = fake.script.lock().unwrap().changes.pop();
         assert_eq!(sent, Some(change), "{words}");
     }
-    fake.refuse(status(
+    fake.fail_next(status(
         Code::InvalidArgument,
         "a grace period of 30 s is shorter than 60 s",
         "INVALID_VALUE",
         "at least 60",
         &[],
     ));
-    let refused = line("env autoscaling grace-period prod 30", &[&address]);
+    let refused = fleet("env autoscaling grace-period prod 30", &[&address]);
     let refused = refused.run().await;
     assert_eq!(refused.exit, Exit::Usage);
     assert_eq!(
@@ -81,39 +81,43 @@ async fn what_decides_counts_is_sent_and_told() {
 }
 
 #[tokio::test]
-async fn describing_asks_for_a_release_and_a_service() {
+async fn describe_filters_by_release_and_service() {
     let fake = Fake::default();
     let address = fake.serve().await;
-    let ended = line("env prod autoscaling describe active -s web", &[&address])
+    let outcome = fleet("env prod autoscaling describe active -s web", &[&address])
         .run()
         .await;
-    assert_eq!(ended.exit, Exit::Done, "{}", ended.errors);
+    assert_eq!(outcome.exit, Exit::Done, "{}", outcome.errors);
     assert!(
-        ended.output.contains("\nweb of 8ef9d2f"),
+        outcome.output.contains("\nweb of 8ef9d2f"),
         "{}",
-        ended.output
+        outcome.output
     );
-    assert!(!ended.output.contains("\nadmin "), "{}", ended.output);
-    let seen = fake.seen();
+    assert!(!outcome.output.contains("\nadmin "), "{}", outcome.output);
+    let calls = fake.calls();
     assert_eq!(
-        (seen[0].method, &*seen[0].environment, &*seen[0].release),
-        ("describe_autoscaling", "prod", "active")
+        (
+            &*calls[0].method,
+            &*calls[0].environment,
+            &*calls[0].release
+        ),
+        ("DescribeAutoscaling", "prod", "active")
     );
-    let unknown = line("env autoscaling describe prod -s wep", &[&address]);
+    let unknown = fleet("env autoscaling describe prod -s wep", &[&address]);
     let unknown = unknown.run().await;
     assert_eq!(unknown.exit, Exit::NotFound);
     assert_eq!(
         unknown.errors,
         "error: no service wep is scaled in environment prod of shop\nhint: did you mean: web\n"
     );
-    let json = line("env autoscaling describe prod -o json", &[&address])
+    let json = fleet("env autoscaling describe prod -o json", &[&address])
         .run()
         .await;
     let parsed: serde_json::Value = serde_json::from_str(&json.output).unwrap();
     assert_eq!(parsed["environment"], "prod");
 }
 
-fn said(second: u64, text: &str) -> LogLine {
+fn log_line(second: u64, text: &str) -> LogLine {
     LogLine {
         at: Some(Instant {
             unix_ms: 1_433_814_925_000 + second * 1_000,
@@ -125,48 +129,48 @@ fn said(second: u64, text: &str) -> LogLine {
 }
 
 #[tokio::test]
-async fn a_log_is_read_page_by_page_from_a_day_ago() {
+async fn log_view_reads_all_pages_of_the_last_day() {
     let fake = Fake::default();
     let address = fake.serve().await;
     fake.script.lock().unwrap().pages = [
-        vec![said(0, "2 -> 3"), said(1, "3 -> 4\x1b[2J")],
-        vec![said(2, "holds")],
+        vec![log_line(0, "2 -> 3"), log_line(1, "3 -> 4\x1b[2J")],
+        vec![log_line(2, "holds")],
     ]
     .into();
-    let ended = line("log view prod active autoscaling-logs", &[&address])
+    let outcome = fleet("log view prod active autoscaling-logs", &[&address])
         .run()
         .await;
     assert_eq!(
-        ended.output,
+        outcome.output,
         "2015-06-09T01:55:25Z autoscaling/web 2 -> 3\n\
          2015-06-09T01:55:26Z autoscaling/web 3 -> 4\\x1b[2J\n\
          2015-06-09T01:55:27Z autoscaling/web holds\n",
         "{}",
-        ended.errors
+        outcome.errors
     );
     let views = fake.script.lock().unwrap().views.clone();
-    let asked = &views[0];
+    let request = &views[0];
     assert_eq!(
-        [&asked.environment, &asked.release, &asked.group],
+        [&request.environment, &request.release, &request.group],
         ["prod", "active", "autoscaling-logs"]
     );
     let day_ago = 1_433_814_925_000 - 86_400_000;
-    assert_eq!(asked.start.map(|at| at.unix_ms), Some(day_ago));
+    assert_eq!(request.start.map(|at| at.unix_ms), Some(day_ago));
     let tokens: Vec<&str> = views.iter().map(|view| &*view.page_token).collect();
     assert_eq!(tokens, ["", "1", "2"]);
 }
 
 #[tokio::test]
-async fn a_log_has_bounds_and_an_environment() {
+async fn log_view_takes_a_time_range_and_needs_an_environment() {
     let fake = Fake::default();
     let address = fake.serve().await;
     let words = "log view active autoscaling-logs -e prod \
                  --start-time 2015-06-09T01:00:00+0000 --end-time 2015-06-09T02:00:00Z";
-    let ended = line(words, &[&address]).run().await;
-    assert_eq!((ended.exit, &*ended.output), (Exit::Done, ""));
-    let asked = fake.script.lock().unwrap().views[0].clone();
-    assert_eq!(asked.environment, "prod");
-    let bounds = [asked.start, asked.end].map(|at| at.map(|at| at.unix_ms));
+    let outcome = fleet(words, &[&address]).run().await;
+    assert_eq!((outcome.exit, &*outcome.output), (Exit::Done, ""));
+    let request = fake.script.lock().unwrap().views[0].clone();
+    assert_eq!(request.environment, "prod");
+    let bounds = [request.start, request.end].map(|at| at.map(|at| at.unix_ms));
     assert_eq!(bounds, [Some(1_433_811_600_000), Some(1_433_815_200_000)]);
 
     for (words, error) in [
@@ -176,43 +180,47 @@ async fn a_log_has_bounds_and_an_environment() {
             "two environments: prod and -e qa",
         ),
     ] {
-        let ended = line(words, &[&address]).run().await;
-        assert_eq!(ended.exit, Exit::Usage, "{words}");
-        assert!(ended.errors.contains(error), "{}", ended.errors);
+        let outcome = fleet(words, &[&address]).run().await;
+        assert_eq!(outcome.exit, Exit::Usage, "{words}");
+        assert!(outcome.errors.contains(error), "{}", outcome.errors);
     }
 }
 
 #[tokio::test]
-async fn a_log_is_followed_until_it_is_gone() {
+async fn log_view_follows_until_the_release_is_unloaded() {
     let fake = Fake::default();
     let address = fake.serve().await;
-    fake.script.lock().unwrap().pages =
-        [vec![said(0, "2 -> 3")], vec![], vec![said(9, "3 -> 2")]].into();
-    fake.refuse(status(
+    fake.script.lock().unwrap().pages = [
+        vec![log_line(0, "2 -> 3")],
+        vec![],
+        vec![log_line(9, "3 -> 2")],
+    ]
+    .into();
+    fake.fail_next(status(
         Code::NotFound,
         "8ef9d2f is gone",
         "NOT_LOADED",
         "",
         &[],
     ));
-    let ended = line("log view prod active autoscaling-logs -f", &[&address])
+    let outcome = fleet("log view prod active autoscaling-logs -f", &[&address])
         .run()
         .await;
-    assert_eq!(ended.exit, Exit::NotFound);
+    assert_eq!(outcome.exit, Exit::NotFound);
     assert_eq!(
-        ended.output,
+        outcome.output,
         "2015-06-09T01:55:25Z autoscaling/web 2 -> 3\n\
          2015-06-09T01:55:34Z autoscaling/web 3 -> 2\n"
     );
-    assert_eq!(ended.errors, "error: 8ef9d2f is gone\n");
+    assert_eq!(outcome.errors, "error: 8ef9d2f is gone\n");
 }
 
 #[tokio::test]
-async fn groups_are_listed() {
+async fn log_groups_are_listed() {
     let fake = Fake::default();
     let address = fake.serve().await;
-    let ended = line("log list prod active", &[&address]).run().await;
-    let last = ended.output.lines().last().unwrap();
+    let outcome = fleet("log list prod active", &[&address]).run().await;
+    let last = outcome.output.lines().last().unwrap();
     assert_eq!(last, "prod           8ef9d2f    autoscaling-logs");
-    assert_eq!(&*fake.seen()[0].release, "active");
+    assert_eq!(&*fake.calls()[0].release, "active");
 }

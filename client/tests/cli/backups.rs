@@ -4,23 +4,25 @@ use fleet_client::Exit;
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::fake::{CHUNKS, Fake};
-use crate::run::line;
+use crate::run::fleet;
 
 #[tokio::test]
-async fn a_backup_appears_whole_also_after_a_broken_stream() {
+async fn a_backup_is_complete_after_a_broken_stream() {
     let here = tempfile::tempdir().unwrap();
     let fake = Fake::default();
     fake.script.lock().unwrap().backup_breaks = [1].into();
     let address = fake.serve().await;
-    let ended = line("cluster backup state.backup --with-artefacts", &[&address])
+    let outcome = fleet("cluster backup state.backup --with-artefacts", &[&address])
         .directory(here.path())
         .run()
         .await;
-    assert_eq!(ended.exit, Exit::Done, "{}", ended.errors);
+    assert_eq!(outcome.exit, Exit::Done, "{}", outcome.errors);
     let kept = std::fs::read(here.path().join("state.backup")).unwrap();
     assert_eq!(kept, CHUNKS.concat());
     assert_eq!(std::fs::read_dir(here.path()).unwrap().count(), 1);
-    let shown = ended.output.replace(here.path().to_str().unwrap(), "HERE");
+    let shown = outcome
+        .output
+        .replace(here.path().to_str().unwrap(), "HERE");
     // The length of the rules depends on the path.
     let rules = shown.lines().filter(|line| !line.starts_with("---"));
     let shown = rules.collect::<Vec<_>>().join("\n");
@@ -38,12 +40,16 @@ async fn a_backup_appears_whole_also_after_a_broken_stream() {
 async fn a_backup_that_cannot_be_written_leaves_nothing() {
     let here = tempfile::tempdir().unwrap();
     let address = Fake::default().serve().await;
-    let ended = line("cluster backup missing/state.backup", &[&address])
+    let outcome = fleet("cluster backup missing/state.backup", &[&address])
         .directory(here.path())
         .run()
         .await;
-    assert_eq!(ended.exit, Exit::Failed, "{}", ended.output);
-    assert!(ended.errors.contains("cannot write"), "{}", ended.errors);
+    assert_eq!(outcome.exit, Exit::Failed, "{}", outcome.output);
+    assert!(
+        outcome.errors.contains("cannot write"),
+        "{}",
+        outcome.errors
+    );
     assert_eq!(std::fs::read_dir(here.path()).unwrap().count(), 0);
 }
 
@@ -51,27 +57,27 @@ async fn a_backup_that_cannot_be_written_leaves_nothing() {
 async fn a_backup_that_is_interrupted_leaves_nothing() {
     let here = tempfile::tempdir().unwrap();
     let fake = Fake::default();
-    let (begins, begun) = tokio::sync::oneshot::channel();
-    fake.script.lock().unwrap().backup_stalls = Some(begins);
+    let (started_tx, started) = tokio::sync::oneshot::channel();
+    fake.script.lock().unwrap().backup_stalls = Some(started_tx);
     let address = fake.serve().await;
-    let backup = line("cluster backup state.backup", &[&address]);
+    let backup = fleet("cluster backup state.backup", &[&address]);
     let backup = backup.directory(here.path()).process().spawn().unwrap();
-    begun.await.unwrap();
+    started.await.unwrap();
     assert_eq!(std::fs::read_dir(here.path()).unwrap().count(), 1);
     let pid = i32::try_from(backup.id().unwrap()).unwrap();
     kill_process(Pid::from_raw(pid).unwrap(), Signal::INT).unwrap();
-    let ended = backup.wait_with_output().await.unwrap();
-    assert_eq!(ended.status.code(), Some(6), "{ended:?}");
+    let outcome = backup.wait_with_output().await.unwrap();
+    assert_eq!(outcome.status.code(), Some(6), "{outcome:?}");
     assert_eq!(std::fs::read_dir(here.path()).unwrap().count(), 0);
 }
 
 #[tokio::test]
-async fn schedules_are_set_shown_and_ended() {
+async fn schedules_are_set_shown_and_disabled() {
     let fake = Fake::default();
     let address = fake.serve().await;
-    let never = line("cluster backup schedule", &[&address]).run().await;
-    assert!(never.output.contains("never"), "{}", never.output);
-    let set = line(
+    let disabled = fleet("cluster backup schedule", &[&address]).run().await;
+    assert!(disabled.output.contains("never"), "{}", disabled.output);
+    let set = fleet(
         "cluster backup schedule 12h --keep 3 --dir /mnt/b",
         &[&address],
     )
@@ -92,13 +98,13 @@ async fn schedules_are_set_shown_and_ended() {
     ");
     let sent = fake.script.lock().unwrap().schedule.clone().unwrap();
     assert_eq!((sent.every_ms, sent.keep), (43_200_000, 3));
-    let off = line("cluster backup schedule off -o json", &[&address])
+    let off = fleet("cluster backup schedule off -o json", &[&address])
         .run()
         .await;
     let off: serde_json::Value = serde_json::from_str(&off.output).unwrap();
     assert_eq!(off["every_ms"], serde_json::Value::Null);
     assert_eq!(off["backups"][0]["index"], 42);
-    let wrong = line("cluster backup schedule often", &[&address])
+    let wrong = fleet("cluster backup schedule often", &[&address])
         .run()
         .await;
     assert_eq!(wrong.exit, Exit::Usage);
@@ -110,7 +116,7 @@ async fn the_daemon_restores_and_recovers() {
     let socket = here.path().join("agent.sock");
     Fake::default().serve_unix(&socket).await;
     let on_this_machine = |words: &str| {
-        line(words, &[])
+        fleet(words, &[])
             .variable("FLEET_SOCKET", socket.to_str().unwrap())
             .directory(here.path())
     };
@@ -155,6 +161,6 @@ async fn the_daemon_restores_and_recovers() {
 
     Changes after entry 99 are lost. Before a removed node joins again, run on it: fleet node leave --force
     ");
-    let whose = on_this_machine("cluster recover").run().await;
-    assert_eq!(whose.exit, Exit::Usage);
+    let without_from = on_this_machine("cluster recover").run().await;
+    assert_eq!(without_from.exit, Exit::Usage);
 }

@@ -8,7 +8,7 @@ use base64::Engine as _;
 use fleet_client::Exit;
 
 use crate::fake::Fake;
-use crate::run::line;
+use crate::run::fleet;
 
 const CERT: &str = include_str!("certificate_files/cert.pem");
 const CHAIN: &str = include_str!("certificate_files/chain.pem");
@@ -94,9 +94,9 @@ async fn every_format_is_sent_as_the_same_blocks() {
         ("--cert no-password.pfx", ""),
         ("", &piped),
     ] {
-        let add = line(&format!("cert add shop {flags}"), &[&address]);
-        let ended = add.directory(here.path()).input(input).run().await;
-        assert_eq!(ended.exit, Exit::Done, "{flags}: {}", ended.errors);
+        let add = fleet(&format!("cert add shop {flags}"), &[&address]);
+        let outcome = add.directory(here.path()).input(input).run().await;
+        assert_eq!(outcome.exit, Exit::Done, "{flags}: {}", outcome.errors);
         let sent = fake.script.lock().unwrap().certificates.pop().unwrap();
         let sent = [sent.certificate, sent.chain, sent.private_key];
         assert_eq!(sent, [CERT, CHAIN, KEY], "{flags}");
@@ -119,7 +119,7 @@ async fn every_error_has_a_hint() {
         "--cert password",
         "--cert .",
     ] {
-        let add = line(&format!("cert add shop {flags}"), &[]);
+        let add = fleet(&format!("cert add shop {flags}"), &[]);
         let errors = add.directory(here.path()).run().await.errors;
         assert!(errors.contains("\nhint: "), "{flags}: {errors}");
         answers += &format!("$ fleet cert add shop {flags}\n{errors}\n");

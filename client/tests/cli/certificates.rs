@@ -5,7 +5,7 @@ use fleet_proto::v1::{AcmeMethod, OrderedCertificate};
 use tonic::Code;
 
 use crate::fake::{Fake, status};
-use crate::run::line;
+use crate::run::fleet;
 
 const CERTIFICATE: &str = "-----BEGIN CERTIFICATE-----\nAA\n-----END CERTIFICATE-----\n";
 const KEY: &str = "-----BEGIN PRIVATE KEY-----\nBB\n-----END PRIVATE KEY-----\n";
@@ -18,14 +18,14 @@ async fn three_blocks_come_from_standard_input_or_from_files() {
     let typed = format!("{CERTIFICATE}\u{4}{CERTIFICATE}{CERTIFICATE}\u{4}{KEY}\u{4}");
     let piped = format!("{CERTIFICATE}{CERTIFICATE}{CERTIFICATE}{KEY}");
     for input in [&typed, &piped] {
-        let ended = line("cert add shop", &[&address]).input(input).run().await;
-        assert_eq!(ended.exit, Exit::Done, "{}", ended.errors);
+        let outcome = fleet("cert add shop", &[&address]).input(input).run().await;
+        assert_eq!(outcome.exit, Exit::Done, "{}", outcome.errors);
         assert_eq!(
-            ended.output,
-            "Certificate shop is added: *.shop.test, shop.test; it ends 2015-06-18 04:00:00+00:00 (9 days)\n"
+            outcome.output,
+            "Certificate shop is added: *.shop.test, shop.test; it expires 2015-06-18 04:00:00+00:00 (9 days)\n"
         );
         assert!(
-            !format!("{}{}", ended.output, ended.errors).contains("BB"),
+            !format!("{}{}", outcome.output, outcome.errors).contains("BB"),
             "the key is shown"
         );
     }
@@ -37,8 +37,8 @@ async fn three_blocks_come_from_standard_input_or_from_files() {
         std::fs::write(here.path().join(name), text).unwrap();
     }
     let words = "cert add shop --cert c.pem --chain i.pem --key k.pem --replace --force";
-    let ended = line(words, &[&address]).directory(here.path()).run().await;
-    assert_eq!(ended.exit, Exit::Done, "{}", ended.errors);
+    let outcome = fleet(words, &[&address]).directory(here.path()).run().await;
+    assert_eq!(outcome.exit, Exit::Done, "{}", outcome.errors);
     let sent = fake.script.lock().unwrap().certificates.clone();
     assert_eq!(sent.len(), 3);
     for one in &sent {
@@ -57,47 +57,47 @@ async fn three_blocks_come_from_standard_input_or_from_files() {
         "cert add shop --chain i.pem",
         "cert add",
     ] {
-        let ended = line(words, &[&address]).directory(here.path()).run().await;
-        assert_eq!(ended.exit, Exit::Usage, "{words}");
+        let outcome = fleet(words, &[&address]).directory(here.path()).run().await;
+        assert_eq!(outcome.exit, Exit::Usage, "{words}");
     }
     std::fs::write(here.path().join("k.pem"), [0x30, 0x82, 0xff]).unwrap();
-    let ended = line(words, &[&address]).directory(here.path()).run().await;
-    assert_eq!(ended.exit, Exit::Failed);
+    let outcome = fleet(words, &[&address]).directory(here.path()).run().await;
+    assert_eq!(outcome.exit, Exit::Failed);
     assert!(
-        ended
+        outcome
             .errors
             .starts_with("error: cannot read k.pem: it is not PEM, DER or PKCS #12\n"),
         "{}",
-        ended.errors
+        outcome.errors
     );
 }
 
 #[tokio::test]
-async fn a_refusal_names_the_block() {
+async fn a_rejected_certificate_prints_the_error_of_the_cluster() {
     let fake = Fake::default();
     let address = fake.serve().await;
-    let sentence = "the private key block is encrypted";
+    let message = "the private key block is encrypted";
     let hint = "open it first: openssl pkey -in KEY -out OPEN-KEY";
-    fake.refuse(status(
+    fake.fail_next(status(
         Code::InvalidArgument,
-        sentence,
+        message,
         "BAD_CERTIFICATE",
         hint,
         &[],
     ));
-    let ended = line("cert add shop", &[&address])
+    let outcome = fleet("cert add shop", &[&address])
         .input(&format!("{CERTIFICATE}{KEY}"))
         .run()
         .await;
-    assert_eq!(ended.exit, Exit::Usage);
-    assert_eq!(ended.errors, format!("error: {sentence}\nhint: {hint}\n"));
+    assert_eq!(outcome.exit, Exit::Usage);
+    assert_eq!(outcome.errors, format!("error: {message}\nhint: {hint}\n"));
 }
 
 #[tokio::test]
 async fn certificates_are_listed_shown_and_removed() {
     let fake = Fake::default();
     let address = fake.serve().await;
-    let listed = line("cert", &[&address]).run().await;
+    let listed = fleet("cert", &[&address]).run().await;
     insta::assert_snapshot!(listed.output, @r"
     name         common name    organization    expires                             uploaded                   issuer          environments    order
     -----------  -------------  --------------  ----------------------------------  -------------------------  --------------  --------------  ----------------------------------------------------------------------
@@ -107,7 +107,7 @@ async fn certificates_are_listed_shown_and_removed() {
     self-signed
     shop         shop.test      Shop \x1bLtd    2015-06-18 04:00:00+00:00 (9 days)  2015-06-09 01:55:25+00:00  Test Authority  shop/prod
     ");
-    let json = line("cert list -o json", &[&address]).run().await;
+    let json = fleet("cert list -o json", &[&address]).run().await;
     let json: serde_json::Value = serde_json::from_str(&json.output).unwrap();
     assert_eq!(
         (&json[0]["days_left"], &json[4]["days_left"]),
@@ -124,17 +124,21 @@ async fn certificates_are_listed_shown_and_removed() {
     );
     assert_eq!(refused["last_error"], "dns: no \u{1b}address");
 
-    let shown = line("cert show shop", &[&address]).run().await;
+    let shown = fleet("cert show shop", &[&address]).run().await;
     assert_eq!(shown.output, "-----BEGIN CERTIFICATE-----\n");
-    let early = line("cert show self-signed", &[&address]).run().await;
+    let early = fleet("cert show self-signed", &[&address]).run().await;
     assert_eq!(early.exit, Exit::Failed);
-    assert!(early.errors.contains("is not made yet"), "{}", early.errors);
-    let removed = line("cert remove shop", &[&address]).run().await;
+    assert!(
+        early.errors.contains("is not created yet"),
+        "{}",
+        early.errors
+    );
+    let removed = fleet("cert remove shop", &[&address]).run().await;
     assert_eq!(removed.output, "Certificate shop is removed\n");
 }
 
 #[tokio::test]
-async fn an_environment_is_given_a_certificate_and_told_whether_to_redirect() {
+async fn the_certificate_and_redirect_of_an_environment_are_set() {
     let fake = Fake::default();
     let address = fake.serve().await;
     for words in [
@@ -142,39 +146,39 @@ async fn an_environment_is_given_a_certificate_and_told_whether_to_redirect() {
         "env prod cert shop",
         "env cert prod shop -e prod",
     ] {
-        let ended = line(&format!("{words} -a shop"), &[&address]).run().await;
+        let outcome = fleet(&format!("{words} -a shop"), &[&address]).run().await;
         assert_eq!(
-            ended.output, "Certificate shop is now shown by environment prod\n",
+            outcome.output, "Environment prod now uses certificate shop\n",
             "{words}"
         );
     }
-    let ended = line("env prod redirect off -a shop", &[&address])
+    let outcome = fleet("env prod redirect off -a shop", &[&address])
         .run()
         .await;
     assert_eq!(
-        ended.output,
+        outcome.output,
         "Redirection to HTTPS is now OFF for environment prod\n"
     );
-    let seen = fake.seen();
-    let methods: Vec<_> = seen.iter().map(|call| call.method).collect();
+    let calls = fake.calls();
+    let methods: Vec<_> = calls.iter().map(|call| &call.method).collect();
     assert_eq!(
         methods,
         [
-            "set_certificate",
-            "set_certificate",
-            "set_certificate",
-            "set_redirect"
+            "SetCertificate",
+            "SetCertificate",
+            "SetCertificate",
+            "SetRedirect"
         ]
     );
     assert!(
-        seen[..3]
+        calls[..3]
             .iter()
             .all(|call| call.release == "shop" && call.environment == "prod")
     );
 }
 
 #[tokio::test]
-async fn a_certificate_is_ordered_and_told_of() {
+async fn an_acme_order_is_sent_and_its_state_is_shown() {
     let here = tempfile::tempdir().unwrap();
     let fake = Fake::default();
     let address = fake.serve().await;
@@ -182,22 +186,22 @@ async fn a_certificate_is_ordered_and_told_of() {
     let words = "cert add shop --acme --directory https://ca.test/dir --directory-ca ca.pem \
                  --email ops@shop.test --domain a.test --domain b.test --challenge tls-alpn-01";
     for words in [words, "cert add shop --acme"] {
-        let ended = line(words, &[&address]).directory(here.path()).run().await;
-        assert_eq!(ended.exit, Exit::Done, "{}", ended.errors);
+        let outcome = fleet(words, &[&address]).directory(here.path()).run().await;
+        assert_eq!(outcome.exit, Exit::Done, "{}", outcome.errors);
         assert_eq!(
-            ended.output,
+            outcome.output,
             "Certificate shop is added: waits for a domain in the active release of shop/prod\n"
         );
     }
     let sent = fake.script.lock().unwrap().certificates.clone();
-    let asked = OrderedCertificate {
+    let order = OrderedCertificate {
         directory: "https://ca.test/dir".to_owned(),
         email: Some("ops@shop.test".to_owned()),
         directory_ca: CERTIFICATE.into(),
         domains: vec!["a.test".to_owned(), "b.test".to_owned()],
         method: AcmeMethod::TlsAlpn.into(),
     };
-    assert_eq!(sent[0].acme, Some(asked));
+    assert_eq!(sent[0].acme, Some(order));
     let plain = OrderedCertificate {
         method: AcmeMethod::Http.into(),
         ..OrderedCertificate::default()
@@ -215,23 +219,23 @@ async fn a_certificate_is_ordered_and_told_of() {
         "cert add shop --directory https://ca.test",
         "cert add shop --acme --challenge dns-01",
     ] {
-        let ended = line(words, &[&address]).directory(here.path()).run().await;
-        assert_eq!(ended.exit, Exit::Usage, "{words}");
+        let outcome = fleet(words, &[&address]).directory(here.path()).run().await;
+        assert_eq!(outcome.exit, Exit::Usage, "{words}");
     }
 
-    let shown = line("cert show renewed", &[&address]).run().await;
+    let shown = fleet("cert show renewed", &[&address]).run().await;
     assert_eq!(
         shown.output, "-----BEGIN CERTIFICATE-----\n",
-        "only what a file wants"
+        "standard output has only PEM"
     );
-    assert_eq!(shown.errors, "ordered 2015-06-18 04:00:00+00:00\n");
-    let early = line("cert show looked", &[&address]).run().await;
+    assert_eq!(shown.errors, "next order 2015-06-18 04:00:00+00:00\n");
+    let early = fleet("cert show looked", &[&address]).run().await;
     assert_eq!(early.exit, Exit::Failed);
     assert_eq!(
         early.errors,
-        "error: certificate looked is not issued yet: the authority looks\n"
+        "error: certificate looked is not issued yet: the CA is validating the challenge\n"
     );
-    let json = line("cert show looked -o json", &[&address]).run().await;
+    let json = fleet("cert show looked -o json", &[&address]).run().await;
     assert_eq!(json.exit, Exit::Done, "{}", json.errors);
     let json: serde_json::Value = serde_json::from_str(&json.output).unwrap();
     assert_eq!(

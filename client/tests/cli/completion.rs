@@ -2,18 +2,18 @@
 
 use fleet_client::Exit;
 
-use crate::fake::{Fake, closed, fingerprint, silent};
-use crate::run::line;
+use crate::fake::{Fake, closed, fingerprint, unresponsive};
+use crate::run::fleet;
 
 const RELEASES: &str = "0a1b2c3 RCDEFGHIJK active previous";
 
 /// Returns the candidates at the end of `typed`, separated by spaces.
 async fn offered(typed: &str, address: &str) -> String {
     let (before, current) = typed.rsplit_once(' ').unwrap_or(("", typed));
-    let complete = line(&format!("__complete {before}"), &[address]).word(current);
-    let ended = complete.run().await;
-    assert_eq!((ended.exit, ended.errors.as_str()), (Exit::Done, ""));
-    ended.output.lines().collect::<Vec<_>>().join(" ")
+    let complete = fleet(&format!("__complete {before}"), &[address]).word(current);
+    let outcome = complete.run().await;
+    assert_eq!((outcome.exit, outcome.errors.as_str()), (Exit::Done, ""));
+    outcome.output.lines().collect::<Vec<_>>().join(" ")
 }
 
 #[tokio::test]
@@ -57,7 +57,7 @@ async fn the_app_and_the_environment_of_the_line_are_used() {
     ] {
         let fake = Fake::default();
         offered(typed, &fake.serve().await).await;
-        let sent = fake.seen().remove(0);
+        let sent = fake.calls().remove(0);
         assert_eq!((&*sent.app, &*sent.environment), ("shop", "qa"), "{typed}");
     }
     let address = Fake::default().serve().await;
@@ -66,7 +66,7 @@ async fn the_app_and_the_environment_of_the_line_are_used() {
 
 #[tokio::test]
 async fn an_unreachable_cluster_offers_nothing() {
-    for address in [closed().await, silent().await] {
+    for address in [closed().await, unresponsive().await] {
         // The timeout of an ordinary call is 15 s.
         let limit = std::time::Duration::from_secs(4);
         let names = tokio::time::timeout(limit, offered("rollback ", &address)).await;
@@ -85,7 +85,7 @@ async fn bash_gets_no_name_with_special_characters() {
     let bash = tokio::process::Command::new("bash")
         .args(["-c", script, env!("CARGO_BIN_EXE_fleet")])
         .env("FLEET_ADDRESSES", fake.serve().await)
-        .env("FLEET_TOKEN", "hush")
+        .env("FLEET_TOKEN", "secret")
         .env("FLEET_CA_FINGERPRINT", fingerprint())
         .output();
     let output = bash.await.unwrap().stdout;

@@ -5,7 +5,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use fleet_client::Exit;
 
 use crate::fake::{Fake, fingerprint};
-use crate::run::{Line, line};
+use crate::run::{FleetCommand, fleet};
 
 const LIST: &str = "env list -a shop";
 
@@ -14,8 +14,8 @@ async fn contexts_are_kept_private_and_used() {
     let home = tempfile::tempdir().unwrap();
     let (first, second) = (Fake::default(), Fake::default());
     let (one, two) = (first.serve().await, second.serve().await);
-    let at_home = |words: &str| -> Line {
-        line(words, &[])
+    let at_home = |words: &str| -> FleetCommand {
+        fleet(words, &[])
             .without("FLEET_TOKEN")
             .without("FLEET_CA_FINGERPRINT")
             .variable("HOME", home.path().to_str().unwrap())
@@ -49,7 +49,7 @@ async fn contexts_are_kept_private_and_used() {
     );
     at_home(LIST).run().await;
     let bearers = |fake: &Fake| -> Vec<String> {
-        let seen = fake.seen();
+        let seen = fake.calls();
         // Each list asks for two pages.
         seen.iter()
             .step_by(2)
@@ -72,15 +72,15 @@ async fn contexts_are_kept_private_and_used() {
 }
 
 #[tokio::test]
-async fn the_daemon_of_the_machine_is_the_last_resort() {
+async fn the_local_daemon_is_the_fallback() {
     let here = tempfile::tempdir().unwrap();
     let socket = here.path().join("agent.sock");
     let cluster = Fake::default();
     let address = cluster.serve().await;
     let daemon = Fake::default();
     daemon.serve_unix(&socket).await;
-    let local = |words: &str| -> Line {
-        line(words, &[])
+    let local = |words: &str| -> FleetCommand {
+        fleet(words, &[])
             .without("FLEET_TOKEN")
             .without("FLEET_CA_FINGERPRINT")
             .variable("FLEET_SOCKET", socket.to_str().unwrap())
@@ -96,7 +96,7 @@ async fn the_daemon_of_the_machine_is_the_last_resort() {
 
     daemon.script.lock().unwrap().apps = vec![address.clone()];
     assert_eq!(local(LIST).run().await.exit, Exit::Done);
-    assert_eq!(cluster.seen()[0].authorization, "Bearer from the daemon");
+    assert_eq!(cluster.calls()[0].authorization, "Bearer from the daemon");
     // A daemon that was started with `--dev` has its socket in the user's home directory.
     let dev = here.path().join(".local/state/fleet-dev/run");
     std::fs::create_dir_all(&dev).unwrap();
@@ -112,51 +112,55 @@ async fn the_daemon_of_the_machine_is_the_last_resort() {
 }
 
 #[tokio::test]
-async fn no_cluster_at_all_says_what_to_do() {
+async fn without_a_cluster_the_hint_is_to_add_a_context() {
     let home = tempfile::tempdir().unwrap();
-    let ended = line(LIST, &[])
+    let outcome = fleet(LIST, &[])
         .variable("HOME", home.path().to_str().unwrap())
         .variable("FLEET_SOCKET", "/nonexistent/agent.sock")
         .run()
         .await;
-    assert_eq!(ended.exit, Exit::Unreachable);
+    assert_eq!(outcome.exit, Exit::Unreachable);
     assert!(
-        ended.errors.contains("fleet context add"),
+        outcome.errors.contains("fleet context add"),
         "{}",
-        ended.errors
+        outcome.errors
     );
 }
 
 #[tokio::test]
-async fn a_contexts_file_that_is_no_toml_is_named() {
+async fn the_error_for_an_invalid_contexts_file_names_the_file() {
     let home = tempfile::tempdir().unwrap();
     std::fs::create_dir_all(home.path().join("fleet")).unwrap();
     std::fs::write(home.path().join("fleet/contexts.toml"), "current = \n").unwrap();
     let config = home.path().to_str().unwrap();
-    let ended = line(LIST, &[])
+    let outcome = fleet(LIST, &[])
         .variable("XDG_CONFIG_HOME", config)
         .run()
         .await;
-    assert_eq!(ended.exit, Exit::Failed);
-    assert!(ended.errors.contains("contexts.toml"), "{}", ended.errors);
+    assert_eq!(outcome.exit, Exit::Failed);
+    assert!(
+        outcome.errors.contains("contexts.toml"),
+        "{}",
+        outcome.errors
+    );
 }
 
 #[tokio::test]
-async fn nodes_are_founded_and_joined_over_the_socket() {
+async fn init_and_join_use_the_local_socket() {
     let here = tempfile::tempdir().unwrap();
     let socket = here.path().join("agent.sock");
     Fake::default().serve_unix(&socket).await;
-    let local = |words: &str| line(words, &[]).variable("FLEET_SOCKET", socket.to_str().unwrap());
-    let founded = local("node init --name a").run().await;
+    let local = |words: &str| fleet(words, &[]).variable("FLEET_SOCKET", socket.to_str().unwrap());
+    let init = local("node init --name a").run().await;
     assert!(
-        founded.output.contains("node            1 (a)\n"),
+        init.output.contains("node            1 (a)\n"),
         "{}",
-        founded.output
+        init.output
     );
     assert!(
-        founded.output.contains("fleet node join 127.0.0.1:7400"),
+        init.output.contains("fleet node join 127.0.0.1:7400"),
         "{}",
-        founded.output
+        init.output
     );
     let joined = local("node join 10.0.0.1:7400 10.0.0.2:7400 --token fj1.token -o json")
         .run()
@@ -176,17 +180,17 @@ async fn nodes_are_founded_and_joined_over_the_socket() {
         .run()
         .await;
     assert_eq!(by_variable.exit, Exit::Done, "{}", by_variable.errors);
-    let odd = local("node join 10.0.0.1:7400 --token fj1.token --label zone")
+    let invalid = local("node join 10.0.0.1:7400 --token fj1.token --label zone")
         .run()
         .await;
-    assert_eq!(odd.exit, Exit::Usage);
+    assert_eq!(invalid.exit, Exit::Usage);
 }
 
 #[tokio::test]
-async fn only_the_cluster_that_is_meant_is_spoken_to() {
+async fn only_a_cluster_with_a_trusted_ca_gets_requests() {
     let cluster = Fake::default();
     let address = cluster.serve().await;
-    let nowhere = line(LIST, &[&address])
+    let nowhere = fleet(LIST, &[&address])
         .without("FLEET_CA_FINGERPRINT")
         .run()
         .await;
@@ -196,16 +200,16 @@ async fn only_the_cluster_that_is_meant_is_spoken_to() {
         "{}",
         nowhere.errors
     );
-    let odd = line(LIST, &[&address])
+    let invalid = fleet(LIST, &[&address])
         .variable("FLEET_CA_FINGERPRINT", "abc")
         .run()
         .await;
-    assert_eq!(odd.exit, Exit::Usage);
+    assert_eq!(invalid.exit, Exit::Usage);
     // With a different fingerprint, the client must not send any request.
     let mut other = fingerprint();
     let first = if other.starts_with('a') { "b" } else { "a" };
     other.replace_range(..1, first);
-    let refused = line(LIST, &[&address])
+    let refused = fleet(LIST, &[&address])
         .variable("FLEET_CA_FINGERPRINT", &other)
         .run()
         .await;
@@ -215,8 +219,8 @@ async fn only_the_cluster_that_is_meant_is_spoken_to() {
         "{}",
         refused.errors
     );
-    assert!(cluster.seen().is_empty());
-    let both = line(LIST, &[&address])
+    assert!(cluster.calls().is_empty());
+    let both = fleet(LIST, &[&address])
         .variable(
             "FLEET_CA_FINGERPRINT",
             &format!("{other},{}", fingerprint()),
@@ -228,9 +232,9 @@ async fn only_the_cluster_that_is_meant_is_spoken_to() {
 
 #[tokio::test]
 async fn version_help_and_completion_need_no_cluster() {
-    let version = line("version -o json", &[]).run().await;
+    let version = fleet("version -o json", &[]).run().await;
     assert!(version.output.contains(env!("CARGO_PKG_VERSION")));
-    let help = line("help env load", &[]).run().await;
+    let help = fleet("help env load", &[]).run().await;
     assert_eq!((help.exit, help.errors.as_str()), (Exit::Done, ""));
     assert!(help.output.contains("<ENV> <RELEASE>"), "{}", help.output);
     for (shell, expected) in [
@@ -240,8 +244,8 @@ async fn version_help_and_completion_need_no_cluster() {
         ("elvish", "fleet;rollback"),
         ("powershell", "fleet;rollback"),
     ] {
-        let script = line(&format!("completion {shell}"), &[]).run().await;
+        let script = fleet(&format!("completion {shell}"), &[]).run().await;
         assert!(script.output.contains(expected), "{shell}");
     }
-    assert_eq!(line("", &[]).run().await.exit, Exit::Usage);
+    assert_eq!(fleet("", &[]).run().await.exit, Exit::Usage);
 }

@@ -4,10 +4,10 @@ use fleet_client::Exit;
 use tonic::{Code, Status};
 
 use crate::fake::{Fake, status};
-use crate::run::line;
+use crate::run::fleet;
 
 #[tokio::test]
-async fn the_transcripts_read_as_they_did() {
+async fn load_and_activate_print_the_messages_of_anchor_fleet() {
     let fake = Fake::default();
     let address = fake.serve().await;
     let transcript = [
@@ -29,27 +29,28 @@ async fn the_transcripts_read_as_they_did() {
         ),
     ];
     for (words, output) in transcript {
-        let ended = line(words, &[&address]).run().await;
+        let outcome = fleet(words, &[&address]).run().await;
         assert_eq!(
-            (ended.exit, ended.output.as_str()),
+            (outcome.exit, outcome.output.as_str()),
             (Exit::Done, output),
             "{}",
-            ended.errors
+            outcome.errors
         );
-        assert_eq!(ended.errors, "");
+        assert_eq!(outcome.errors, "");
     }
-    let seen = fake.seen();
+    let calls = fake.calls();
     assert!(
-        seen.iter()
-            .all(|call| call.environment == "prod" && call.authorization == "Bearer hush")
+        calls
+            .iter()
+            .all(|call| call.environment == "prod" && call.authorization == "Bearer secret")
     );
-    let mut ids: Vec<_> = seen.iter().map(|call| call.request_id.clone()).collect();
+    let mut ids: Vec<_> = calls.iter().map(|call| call.request_id.clone()).collect();
     ids.sort();
     ids.dedup();
     assert_eq!(
         ids.len(),
         transcript.len(),
-        "every intention has its own request id"
+        "every command has its own request id"
     );
 }
 
@@ -57,33 +58,36 @@ async fn the_transcripts_read_as_they_did() {
 async fn setting_a_variable_prints_its_release() {
     let fake = Fake::default();
     let address = fake.serve().await;
-    let ended = line("env set FOO=bar -a shop", &[&address]).run().await;
-    assert_eq!(ended.output, "Setting FOO... OK\nRelease: RCDEFGHIJK\n");
-    assert_eq!(ended.errors, "note: the newest release was never active\n");
-    let call = &fake.seen()[0];
+    let outcome = fleet("env set FOO=bar -a shop", &[&address]).run().await;
+    assert_eq!(outcome.output, "Setting FOO... OK\nRelease: RCDEFGHIJK\n");
+    assert_eq!(
+        outcome.errors,
+        "note: the newest release was never active\n"
+    );
+    let call = &fake.calls()[0];
     assert_eq!(
         (call.app.as_str(), call.release.as_str()),
         ("shop", "FOO=bar")
     );
 
-    let piped = line("env set -a shop", &[&address])
+    let piped = fleet("env set -a shop", &[&address])
         .input("# no\nA=1\n\nB=x=y\n")
         .run()
         .await;
     assert_eq!(piped.output, "Setting A, B... OK\nRelease: RCDEFGHIJK\n");
-    assert_eq!(fake.seen()[1].release, "A=1 B=x=y");
-    let both = line("env set --replace B=2 C=3 -a shop", &[&address]);
+    assert_eq!(fake.calls()[1].release, "A=1 B=x=y");
+    let both = fleet("env set --replace B=2 C=3 -a shop", &[&address]);
     both.input("A=1\nB=1\n").run().await;
-    assert_eq!(fake.seen()[2].release, "A=1 B=2 C=3");
+    assert_eq!(fake.calls()[2].release, "A=1 B=2 C=3");
 
-    fake.refuse(status(
+    fake.fail_next(status(
         Code::InvalidArgument,
         "A has a space in its name",
         "BAD_NAME",
         "",
         &[],
     ));
-    let refused = line("env set A=1 -a shop", &[&address]).run().await;
+    let refused = fleet("env set A=1 -a shop", &[&address]).run().await;
     assert_eq!(refused.exit, Exit::Usage);
     assert_eq!(refused.output, "Setting A... \n");
     assert_eq!(refused.errors, "error: A has a space in its name\n");
@@ -95,33 +99,33 @@ async fn empty_malformed_or_oversized_input_changes_no_variable() {
     let address = fake.serve().await;
     let oversized = "A=1\n".repeat((2 << 20) + 1);
     for input in ["", "# none\n", "A=1\nB='s3cret", &oversized] {
-        let set = line("env set --replace -a shop", &[&address]);
+        let set = fleet("env set --replace -a shop", &[&address]);
         let refused = set.input(input).run().await;
         assert_eq!(refused.exit, Exit::Usage);
         assert!(!refused.errors.contains("s3cret"), "{}", refused.errors);
     }
-    assert!(fake.seen().is_empty());
+    assert!(fake.calls().is_empty());
 }
 
 #[tokio::test]
-async fn values_are_raw_in_pipes_and_harmless_on_terminals() {
+async fn values_are_raw_in_pipes_and_escaped_on_terminals() {
     let address = Fake::default().serve().await;
-    let piped = line("env get KEY -a shop", &[&address]).run().await;
+    let piped = fleet("env get KEY -a shop", &[&address]).run().await;
     assert_eq!(piped.output, "a\x1b\nb\n");
-    let all = line("env -a shop", &[&address]).run().await;
+    let all = fleet("env -a shop", &[&address]).run().await;
     assert_eq!(all.output, "FOO=bar\nKEY=\"a\x1b\\nb\"\n");
-    let shown = line("env get KEY -a shop", &[&address])
+    let shown = fleet("env get KEY -a shop", &[&address])
         .terminal()
         .run()
         .await;
     assert_eq!(shown.output, "a\\x1b\\nb\n");
-    let listed = line("env -a shop", &[&address]).terminal().run().await;
+    let listed = fleet("env -a shop", &[&address]).terminal().run().await;
     assert_eq!(listed.output, "FOO=bar\nKEY=a\\x1b\\nb\n");
     assert_eq!(
         listed.errors,
         "(these are variables; environments: fleet env list)\n"
     );
-    let unknown = line("env get FOOO -a shop", &[&address]).run().await;
+    let unknown = fleet("env get FOOO -a shop", &[&address]).run().await;
     assert_eq!(unknown.exit, Exit::NotFound);
     assert_eq!(
         unknown.errors,
@@ -130,12 +134,16 @@ async fn values_are_raw_in_pipes_and_harmless_on_terminals() {
 }
 
 #[tokio::test]
-async fn lists_take_all_pages_and_escape() {
+async fn lists_read_all_pages_and_escape_names() {
     let address = Fake::default().serve().await;
-    let ended = line("env list -a shop", &[&address]).run().await;
-    assert!(ended.output.contains("\nprod "), "{}", ended.output);
-    assert!(ended.output.contains("\nqa\\x1b[2J "), "{}", ended.output);
-    let json = line("env list -a shop -o json", &[&address]).run().await;
+    let outcome = fleet("env list -a shop", &[&address]).run().await;
+    assert!(outcome.output.contains("\nprod "), "{}", outcome.output);
+    assert!(
+        outcome.output.contains("\nqa\\x1b[2J "),
+        "{}",
+        outcome.output
+    );
+    let json = fleet("env list -a shop -o json", &[&address]).run().await;
     let parsed: serde_json::Value = serde_json::from_str(&json.output).unwrap();
     assert_eq!(parsed[0]["name"], "prod");
     assert_eq!(parsed[1]["name"], "qa\x1b[2J");
@@ -143,10 +151,10 @@ async fn lists_take_all_pages_and_escape() {
 }
 
 #[tokio::test]
-async fn destroy_wants_the_name_typed() {
+async fn destroy_prompts_for_the_name() {
     let fake = Fake::default();
     let address = fake.serve().await;
-    let destroy = || line("env destroy qa -a shop", &[&address]);
+    let destroy = || fleet("env destroy qa -a shop", &[&address]);
     let wrong = destroy().input("prod\n").run().await;
     assert_eq!(wrong.exit, Exit::Failed);
     assert!(
@@ -160,7 +168,7 @@ async fn destroy_wants_the_name_typed() {
         Exit::Failed,
         "an empty input is no confirmation"
     );
-    assert!(fake.seen().iter().all(|call| call.method == "describe"));
+    assert!(fake.calls().iter().all(|call| call.method == "Describe"));
 
     let right = destroy().input("qa\n").run().await;
     assert!(
@@ -170,21 +178,29 @@ async fn destroy_wants_the_name_typed() {
         "{}",
         right.output
     );
-    let unasked = line("env qa destroy --no-confirm -a shop", &[&address])
+    let unprompted = fleet("env qa destroy --no-confirm -a shop", &[&address])
         .run()
         .await;
-    assert_eq!(unasked.output, "Environment qa is now being destroyed\n");
-    let json = line("env destroy qa -a shop -o json", &[&address])
+    assert_eq!(unprompted.output, "Environment qa is now being destroyed\n");
+    let json = fleet("env destroy qa -a shop -o json", &[&address])
         .run()
         .await;
     assert_eq!(json.exit, Exit::Usage, "JSON cannot ask");
 }
 
 #[tokio::test]
-async fn settings_are_sent_and_told() {
+async fn settings_are_sent_and_printed() {
     let fake = Fake::default();
     let address = fake.serve().await;
     let table = [
+        (
+            "env guard prod 60",
+            "New releases are now checked for 60 s in environment prod\n",
+        ),
+        (
+            "env prod guard 0",
+            "New releases are no longer checked after a deploy in environment prod\n",
+        ),
         (
             "env autoscaling limits prod 2 10",
             "Autoscaling limits of environment prod are now 2 to 10\n",
@@ -211,23 +227,23 @@ async fn settings_are_sent_and_told() {
         ),
     ];
     for (words, output) in table {
-        let ended = line(words, &[&address])
+        let outcome = fleet(words, &[&address])
             .variable("FLEET_APP", "shop")
             .run()
             .await;
-        assert_eq!(ended.output, output, "{words}: {}", ended.errors);
+        assert_eq!(outcome.output, output, "{words}: {}", outcome.errors);
     }
-    line(
+    fleet(
         "env autoscaling desired prod 037205f 4 -a shop",
         &[&address],
     )
     .run()
     .await;
-    line("env autoscaling desired 4 -e prod -a shop", &[&address])
+    fleet("env autoscaling desired 4 -e prod -a shop", &[&address])
         .run()
         .await;
-    let seen = fake.seen();
-    let counts: Vec<_> = seen
+    let calls = fake.calls();
+    let counts: Vec<_> = calls
         .iter()
         .rev()
         .take(2)
@@ -237,14 +253,14 @@ async fn settings_are_sent_and_told() {
 }
 
 #[tokio::test]
-async fn the_app_is_found_where_the_rules_say() {
+async fn the_app_comes_from_the_flag_the_variable_or_the_directory() {
     let fake = Fake::default();
     fake.script.lock().unwrap().apps = vec!["shop".to_owned()];
     let address = fake.serve().await;
     let here = tempfile::tempdir().unwrap();
     let directory = here.path().join("shop");
     std::fs::create_dir(&directory).unwrap();
-    let load = || line("env load prod 8ef9d2f", &[&address]);
+    let load = || fleet("env load prod 8ef9d2f", &[&address]);
     load().directory(&directory).run().await;
     load().directory(here.path()).run().await;
     load()
@@ -252,16 +268,16 @@ async fn the_app_is_found_where_the_rules_say() {
         .variable("FLEET_APP", "other")
         .run()
         .await;
-    line("env load prod 8ef9d2f -a third", &[&address])
+    fleet("env load prod 8ef9d2f -a third", &[&address])
         .variable("FLEET_APP", "other")
         .run()
         .await;
-    let apps: Vec<_> = fake.seen().iter().map(|call| call.app.clone()).collect();
+    let apps: Vec<_> = fake.calls().iter().map(|call| call.app.clone()).collect();
     assert_eq!(apps, ["shop", "", "other", "third"]);
 }
 
 #[tokio::test]
-async fn a_directory_may_be_called_like_a_verb_or_a_commit() {
+async fn an_app_directory_may_be_named_like_a_verb_or_a_commit() {
     let fake = Fake::default();
     let address = fake.serve().await;
     let here = tempfile::tempdir().unwrap();
@@ -271,28 +287,32 @@ async fn a_directory_may_be_called_like_a_verb_or_a_commit() {
         fake.script.lock().unwrap().apps.push(name.to_owned());
         let directory = here.path().join(name);
         std::fs::create_dir(&directory).unwrap();
-        let load = line("env load prod 8ef9d2f", &[&address]);
+        let load = fleet("env load prod 8ef9d2f", &[&address]);
         load.directory(&directory).run().await;
     }
-    let apps: Vec<_> = fake.seen().iter().map(|call| call.app.clone()).collect();
+    let apps: Vec<_> = fake.calls().iter().map(|call| call.app.clone()).collect();
     assert_eq!(apps, names);
 }
 
 #[tokio::test]
-async fn deleting_an_app_without_an_answer_names_the_flag() {
+async fn an_unconfirmed_delete_suggests_no_confirm() {
     let fake = Fake::default();
     fake.script.lock().unwrap().apps = vec!["shop".to_owned()];
     let address = fake.serve().await;
-    let asked = line("apps delete shop", &[&address]).run().await;
-    assert_eq!(asked.exit, Exit::Failed);
-    assert!(asked.output.contains("shop"), "{}", asked.output);
-    assert!(asked.errors.contains("--no-confirm"), "{}", asked.errors);
-    let json = line("apps delete shop -o json", &[&address]).run().await;
+    let prompted = fleet("apps delete shop", &[&address]).run().await;
+    assert_eq!(prompted.exit, Exit::Failed);
+    assert!(prompted.output.contains("shop"), "{}", prompted.output);
+    assert!(
+        prompted.errors.contains("--no-confirm"),
+        "{}",
+        prompted.errors
+    );
+    let json = fleet("apps delete shop -o json", &[&address]).run().await;
     assert_eq!((json.exit, json.output.as_str()), (Exit::Usage, ""));
 }
 
 #[tokio::test]
-async fn refusals_are_told_with_hint_and_exit_code() {
+async fn errors_have_a_hint_and_an_exit_code() {
     let fake = Fake::default();
     let address = fake.serve().await;
     let table = [
@@ -337,21 +357,21 @@ async fn refusals_are_told_with_hint_and_exit_code() {
         ),
     ];
     for (refusal, exit, errors) in table {
-        fake.refuse(refusal);
-        let ended = line("env activate prod 8ef9d2f -a shop", &[&address])
+        fake.fail_next(refusal);
+        let outcome = fleet("env activate prod 8ef9d2f -a shop", &[&address])
             .run()
             .await;
-        assert_eq!((ended.exit, ended.errors.as_str()), (exit, errors));
-        assert_eq!(ended.output, "");
+        assert_eq!((outcome.exit, outcome.errors.as_str()), (exit, errors));
+        assert_eq!(outcome.output, "");
     }
-    fake.refuse(status(
+    fake.fail_next(status(
         Code::Aborted,
         "rollout 7 is under way",
         "BUSY",
         "wait",
         &["7"],
     ));
-    let json = line("env activate prod 8ef9d2f -a shop -o json", &[&address])
+    let json = fleet("env activate prod 8ef9d2f -a shop -o json", &[&address])
         .run()
         .await;
     let error: serde_json::Value = serde_json::from_str(&json.errors).unwrap();
@@ -361,7 +381,7 @@ async fn refusals_are_told_with_hint_and_exit_code() {
 }
 
 #[tokio::test]
-async fn misuse_asks_nobody() {
+async fn usage_errors_send_no_request() {
     for (words, errors) in [
         (
             "env load 8ef9d2f",
@@ -381,24 +401,24 @@ async fn misuse_asks_nobody() {
         ),
     ] {
         // There is no address, so any request would fail as unreachable.
-        let ended = line(words, &[]).run().await;
-        assert_eq!(ended.exit, Exit::Usage, "{words}: {}", ended.errors);
-        assert!(ended.errors.starts_with(errors), "{}", ended.errors);
+        let outcome = fleet(words, &[]).run().await;
+        assert_eq!(outcome.exit, Exit::Usage, "{words}: {}", outcome.errors);
+        assert!(outcome.errors.starts_with(errors), "{}", outcome.errors);
     }
 }
 
 #[tokio::test]
-async fn misuse_is_json_where_that_is_asked_for() {
+async fn usage_errors_are_json_with_output_json() {
     // The grammar refuses the first line, and clap the second.
     for words in ["env destory prod", "ps --bogus"] {
         for flag in ["-o json", "-ojson", "--output json", "--output=json"] {
-            let ended = line(&format!("{words} {flag}"), &[]).run().await;
-            assert_eq!(ended.exit, Exit::Usage, "{words} {flag}");
-            let error: serde_json::Value = serde_json::from_str(&ended.errors).unwrap();
-            assert_eq!(error["error"]["exit_code"], 2, "{}", ended.errors);
+            let outcome = fleet(&format!("{words} {flag}"), &[]).run().await;
+            assert_eq!(outcome.exit, Exit::Usage, "{words} {flag}");
+            let error: serde_json::Value = serde_json::from_str(&outcome.errors).unwrap();
+            assert_eq!(error["error"]["exit_code"], 2, "{}", outcome.errors);
             assert_eq!(error["error"]["reason"], "USAGE");
         }
     }
-    let text = line("ps --bogus", &[]).run().await;
+    let text = fleet("ps --bogus", &[]).run().await;
     assert!(text.errors.starts_with("error: "), "{}", text.errors);
 }

@@ -5,38 +5,38 @@ use std::time::{Duration, Instant};
 use fleet_client::Exit;
 use tonic::{Code, Status};
 
-use crate::fake::{Fake, breaking, closed, silent, status};
-use crate::run::line;
+use crate::fake::{Fake, closed, resetting, status, unresponsive};
+use crate::run::fleet;
 
 const LOAD: &str = "env load prod 8ef9d2f -a shop";
 /// Shorter than the default timeout of a call.
-const SOON: Duration = Duration::from_secs(12);
+const TIME_LIMIT: Duration = Duration::from_secs(12);
 const LOADED: &str = "Release 8ef9d2f is now being loaded into environment prod\n";
 
 #[tokio::test]
-async fn goes_on_to_the_next_address() {
+async fn fails_over_to_the_next_address() {
     let fake = Fake::default();
-    let (gone, broken, good) = (closed().await, breaking().await, fake.serve().await);
-    let ended = line(LOAD, &[&gone, &broken, &good]).run().await;
+    let (gone, broken, good) = (closed().await, resetting().await, fake.serve().await);
+    let outcome = fleet(LOAD, &[&gone, &broken, &good]).run().await;
     assert_eq!(
-        (ended.exit, ended.output.as_str()),
+        (outcome.exit, outcome.output.as_str()),
         (Exit::Done, LOADED),
         "{}",
-        ended.errors
+        outcome.errors
     );
-    assert_eq!(fake.seen().len(), 1);
+    assert_eq!(fake.calls().len(), 1);
 }
 
 #[tokio::test]
-async fn repeats_with_the_same_request_id() {
+async fn retries_with_the_same_request_id() {
     let (first, second) = (Fake::default(), Fake::default());
-    first.refuse(Status::unavailable("no leader"));
-    second.refuse(Status::deadline_exceeded("no answer from the leader"));
-    first.refuse(Status::unavailable("no leader"));
+    first.fail_next(Status::unavailable("no leader"));
+    second.fail_next(Status::deadline_exceeded("no answer from the leader"));
+    first.fail_next(Status::unavailable("no leader"));
     let (one, two) = (first.serve().await, second.serve().await);
-    let ended = line(LOAD, &[&one, &two]).run().await;
-    assert_eq!(ended.output, LOADED, "{}", ended.errors);
-    let calls: Vec<_> = first.seen().into_iter().chain(second.seen()).collect();
+    let outcome = fleet(LOAD, &[&one, &two]).run().await;
+    assert_eq!(outcome.output, LOADED, "{}", outcome.errors);
+    let calls: Vec<_> = first.calls().into_iter().chain(second.calls()).collect();
     assert_eq!(calls.len(), 4);
     assert!(!calls[0].request_id.is_empty());
     assert!(
@@ -48,9 +48,9 @@ async fn repeats_with_the_same_request_id() {
 }
 
 #[tokio::test]
-async fn a_refusal_is_final() {
+async fn a_rejected_request_is_not_retried() {
     let (first, second) = (Fake::default(), Fake::default());
-    first.refuse(status(
+    first.fail_next(status(
         Code::FailedPrecondition,
         "protected",
         "PROTECTED",
@@ -58,67 +58,67 @@ async fn a_refusal_is_final() {
         &[],
     ));
     let (one, two) = (first.serve().await, second.serve().await);
-    assert_eq!(line(LOAD, &[&one, &two]).run().await.exit, Exit::Refused);
-    assert_eq!(second.seen().len(), 0);
+    assert_eq!(fleet(LOAD, &[&one, &two]).run().await.exit, Exit::Refused);
+    assert_eq!(second.calls().len(), 0);
 }
 
 #[tokio::test]
-async fn nobody_there_is_unreachable() {
+async fn refused_connections_exit_as_unreachable() {
     let (one, two) = (closed().await, closed().await);
     let start = Instant::now();
-    let ended = line(LOAD, &[&one, &two]).run().await;
-    assert_eq!(ended.exit, Exit::Unreachable, "{}", ended.errors);
+    let outcome = fleet(LOAD, &[&one, &two]).run().await;
+    assert_eq!(outcome.exit, Exit::Unreachable, "{}", outcome.errors);
     assert!(
-        ended.errors.contains(&one) && ended.errors.contains("refused"),
+        outcome.errors.contains(&one) && outcome.errors.contains("refused"),
         "{}",
-        ended.errors
+        outcome.errors
     );
-    assert!(start.elapsed() < SOON, "{:?}", start.elapsed());
+    assert!(start.elapsed() < TIME_LIMIT, "{:?}", start.elapsed());
 }
 
 #[tokio::test]
-async fn unavailable_nodes_have_done_nothing() {
+async fn unavailable_nodes_exit_as_unreachable() {
     let fake = Fake::default();
     // More errors than the client can consume while it retries.
-    (0..1000).for_each(|_| fake.refuse(Status::unavailable("no quorum")));
+    (0..1000).for_each(|_| fake.fail_next(Status::unavailable("no quorum")));
     let address = fake.serve().await;
-    let ended = line(LOAD, &[&address]).run().await;
-    assert_eq!(ended.exit, Exit::Unreachable);
-    assert!(ended.errors.contains("no quorum"), "{}", ended.errors);
-    assert!(fake.seen().len() > 1, "it did not try again");
+    let outcome = fleet(LOAD, &[&address]).run().await;
+    assert_eq!(outcome.exit, Exit::Unreachable);
+    assert!(outcome.errors.contains("no quorum"), "{}", outcome.errors);
+    assert!(fake.calls().len() > 1, "it did not try again");
 }
 
 #[tokio::test]
-async fn a_lost_answer_leaves_the_outcome_unknown() {
-    let (broken, gone) = (breaking().await, closed().await);
-    let ended = line(LOAD, &[&broken, &gone]).run().await;
-    assert_eq!(ended.exit, Exit::TimedOut, "{}", ended.errors);
+async fn a_lost_response_leaves_the_outcome_unknown() {
+    let (broken, gone) = (resetting().await, closed().await);
+    let outcome = fleet(LOAD, &[&broken, &gone]).run().await;
+    assert_eq!(outcome.exit, Exit::TimedOut, "{}", outcome.errors);
     assert!(
-        ended.errors.contains("it may have been done or not"),
+        outcome.errors.contains("the change may have been applied"),
         "{}",
-        ended.errors
+        outcome.errors
     );
-    let read = line("env list -a shop", &[&gone]).run().await;
+    let read = fleet("env list -a shop", &[&gone]).run().await;
     assert_eq!(read.exit, Exit::Unreachable);
 }
 
 #[tokio::test]
-async fn a_silent_node_is_given_up_in_time() {
-    let address = silent().await;
+async fn an_unresponsive_node_times_out() {
+    let address = unresponsive().await;
     let start = Instant::now();
-    let ended = line(&format!("{LOAD} --timeout 5s"), &[&address])
+    let outcome = fleet(&format!("{LOAD} --timeout 5s"), &[&address])
         .run()
         .await;
-    assert_eq!(ended.exit, Exit::TimedOut, "{}", ended.errors);
-    assert!(start.elapsed() < SOON, "{:?}", start.elapsed());
+    assert_eq!(outcome.exit, Exit::TimedOut, "{}", outcome.errors);
+    assert!(start.elapsed() < TIME_LIMIT, "{:?}", start.elapsed());
 }
 
 #[tokio::test]
-async fn a_wrong_secret_says_where_it_comes_from() {
+async fn the_hint_for_a_wrong_token_names_its_source() {
     let fake = Fake::default();
-    fake.refuse(Status::unauthenticated("the secret is wrong"));
+    fake.fail_next(Status::unauthenticated("the secret is wrong"));
     let address = fake.serve().await;
-    let ended = line(LOAD, &[&address]).run().await;
-    assert_eq!(ended.exit, Exit::Refused);
-    assert!(ended.errors.contains("FLEET_TOKEN"), "{}", ended.errors);
+    let outcome = fleet(LOAD, &[&address]).run().await;
+    assert_eq!(outcome.exit, Exit::Refused);
+    assert!(outcome.errors.contains("FLEET_TOKEN"), "{}", outcome.errors);
 }

@@ -2,6 +2,7 @@
 
 mod backups;
 mod certificates;
+mod environments;
 mod library;
 mod logs;
 mod registries;
@@ -22,7 +23,7 @@ use fleet_proto::v1::blobs_server::BlobsServer;
 use fleet_proto::v1::builds_server::BuildsServer;
 use fleet_proto::v1::certificates_server::CertificatesServer;
 use fleet_proto::v1::cluster_server::ClusterServer;
-use fleet_proto::v1::environments_server::EnvironmentsServer;
+
 use fleet_proto::v1::local_server::LocalServer;
 use fleet_proto::v1::logs_server::LogsServer;
 use fleet_proto::v1::progress_server::ProgressServer;
@@ -42,11 +43,12 @@ use tonic::{Code, Status};
 
 /// One recorded call.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Seen {
-    pub(crate) method: &'static str,
+pub(crate) struct Call {
+    pub(crate) method: String,
     pub(crate) request_id: String,
     pub(crate) app: String,
     pub(crate) environment: String,
+    /// The release or another main argument of the request.
     pub(crate) release: String,
     pub(crate) authorization: String,
 }
@@ -55,8 +57,8 @@ pub(crate) struct Seen {
 #[derive(Default)]
 pub(crate) struct Script {
     /// The next calls fail with these errors, except for reads of apps.
-    pub(crate) refusals: VecDeque<Status>,
-    pub(crate) seen: Vec<Seen>,
+    pub(crate) errors: VecDeque<Status>,
+    pub(crate) calls: Vec<Call>,
     /// Apps that exist.
     pub(crate) apps: Vec<String>,
     /// The response to Apps.List.
@@ -103,7 +105,7 @@ pub(crate) struct Script {
     /// The received SetRequestLimits requests.
     pub(crate) limits: Vec<fleet_proto::v1::SetRequestLimitsRequest>,
     /// Whether Promote reports that the rollout is already running.
-    pub(crate) under_way: bool,
+    pub(crate) rollout_running: bool,
 }
 
 #[derive(Clone, Default)]
@@ -132,7 +134,7 @@ impl Fake {
     fn router(&self) -> tonic::transport::server::Router {
         Server::builder()
             .add_service(AppsServer::new(self.clone()))
-            .add_service(EnvironmentsServer::new(self.clone()))
+            .add_service(environments::EnvironmentsService(self.clone()))
             .add_service(VariablesServer::new(self.clone()))
             .add_service(ProgressServer::new(self.clone()))
             .add_service(BlobsServer::new(self.clone()))
@@ -159,12 +161,12 @@ impl Fake {
         }
     }
 
-    pub(crate) fn refuse(&self, status: Status) {
-        self.script.lock().unwrap().refusals.push_back(status);
+    pub(crate) fn fail_next(&self, status: Status) {
+        self.script.lock().unwrap().errors.push_back(status);
     }
 
-    pub(crate) fn seen(&self) -> Vec<Seen> {
-        self.script.lock().unwrap().seen.clone()
+    pub(crate) fn calls(&self) -> Vec<Call> {
+        self.script.lock().unwrap().calls.clone()
     }
 }
 
@@ -213,7 +215,7 @@ pub(crate) async fn closed() -> String {
 }
 
 /// Returns an address that accepts connections and never responds.
-pub(crate) async fn silent() -> String {
+pub(crate) async fn unresponsive() -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     tokio::spawn(async move {
@@ -227,7 +229,7 @@ pub(crate) async fn silent() -> String {
 }
 
 /// Returns an address that reads a request and then closes the connection.
-pub(crate) async fn breaking() -> String {
+pub(crate) async fn resetting() -> String {
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();

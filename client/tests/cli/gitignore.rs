@@ -3,7 +3,7 @@
 use crate::fake::Fake;
 use crate::releases::names;
 use crate::repository::Repository;
-use crate::run::line;
+use crate::run::fleet;
 
 /// An app in `shop`, with one file for each place that ignore rules come from.
 fn monorepo() -> Repository {
@@ -30,7 +30,7 @@ const KEPT: [&str; 4] = [".gitignore", "fleet.yml", "kept.log", "new/page"];
 async fn uploaded(repository: &Repository, variables: &[(&str, &str)]) -> Vec<String> {
     let fake = Fake::default();
     let address = fake.serve().await;
-    let mut command = line("release create ./shop --no-wait -a shop", &[&address])
+    let mut command = fleet("release create ./shop --no-wait -a shop", &[&address])
         .directory(repository.path())
         .process();
     command

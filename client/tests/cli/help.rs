@@ -2,11 +2,11 @@
 
 use fleet_client::{args, grammar};
 
-use crate::run::line;
+use crate::run::fleet;
 
 /// Returns the command that a line runs, as its help page names it.
 fn command_of(words: &[String]) -> Result<String, String> {
-    let canonical = grammar::canonical(words).map_err(|misuse| misuse.to_string())?;
+    let canonical = grammar::canonical(words).map_err(|error| error.to_string())?;
     let argv = ["fleet".to_owned()].into_iter().chain(canonical);
     let root = match args::tree().try_get_matches_from(argv) {
         Ok(matches) => matches,
@@ -25,7 +25,7 @@ async fn every_page_has_own_flags_first_and_two_examples_of_its_command() {
             let path = format!("{path} {}", verb.get_name());
             pending.push((path.trim().to_owned(), verb.clone()));
         }
-        let page = line(&format!("{path} --help"), &[]).run().await.output;
+        let page = fleet(&format!("{path} --help"), &[]).run().await.output;
         let (_, flags) = page.split_once("\nOptions:\n").expect(&path);
         let (own, global) = flags.split_once("\nGlobal options:\n").expect(&path);
         assert!(

@@ -2,7 +2,7 @@
 
 use fleet_client::{Exit, args, grammar};
 
-use crate::run::line;
+use crate::run::fleet;
 
 /// Replaces the placeholders with sample values first.
 fn assert_parses(suggestion: &str) {
@@ -24,13 +24,13 @@ fn assert_parses(suggestion: &str) {
 async fn mistyped_commands_get_a_command_that_parses() {
     let mut answers = String::new();
     for typed in include_str!("hints.txt").lines() {
-        let ended = line(typed, &[]).run().await;
-        assert_eq!(ended.exit, Exit::Usage, "{typed}: {}", ended.errors);
-        let hint = ended.errors.split_once("\nhint: ");
+        let outcome = fleet(typed, &[]).run().await;
+        assert_eq!(outcome.exit, Exit::Usage, "{typed}: {}", outcome.errors);
+        let hint = outcome.errors.split_once("\nhint: ");
         if let Some((_, suggestion)) = hint.and_then(|(_, hint)| hint.split_once(": fleet ")) {
             assert_parses(suggestion);
         }
-        answers += &format!("$ fleet {typed}\n{}\n", ended.errors);
+        answers += &format!("$ fleet {typed}\n{}\n", outcome.errors);
     }
     insta::assert_snapshot!(answers);
 }
@@ -49,8 +49,8 @@ async fn hints_do_not_repeat_secrets() {
         "node jion --token=s3cret 10.0.0.1:7400",
         "config rpeo https://user:s3cret@example.org/a.git",
     ] {
-        let ended = line(typed, &[]).run().await;
-        ended.expect(Exit::Usage, &[": fleet "]);
-        assert!(!ended.errors.contains("s3cret"), "{}", ended.errors);
+        let outcome = fleet(typed, &[]).run().await;
+        outcome.expect(Exit::Usage, &[": fleet "]);
+        assert!(!outcome.errors.contains("s3cret"), "{}", outcome.errors);
     }
 }

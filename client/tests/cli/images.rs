@@ -68,7 +68,7 @@ async fn only_the_manifest_and_missing_layers_are_uploaded() {
 }
 
 #[tokio::test]
-async fn a_reference_is_left_to_the_cluster() {
+async fn an_image_reference_is_sent_without_layers() {
     let project = Project::new(&FILES).await;
     project.repository.git(&["archive", "-o", "a.tar", "HEAD"]);
     assert_eq!(project.paths("--image web a.tar").await, "fleet.yml");

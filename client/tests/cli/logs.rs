@@ -4,7 +4,7 @@ use fleet_client::Exit;
 use fleet_proto::v1::{Instant, LogLine, LogStream, ReadLogsRequest, ReadLogsResponse};
 
 use crate::fake::Fake;
-use crate::run::{Ended, Line, line};
+use crate::run::{FleetCommand, Outcome, fleet};
 
 const NOW: u64 = 1_433_814_925_000;
 
@@ -14,7 +14,10 @@ www www-12 2015-06-09T01:55:25.000Z [stderr] \tat main\\x1b[2J
 ";
 
 /// Runs a command against a node whose stream breaks after the first of two lines.
-async fn run(words: &str, adjust: fn(Line) -> Line) -> (Ended, Vec<ReadLogsRequest>) {
+async fn run(
+    words: &str,
+    adjust: fn(FleetCommand) -> FleetCommand,
+) -> (Outcome, Vec<ReadLogsRequest>) {
     let response = |step: &str, stream: LogStream, text: &str, complete| ReadLogsResponse {
         lines: vec![LogLine {
             at: Some(Instant { unix_ms: NOW }),
@@ -37,13 +40,13 @@ async fn run(words: &str, adjust: fn(Line) -> Line) -> (Ended, Vec<ReadLogsReque
         response("init", LogStream::Stdout, "\x1b[1;32mmigrated\x1b[m", false),
         response("", LogStream::Stderr, "\tat main\x1b[2J", true),
     ]);
-    let line = line(words, &[&address]).variable("FLEET_APP", "shop");
-    let ended = adjust(line).run().await;
-    (ended, fake.script.lock().unwrap().log_reads.clone())
+    let line = fleet(words, &[&address]).variable("FLEET_APP", "shop");
+    let outcome = adjust(line).run().await;
+    (outcome, fake.script.lock().unwrap().log_reads.clone())
 }
 
 #[tokio::test]
-async fn the_forms_of_the_predecessors_work() {
+async fn the_options_of_convox_and_anchor_fleet_work() {
     let ago = |seconds: u64| {
         Some(Instant {
             unix_ms: NOW - seconds * 1_000,
@@ -84,10 +87,10 @@ async fn the_forms_of_the_predecessors_work() {
             },
         ),
     ] {
-        let (ended, requests) = run(words, |line| line).await;
+        let (outcome, requests) = run(words, |line| line).await;
         let warning = "warning: logs are missing from node b: not connected\n";
-        assert_eq!((ended.exit, &*ended.errors), (Exit::Done, warning));
-        assert_eq!(ended.output, GOLDEN, "{words}");
+        assert_eq!((outcome.exit, &*outcome.errors), (Exit::Done, warning));
+        assert_eq!(outcome.output, GOLDEN, "{words}");
         assert_eq!(requests[0], expected);
         expected.resume_token = "token".into();
         assert_eq!(requests[1..], [expected]);
@@ -96,22 +99,22 @@ async fn the_forms_of_the_predecessors_work() {
 
 #[tokio::test]
 async fn only_terminals_get_colours() {
-    let (ended, _) = run("logs", Line::terminal).await;
-    assert!(ended.output.starts_with("\x1b[33mwww www-12\x1b[0m "));
-    assert!(ended.output.contains("\x1b[31m[stderr]\x1b[0m"));
-    let (ended, _) = run("logs", |line| line.terminal().variable("NO_COLOR", "1")).await;
-    assert_eq!(ended.output, GOLDEN);
+    let (outcome, _) = run("logs", FleetCommand::terminal).await;
+    assert!(outcome.output.starts_with("\x1b[33mwww www-12\x1b[0m "));
+    assert!(outcome.output.contains("\x1b[31m[stderr]\x1b[0m"));
+    let (outcome, _) = run("logs", |line| line.terminal().variable("NO_COLOR", "1")).await;
+    assert_eq!(outcome.output, GOLDEN);
 }
 
 #[tokio::test]
 async fn json_has_the_original_text() {
-    let (ended, _) = run("logs -o json", |line| line).await;
+    let (outcome, _) = run("logs -o json", |line| line).await;
     let parse = |line| serde_json::from_str::<serde_json::Value>(line).unwrap();
-    let lines: serde_json::Value = ended.output.lines().map(parse).collect();
+    let lines: serde_json::Value = outcome.output.lines().map(parse).collect();
     assert_eq!(lines[1]["text"], "\tat main\x1b[2J");
     assert_eq!(lines[1]["stream"], "stderr");
-    let (ended, _) = run("log view prod active www -o json", |line| line).await;
-    assert_eq!(ended.json(), lines);
+    let (outcome, _) = run("log view prod active www -o json", |line| line).await;
+    assert_eq!(outcome.json(), lines);
 }
 
 #[tokio::test]

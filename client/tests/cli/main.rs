@@ -21,6 +21,7 @@ mod logs;
 mod packing;
 mod project;
 mod promotions;
+mod reference;
 mod registries;
 mod releases;
 mod repository;

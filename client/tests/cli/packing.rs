@@ -268,9 +268,9 @@ async fn sockets_and_pipes_are_skipped_with_a_note() {
     let note = "skipped sockets, pipes and devices: pipe, sock";
     assert_eq!(project.paths(".").await, "fleet.yml");
     project.create(".").await.expect(Exit::Done, &[note]);
-    let ended = project.create(". -o json").await;
-    assert_eq!(ended.json()["notices"][0], note);
-    assert_eq!(ended.errors, "");
+    let outcome = project.create(". -o json").await;
+    assert_eq!(outcome.json()["notices"][0], note);
+    assert_eq!(outcome.errors, "");
 }
 
 #[tokio::test]
@@ -298,9 +298,9 @@ async fn missing_content_is_named_in_warnings() {
             .expect(Exit::Done, &[": theme;", ": photo.jpg;"]);
     }
     repository.write(&[("theme/a.css", "")]);
-    let ended = project.create(".").await;
-    ended.expect(Exit::Done, &["the build uses target,"]);
-    assert_eq!(ended.errors.matches("warning:").count(), 2, "{ended:?}");
+    let outcome = project.create(".").await;
+    outcome.expect(Exit::Done, &["the build uses target,"]);
+    assert_eq!(outcome.errors.matches("warning:").count(), 2, "{outcome:?}");
 }
 
 #[tokio::test]
@@ -351,7 +351,7 @@ async fn equal_content_is_one_artefact_and_keeps_the_executable_bit() {
 }
 
 #[tokio::test]
-async fn only_deploy_asks_for_the_checks_of_a_promotion() {
+async fn only_deploy_requests_the_checks_of_a_promotion() {
     let project = Project::new(&[("fleet.yml", "services: {}")]).await;
     project.script().check.as_mut().unwrap().problems = vec![BuildProblem {
         message: "SECRET is not set".to_owned(),
@@ -363,8 +363,8 @@ async fn only_deploy_asks_for_the_checks_of_a_promotion() {
         ("build", false),
         ("release create .", false),
     ] {
-        let ended = project.line(words).run().await;
-        ended.expect(Exit::Refused, &["SECRET is not set"]);
+        let outcome = project.line(words).run().await;
+        outcome.expect(Exit::Refused, &["SECRET is not set"]);
         assert_eq!(project.script().checks.pop().unwrap().deploy, deploy);
     }
     assert!(project.script().offsets.is_empty());

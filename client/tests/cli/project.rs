@@ -8,7 +8,7 @@ use fleet_client::Exit;
 
 use crate::fake::{Fake, Script};
 use crate::repository::Repository;
-use crate::run::{Ended, Line, line};
+use crate::run::{FleetCommand, Outcome, fleet};
 
 pub(crate) struct Project {
     pub(crate) repository: Repository,
@@ -37,15 +37,15 @@ impl Project {
         self.fake.script.lock().unwrap()
     }
 
-    pub(crate) fn line(&self, words: &str) -> Line {
-        line(&format!("{words} -a shop"), &[&self.address]).directory(self.repository.path())
+    pub(crate) fn line(&self, words: &str) -> FleetCommand {
+        fleet(&format!("{words} -a shop"), &[&self.address]).directory(self.repository.path())
     }
 
-    pub(crate) async fn create(&self, words: &str) -> Ended {
+    pub(crate) async fn create(&self, words: &str) -> Outcome {
         self.create_in("", words).await
     }
 
-    pub(crate) async fn create_in(&self, directory: &str, words: &str) -> Ended {
+    pub(crate) async fn create_in(&self, directory: &str, words: &str) -> Outcome {
         let line = self.line(&format!("release create {words} --no-wait"));
         line.directory(self.repository.path().join(directory))
             .run()

@@ -6,13 +6,13 @@ use tonic::Code;
 
 use crate::fake::{Fake, status};
 use crate::repository::Repository;
-use crate::run::line;
+use crate::run::fleet;
 use crate::transcript::{end, step};
 
 const PROMOTE: &str = "releases promote RCDEFGHIJK -a myapp";
 
 #[tokio::test]
-async fn a_reversal_tells_its_cause_and_the_last_output_and_fails() {
+async fn a_rollback_fails_with_its_cause_and_the_last_output() {
     let fake = Fake::default();
     let cause = "web-f-7 exited with status 3\nlistening\npanic: no database";
     fake.script.lock().unwrap().streams.push_back(vec![
@@ -21,23 +21,23 @@ async fn a_reversal_tells_its_cause_and_the_last_output_and_fails() {
         end(ProgressOutcome::Failed, cause),
     ]);
     let address = fake.serve().await;
-    let ended = line(PROMOTE, &[&address]).run().await;
-    assert_eq!(ended.exit, Exit::Failed);
+    let outcome = fleet(PROMOTE, &[&address]).run().await;
+    assert_eq!(outcome.exit, Exit::Failed);
     assert_eq!(
-        ended.output,
+        outcome.output,
         "Promoting RCDEFGHIJK...\n\
          2019-01-01T00:00:01Z system/myapp Status: Running => Pending\n\
          2019-01-01T00:00:09Z system/myapp Status: Updating => Rollback\n"
     );
     assert_eq!(
-        ended.errors,
+        outcome.errors,
         "error: web-f-7 exited with status 3\n  listening\n  panic: no database\n\
          hint: no release is live in prod\n"
     );
 }
 
 #[tokio::test]
-async fn a_stream_that_breaks_goes_on_where_it_was() {
+async fn a_broken_stream_resumes_at_the_last_index() {
     let fake = Fake::default();
     {
         let mut script = fake.script.lock().unwrap();
@@ -50,10 +50,10 @@ async fn a_stream_that_breaks_goes_on_where_it_was() {
         script.streams = [first, rest].into();
     }
     let address = fake.serve().await;
-    let ended = line(PROMOTE, &[&address]).run().await;
-    assert_eq!(ended.exit, Exit::Done, "{}", ended.errors);
+    let outcome = fleet(PROMOTE, &[&address]).run().await;
+    assert_eq!(outcome.exit, Exit::Done, "{}", outcome.errors);
     assert_eq!(
-        ended.output,
+        outcome.output,
         "Promoting RCDEFGHIJK...\n\
          2019-01-01T00:00:01Z system/myapp Status: Running => Pending\n\
          2019-01-01T00:00:05Z system/myapp Status: Pending => Updating\n\
@@ -65,16 +65,16 @@ async fn a_stream_that_breaks_goes_on_where_it_was() {
         .map(|wait| wait.target.as_ref().unwrap().since_index)
         .collect();
     assert_eq!(since, [41, 41], "resumed at the last index seen");
-    let asked = fake.seen();
-    assert_eq!(asked.len(), 1, "the promotion itself is asked once");
+    let calls = fake.calls();
+    assert_eq!(calls.len(), 1, "the promotion is requested once");
 }
 
 #[tokio::test]
-async fn a_rollout_under_way_is_watched_to_its_end() {
+async fn promote_attaches_to_a_running_rollout() {
     let fake = Fake::default();
     {
         let mut script = fake.script.lock().unwrap();
-        script.under_way = true;
+        script.rollout_running = true;
         let rest = vec![
             step(30, "system/web-f-9", "Healthy"),
             end(ProgressOutcome::Ok, "done"),
@@ -82,39 +82,39 @@ async fn a_rollout_under_way_is_watched_to_its_end() {
         script.streams = [rest].into();
     }
     let address = fake.serve().await;
-    let ended = line(&format!("{PROMOTE} --wait -o json"), &[&address])
+    let outcome = fleet(&format!("{PROMOTE} --wait -o json"), &[&address])
         .run()
         .await;
-    assert_eq!(ended.exit, Exit::Done, "{}", ended.errors);
-    let json: serde_json::Value = serde_json::from_str(&ended.output).unwrap();
+    assert_eq!(outcome.exit, Exit::Done, "{}", outcome.errors);
+    let json: serde_json::Value = serde_json::from_str(&outcome.output).unwrap();
     assert_eq!(json["attached"], true);
     assert_eq!(json["rollout"], 7);
     assert_eq!(json["outcome"], "done");
 }
 
 #[tokio::test]
-async fn time_that_is_over_leaves_the_rollout_running_and_says_how_to_see_the_rest() {
+async fn a_timeout_detaches_and_shows_how_to_reattach() {
     let fake = Fake::default();
     let address = fake.serve().await;
     // Every stream ends without a final line.
-    let ended = line(&format!("{PROMOTE} --timeout 5s"), &[&address])
+    let outcome = fleet(&format!("{PROMOTE} --timeout 5s"), &[&address])
         .run()
         .await;
-    assert_eq!(ended.exit, Exit::TimedOut);
-    assert_eq!(ended.output, "Promoting RCDEFGHIJK...\n");
+    assert_eq!(outcome.exit, Exit::TimedOut);
+    assert_eq!(outcome.output, "Promoting RCDEFGHIJK...\n");
     assert!(
-        ended.errors.ends_with(
+        outcome.errors.ends_with(
             "hint: to follow it: fleet releases promote RCDEFGHIJK --wait -e prod -a shop\n"
         ),
         "{}",
-        ended.errors
+        outcome.errors
     );
 }
 
 #[tokio::test]
-async fn another_rollout_under_way_refuses() {
+async fn promote_is_refused_during_another_rollout() {
     let fake = Fake::default();
-    fake.refuse(status(
+    fake.fail_next(status(
         Code::Aborted,
         "environment prod is promoting RBCDEFGHIJ (Rolling)",
         "ROLLOUT_IN_PROGRESS",
@@ -122,11 +122,11 @@ async fn another_rollout_under_way_refuses() {
         &[],
     ));
     let address = fake.serve().await;
-    let ended = line(PROMOTE, &[&address]).run().await;
-    assert_eq!(ended.exit, Exit::Refused);
-    assert_eq!(ended.output, "");
+    let outcome = fleet(PROMOTE, &[&address]).run().await;
+    assert_eq!(outcome.exit, Exit::Refused);
+    assert_eq!(outcome.output, "");
     assert_eq!(
-        ended.errors,
+        outcome.errors,
         "error: environment prod is promoting RBCDEFGHIJ (Rolling)\n\
          hint: wait for it, or reverse it: fleet apps cancel -a myapp\n"
     );
@@ -142,16 +142,16 @@ async fn deploy_is_build_and_promote() {
     }
     let address = fake.serve().await;
     let repository = Repository::new("x");
-    let ended = line("deploy -a myapp --verbose", &[&address])
+    let outcome = fleet("deploy -a myapp --verbose", &[&address])
         .directory(repository.path())
         .run()
         .await;
     assert_eq!(
-        ended.output,
+        outcome.output,
         "Packaging source... OK\nUploading source... OK\nStarting build... OK\n\
          Build: BABCDEFGHI\nRelease: RBCDEFGHIJ\nPromoting RBCDEFGHIJ...\nOK\n",
         "{}",
-        ended.errors
+        outcome.errors
     );
 }
 
@@ -165,18 +165,18 @@ async fn a_build_that_fails_promotes_nothing() {
     .into();
     let address = fake.serve().await;
     let repository = Repository::new("x");
-    let ended = line("deploy -a myapp", &[&address])
+    let outcome = fleet("deploy -a myapp", &[&address])
         .directory(repository.path())
         .run()
         .await;
-    assert_eq!(ended.exit, Exit::Failed);
-    assert_eq!(ended.output, "Building... failed\n");
+    assert_eq!(outcome.exit, Exit::Failed);
+    assert_eq!(outcome.output, "Building... failed\n");
     assert_eq!(
-        ended.errors,
+        outcome.errors,
         "error: the build ended with status 127\nhint: no release is live in prod\n"
     );
-    let seen = format!("{:?}", fake.seen());
-    assert!(!seen.contains("promote"), "{seen}");
+    let calls = format!("{:?}", fake.calls());
+    assert!(!calls.contains("promote"), "{calls}");
 }
 
 #[tokio::test]
@@ -185,14 +185,14 @@ async fn setting_a_variable_may_promote_at_once() {
     let done = vec![end(ProgressOutcome::Ok, "")];
     fake.script.lock().unwrap().streams = [done.clone(), done].into();
     let address = fake.serve().await;
-    let ended = line("env set FOO=bar -p -v -a myapp", &[&address])
+    let outcome = fleet("env set FOO=bar -p -v -a myapp", &[&address])
         .run()
         .await;
     assert_eq!(
-        ended.output,
+        outcome.output,
         "Setting FOO... OK\nRelease: RCDEFGHIJK\nPromoting RCDEFGHIJK...\nOK\n"
     );
-    let id = line("env set FOO=bar -p --id -a myapp", &[&address])
+    let id = fleet("env set FOO=bar -p --id -a myapp", &[&address])
         .run()
         .await;
     assert_eq!(id.output, "RCDEFGHIJK\n");
@@ -204,40 +204,44 @@ async fn setting_a_variable_may_promote_at_once() {
 }
 
 #[tokio::test]
-async fn what_was_begun_goes_on_when_nobody_reads() {
+async fn a_mutation_continues_after_the_output_pipe_closes() {
     let fake = Fake::default();
     let failed = vec![end(ProgressOutcome::Failed, "no database")];
     fake.script.lock().unwrap().streams = vec![failed; 3].into();
     let address = fake.serve().await;
-    let closed = |words: &str| line(words, &[&address]).closed().run();
+    let closed = |words: &str| fleet(words, &[&address]).closed().run();
     for words in [
         "env set FOO=bar -p -a myapp",
         "env set FOO=bar -p --id -a myapp",
         "env load prod 8ef9d2f --wait -a myapp",
     ] {
-        let ended = closed(words).await;
-        assert_eq!(ended.exit, Exit::Failed, "{words}: its end is not seen");
-        assert!(ended.errors.contains("error: no database\n"), "{words}");
+        let outcome = closed(words).await;
+        assert_eq!(
+            outcome.exit,
+            Exit::Failed,
+            "{words}: it did not wait for the result"
+        );
+        assert!(outcome.errors.contains("error: no database\n"), "{words}");
     }
     let list = closed("releases -a myapp").await;
     assert_eq!((list.exit, list.errors.as_str()), (Exit::Done, ""));
 }
 
 #[tokio::test]
-async fn releases_are_made_from_two_others() {
+async fn a_release_is_created_from_two_others() {
     let fake = Fake::default();
     fake.script.lock().unwrap().streams = [vec![end(ProgressOutcome::Ok, "")]].into();
     let address = fake.serve().await;
     let words = "releases create-from --build-from RBCDEFGHIJ --use-active-release-env --promote";
-    let ended = line(&format!("{words} -a myapp"), &[&address]).run().await;
+    let outcome = fleet(&format!("{words} -a myapp"), &[&address]).run().await;
     assert_eq!(
-        ended.output,
+        outcome.output,
         "Creating release... OK\nRelease: RCDEFGHIJK\nPromoting RCDEFGHIJK in shop/prod... OK\nOK\n",
         "{}",
-        ended.errors
+        outcome.errors
     );
-    assert_eq!(fake.seen()[0].release, "RBCDEFGHIJ+active");
-    let plain = line("releases rollback --no-wait -a myapp", &[&address])
+    assert_eq!(fake.calls()[0].release, "RBCDEFGHIJ+active");
+    let plain = fleet("releases rollback --no-wait -a myapp", &[&address])
         .run()
         .await;
     assert_eq!(

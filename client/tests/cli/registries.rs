@@ -4,7 +4,7 @@ use fleet_client::Exit;
 
 use crate::fake::Fake;
 use crate::repository::Repository;
-use crate::run::line;
+use crate::run::fleet;
 
 fn logins(fake: &Fake) -> Vec<String> {
     let script = fake.script.lock().unwrap();
@@ -18,7 +18,7 @@ fn logins(fake: &Fake) -> Vec<String> {
 async fn registries_are_added_listed_and_removed() {
     let fake = Fake::default();
     let address = fake.serve().await;
-    let run = |words| line(words, &[&address]).input(" two\nlines \r\n").run();
+    let run = |words| fleet(words, &[&address]).input(" two\nlines \r\n").run();
     run("registry add a.test -u ann --password-stdin")
         .await
         .expect(Exit::Done, &[]);
@@ -59,10 +59,10 @@ async fn incomplete_logins_are_refused() {
         "a.test --username=",
         "a.test --docker-config",
     ] {
-        let ended = line(&format!("registries add {words}"), &[&address])
+        let outcome = fleet(&format!("registries add {words}"), &[&address])
             .run()
             .await;
-        ended.expect(Exit::Usage, &[]);
+        outcome.expect(Exit::Usage, &[]);
     }
     assert!(logins(&fake).is_empty());
 }
@@ -89,7 +89,7 @@ async fn logins_are_imported_from_docker() {
     let fake = Fake::default();
     let address = fake.serve().await;
     let add = |words| {
-        line(
+        fleet(
             &format!("registries add --docker-config {words}"),
             &[&address],
         )

@@ -7,7 +7,7 @@ use tonic::{Code, Status};
 
 use crate::fake::{Fake, status};
 use crate::repository::Repository;
-use crate::run::line;
+use crate::run::fleet;
 use crate::transcript::end;
 
 /// Returns the paths in an archive.
@@ -27,19 +27,19 @@ async fn a_git_object_becomes_a_release_once() {
     let fake = Fake::default();
     let address = fake.serve().await;
     let create =
-        || line("release create one --no-wait -a shop", &[&address]).directory(repository.path());
-    let ended = create().run().await;
-    assert_eq!(ended.exit, Exit::Done, "{}", ended.errors);
+        || fleet("release create one --no-wait -a shop", &[&address]).directory(repository.path());
+    let outcome = create().run().await;
+    assert_eq!(outcome.exit, Exit::Done, "{}", outcome.errors);
     assert_eq!(
-        ended.output,
+        outcome.output,
         format!("Release {} is now being created\n", &hash[..7])
     );
     assert!(
-        ended
+        outcome
             .errors
             .starts_with("Packaging source... OK\nUploading source... OK, "),
         "{}",
-        ended.errors
+        outcome.errors
     );
     let again = create().run().await;
     assert!(
@@ -82,22 +82,22 @@ async fn a_directory_and_an_archive_become_releases() {
     let fake = Fake::default();
     let address = fake.serve().await;
     let words = "release create ./src -m first --no-wait -a shop";
-    let ended = line(words, &[&address]).directory(here.path()).run().await;
-    assert_eq!(ended.exit, Exit::Done, "{}", ended.errors);
+    let outcome = fleet(words, &[&address]).directory(here.path()).run().await;
+    assert_eq!(outcome.exit, Exit::Done, "{}", outcome.errors);
     let (sha256, bytes) = fake.script.lock().unwrap().blobs[0].clone();
     assert_eq!(
-        ended.output,
+        outcome.output,
         format!("Release {} is now being created\n", &sha256[..7])
     );
     assert_eq!(names(&bytes), ["data", "fleet.yml"]);
 
     std::fs::write(here.path().join("app.tar"), &bytes).unwrap();
     let words = "release create app.tar --name 0a1b2c3 --no-wait -a shop";
-    let ended = line(words, &[&address]).directory(here.path()).run().await;
+    let outcome = fleet(words, &[&address]).directory(here.path()).run().await;
     assert_eq!(
-        ended.output, "Release 0a1b2c3 is now being created\n",
+        outcome.output, "Release 0a1b2c3 is now being created\n",
         "{}",
-        ended.errors
+        outcome.errors
     );
     let script = fake.script.lock().unwrap();
     assert_eq!(script.blobs.len(), 1, "the archive is the directory's");
@@ -125,58 +125,58 @@ async fn waits_until_available() {
             ..Default::default()
         }]);
     let address = fake.serve().await;
-    let create = line("release create HEAD -a shop", &[&address]).directory(repository.path());
-    let ended = create.run().await;
-    assert_eq!(ended.exit, Exit::Failed);
+    let create = fleet("release create HEAD -a shop", &[&address]).directory(repository.path());
+    let outcome = create.run().await;
+    assert_eq!(outcome.exit, Exit::Failed);
     assert!(
-        ended
+        outcome
             .errors
             .ends_with("error: the archive has an entry ../x\n"),
         "{}",
-        ended.errors
+        outcome.errors
     );
 }
 
 #[tokio::test]
-async fn an_upload_moves_on_and_a_refused_archive_does_not() {
+async fn an_upload_fails_over_unless_the_archive_is_rejected() {
     let repository = Repository::new("Sell things\n\nMore.");
     let (first, second) = (Fake::default(), Fake::default());
-    first.refuse(Status::unavailable("the disk is full"));
+    first.fail_next(Status::unavailable("the disk is full"));
     let (one, two) = (first.serve().await, second.serve().await);
     let create = |addresses: &[&str]| {
-        line("release create HEAD --no-wait -a shop", addresses).directory(repository.path())
+        fleet("release create HEAD --no-wait -a shop", addresses).directory(repository.path())
     };
-    let ended = create(&[&one, &two]).run().await;
-    assert_eq!(ended.exit, Exit::Done, "{}", ended.errors);
+    let outcome = create(&[&one, &two]).run().await;
+    assert_eq!(outcome.exit, Exit::Done, "{}", outcome.errors);
     assert_eq!(second.script.lock().unwrap().blobs.len(), 1);
 
     let refusing = Fake::default();
-    refusing.refuse(status(
+    refusing.fail_next(status(
         Code::InvalidArgument,
         "entry ../x leaves the archive",
         "BAD_ARCHIVE",
         "",
         &[],
     ));
-    let ended = create(&[&refusing.serve().await]).run().await;
-    assert_eq!(ended.exit, Exit::Usage);
+    let outcome = create(&[&refusing.serve().await]).run().await;
+    assert_eq!(outcome.exit, Exit::Usage);
     assert!(
-        ended
+        outcome
             .errors
             .ends_with("\nerror: entry ../x leaves the archive\n"),
         "{}",
-        ended.errors
+        outcome.errors
     );
     assert!(refusing.script.lock().unwrap().builds.is_empty());
 }
 
 #[tokio::test]
-async fn sources_that_are_not_there_or_not_clear() {
+async fn missing_and_ambiguous_sources_are_errors() {
     let repository = Repository::new("Sell things\n\nMore.");
     std::fs::create_dir(repository.path().join("one")).unwrap();
     std::fs::write(repository.path().join("notes.txt"), "x").unwrap();
     let create = |source: &str| {
-        line(&format!("release create {source} -a shop"), &[])
+        fleet(&format!("release create {source} -a shop"), &[])
             .directory(repository.path())
             .run()
     };
@@ -190,27 +190,27 @@ async fn sources_that_are_not_there_or_not_clear() {
 }
 
 #[tokio::test]
-async fn what_git_refuses_is_told_in_its_own_words() {
+async fn errors_of_git_are_passed_on() {
     let repository = Repository::new("Sell things");
     let fake = Fake::default();
     fake.script.lock().unwrap().streams = [vec![end(ProgressOutcome::Ok, "")]].into();
     let address = fake.serve().await;
-    let theirs = |words: &str| {
-        line(words, &[&address])
+    let as_other_user = |words: &str| {
+        fleet(words, &[&address])
             .directory(repository.path())
             .variable("GIT_TEST_ASSUME_DIFFERENT_OWNER", "1")
             .variable("GIT_CONFIG_GLOBAL", "/dev/null")
             .variable("GIT_CONFIG_NOSYSTEM", "1")
             .process()
     };
-    let mut release = theirs("release create HEAD -a shop");
+    let mut release = as_other_user("release create HEAD -a shop");
     let refused = release.output().await.unwrap();
     let errors = String::from_utf8(refused.stderr).unwrap();
     assert_eq!(refused.status.code(), Some(1), "{errors}");
     assert!(errors.contains("dubious ownership"), "{errors}");
     assert!(errors.contains("hint: git config --global"), "{errors}");
     // A directory is packed without git.
-    let built = theirs("build -a shop").output().await.unwrap();
+    let built = as_other_user("build -a shop").output().await.unwrap();
     let errors = String::from_utf8(built.stderr).unwrap();
     assert!(built.status.success(), "{errors}");
     assert!(errors.contains("dubious ownership"), "{errors}");

@@ -6,14 +6,14 @@ use std::path::PathBuf;
 use std::process::Stdio;
 use std::sync::{Arc, Mutex};
 
-use fleet_client::{Exit, Surroundings, run};
+use fleet_client::{Exit, Invocation, run};
 use tokio::process::Command;
 
 use crate::fake::fingerprint;
 
 /// A command to run.
 #[derive(Clone)]
-pub(crate) struct Line {
+pub(crate) struct FleetCommand {
     words: Vec<String>,
     variables: BTreeMap<String, String>,
     directory: PathBuf,
@@ -24,13 +24,13 @@ pub(crate) struct Line {
 
 /// The exit code and the output of a command.
 #[derive(Debug)]
-pub(crate) struct Ended {
+pub(crate) struct Outcome {
     pub(crate) exit: Exit,
     pub(crate) output: String,
     pub(crate) errors: String,
 }
 
-impl Ended {
+impl Outcome {
     /// Asserts the exit code, and that standard error contains each text.
     #[track_caller]
     pub(crate) fn expect(&self, exit: Exit, texts: &[&str]) {
@@ -46,15 +46,15 @@ impl Ended {
 }
 
 /// Returns a command with space-separated arguments, for the cluster at `addresses`.
-pub(crate) fn line(words: &str, addresses: &[&str]) -> Line {
+pub(crate) fn fleet(words: &str, addresses: &[&str]) -> FleetCommand {
     let mut variables = BTreeMap::from([
-        ("FLEET_TOKEN".to_owned(), "hush".to_owned()),
+        ("FLEET_TOKEN".to_owned(), "secret".to_owned()),
         ("FLEET_CA_FINGERPRINT".to_owned(), fingerprint()),
     ]);
     if !addresses.is_empty() {
         variables.insert("FLEET_ADDRESSES".to_owned(), addresses.join(","));
     }
-    Line {
+    FleetCommand {
         words: words.split_whitespace().map(str::to_owned).collect(),
         variables,
         directory: PathBuf::from("/"),
@@ -64,7 +64,7 @@ pub(crate) fn line(words: &str, addresses: &[&str]) -> Line {
     }
 }
 
-impl Line {
+impl FleetCommand {
     pub(crate) fn variable(mut self, name: &str, value: &str) -> Self {
         self.variables.insert(name.to_owned(), value.to_owned());
         self
@@ -118,25 +118,25 @@ impl Line {
         command
     }
 
-    pub(crate) async fn run(self) -> Ended {
-        let (output, errors) = (Kept::default(), Kept::default());
-        let surroundings = Surroundings {
+    pub(crate) async fn run(self) -> Outcome {
+        let (output, errors) = (Buffer::default(), Buffer::default());
+        let invocation = Invocation {
             variables: self.variables,
             directory: self.directory,
-            input: Box::new(io::Cursor::new(self.input.into_bytes())),
-            output: if self.closed {
-                Box::new(Closed)
+            stdin: Box::new(io::Cursor::new(self.input.into_bytes())),
+            stdout: if self.closed {
+                Box::new(ClosedPipe)
             } else {
                 Box::new(output.clone())
             },
-            errors: Box::new(errors.clone()),
-            input_is_terminal: false,
-            output_is_terminal: self.terminal,
-            errors_are_terminal: false,
+            stderr: Box::new(errors.clone()),
+            stdin_is_terminal: false,
+            stdout_is_terminal: self.terminal,
+            stderr_is_terminal: false,
             now_ms: 1_433_814_925_000,
         };
-        let exit = run(&self.words, surroundings).await;
-        Ended {
+        let exit = run(&self.words, invocation).await;
+        Outcome {
             exit,
             output: output.text(),
             errors: errors.text(),
@@ -145,9 +145,9 @@ impl Line {
 }
 
 /// A pipe whose reader has exited.
-struct Closed;
+struct ClosedPipe;
 
-impl Write for Closed {
+impl Write for ClosedPipe {
     fn write(&mut self, _: &[u8]) -> io::Result<usize> {
         Err(io::ErrorKind::BrokenPipe.into())
     }
@@ -158,15 +158,15 @@ impl Write for Closed {
 }
 
 #[derive(Clone, Default)]
-struct Kept(Arc<Mutex<Vec<u8>>>);
+struct Buffer(Arc<Mutex<Vec<u8>>>);
 
-impl Kept {
+impl Buffer {
     fn text(&self) -> String {
         String::from_utf8(self.0.lock().unwrap().clone()).unwrap()
     }
 }
 
-impl Write for Kept {
+impl Write for Buffer {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.0.lock().unwrap().extend_from_slice(bytes);
         Ok(bytes.len())

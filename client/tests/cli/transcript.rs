@@ -6,7 +6,7 @@ use fleet_proto::v1::{Instant, ProgressLine, ProgressOutcome};
 
 use crate::fake::Fake;
 use crate::repository::Repository;
-use crate::run::line;
+use crate::run::fleet;
 
 /// Returns one step of a rollout.
 pub(crate) fn step(second: u64, source: &str, text: &str) -> ProgressLine {
@@ -53,7 +53,7 @@ fn promotion(release: &str, frontend: &str) -> Vec<ProgressLine> {
 }
 
 #[tokio::test]
-async fn the_page_about_releases_reads_as_it_did() {
+async fn release_commands_print_the_output_of_convox() {
     let fake = Fake::default();
     {
         let mut script = fake.script.lock().unwrap();
@@ -70,7 +70,7 @@ async fn the_page_about_releases_reads_as_it_did() {
     }
     let address = fake.serve().await;
     let repository = Repository::new("my commit message");
-    let mut read = String::new();
+    let mut transcript = String::new();
     for words in [
         "build -a myapp",
         "env set FOO=bar -a myapp",
@@ -80,28 +80,28 @@ async fn the_page_about_releases_reads_as_it_did() {
         "releases manifest RCDEFGHIJK -a myapp",
         "releases rollback RBCDEFGHIJ -a myapp",
     ] {
-        let ended = line(words, &[&address])
+        let outcome = fleet(words, &[&address])
             .directory(repository.path())
             .run()
             .await;
-        assert_eq!(ended.exit, Exit::Done, "{words}: {}", ended.errors);
-        read.push_str(&format!("$ fleet {words}\n{}\n", ended.output));
+        assert_eq!(outcome.exit, Exit::Done, "{words}: {}", outcome.errors);
+        transcript.push_str(&format!("$ fleet {words}\n{}\n", outcome.output));
     }
-    insta::assert_snapshot!(read);
+    insta::assert_snapshot!(transcript);
 
     let builds = fake.script.lock().unwrap().builds.clone();
     let hash = repository.head();
-    let asked = &builds[0];
-    assert_eq!(asked.name, &hash[..7]);
-    assert_eq!(asked.environment.as_deref(), Some(""));
+    let request = &builds[0];
+    assert_eq!(request.name, &hash[..7]);
+    assert_eq!(request.environment.as_deref(), Some(""));
     assert_eq!(
-        asked.description,
+        request.description,
         Some(format!("build {} my commit message", &hash[..12]))
     );
 }
 
 #[tokio::test]
-async fn a_changed_tree_has_no_commit_to_be_described_by() {
+async fn a_dirty_work_tree_is_not_described_by_its_commit() {
     let fake = Fake::default();
     let address = fake.serve().await;
     let repository = Repository::new("my commit message");
@@ -109,15 +109,15 @@ async fn a_changed_tree_has_no_commit_to_be_described_by() {
     let build = |words: &str| {
         let stream = vec![end(ProgressOutcome::Ok, "")];
         fake.script.lock().unwrap().streams.push_back(stream);
-        line(words, &[&address]).directory(repository.path()).run()
+        fleet(words, &[&address]).directory(repository.path()).run()
     };
     build("build -a myapp").await;
-    let said = build("build -a myapp -d -urgent --id").await;
-    assert_eq!(said.output, "RBCDEFGHIJ\n", "the id alone");
+    let with_id = build("build -a myapp -d -urgent --id").await;
+    assert_eq!(with_id.output, "RBCDEFGHIJ\n", "the id alone");
     assert!(
-        said.errors.contains("Build: BABCDEFGHI\n"),
+        with_id.errors.contains("Build: BABCDEFGHI\n"),
         "{}",
-        said.errors
+        with_id.errors
     );
     std::fs::remove_file(repository.path().join("new")).unwrap();
     let json = build("build -a myapp -o json").await;
@@ -126,8 +126,11 @@ async fn a_changed_tree_has_no_commit_to_be_described_by() {
     assert_eq!(json["build_id"], "BABCDEFGHI");
 
     let builds = fake.script.lock().unwrap().builds.clone();
-    let said: Vec<_> = builds.iter().map(|b| b.description.as_deref()).collect();
+    let descriptions: Vec<_> = builds.iter().map(|b| b.description.as_deref()).collect();
     let clean = format!("build {} my commit message", &repository.head()[..12]);
-    assert_eq!(said, [Some(""), Some("build -urgent"), Some(&*clean)]);
+    assert_eq!(
+        descriptions,
+        [Some(""), Some("build -urgent"), Some(&*clean)]
+    );
     assert_eq!(builds[0].name, builds[0].sha256[..7]);
 }

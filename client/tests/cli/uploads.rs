@@ -3,7 +3,7 @@
 use fleet_client::Exit;
 
 use crate::fake::Fake;
-use crate::run::line;
+use crate::run::fleet;
 
 /// Returns a source that is larger than three chunks.
 fn source() -> tempfile::TempDir {
@@ -17,17 +17,17 @@ fn source() -> tempfile::TempDir {
 const CREATE: &str = "release create ./ --no-wait -a shop";
 
 #[tokio::test]
-async fn a_broken_connection_costs_only_what_was_not_received() {
+async fn an_upload_resumes_after_a_broken_connection() {
     let here = source();
     let fake = Fake::default();
     fake.script.lock().unwrap().breaks = [300_000, 600_000].into();
     let (address, other) = (fake.serve().await, Fake::default());
     let second = other.serve().await;
-    let ended = line(CREATE, &[&address, &second])
+    let outcome = fleet(CREATE, &[&address, &second])
         .directory(here.path())
         .run()
         .await;
-    assert_eq!(ended.exit, Exit::Done, "{}", ended.errors);
+    assert_eq!(outcome.exit, Exit::Done, "{}", outcome.errors);
     let script = fake.script.lock().unwrap();
     let chunk = 256 * 1024;
     // Each attempt resumed on the same node, at the offset that it had reached.
@@ -36,26 +36,32 @@ async fn a_broken_connection_costs_only_what_was_not_received() {
 }
 
 #[tokio::test]
-async fn a_command_started_again_goes_on_too() {
+async fn an_upload_resumes_in_a_new_command() {
     let here = source();
     let whole = Fake::default();
     let address = whole.serve().await;
-    line(CREATE, &[&address]).directory(here.path()).run().await;
+    fleet(CREATE, &[&address])
+        .directory(here.path())
+        .run()
+        .await;
     let (sha256, bytes) = whole.script.lock().unwrap().blobs[0].clone();
 
     let fake = Fake::default();
     let beginning = bytes[..500_000].to_vec();
     fake.script.lock().unwrap().partial = vec![(sha256, beginning)];
     let address = fake.serve().await;
-    let ended = line(CREATE, &[&address]).directory(here.path()).run().await;
-    assert_eq!(ended.exit, Exit::Done, "{}", ended.errors);
+    let outcome = fleet(CREATE, &[&address])
+        .directory(here.path())
+        .run()
+        .await;
+    assert_eq!(outcome.exit, Exit::Done, "{}", outcome.errors);
     let script = fake.script.lock().unwrap();
     assert_eq!(script.offsets, [500_000]);
     assert_eq!(script.blobs[0].1, bytes);
 }
 
 #[tokio::test]
-async fn a_node_that_always_breaks_is_left_and_in_the_end_given_up() {
+async fn an_upload_without_progress_fails_over() {
     let here = source();
     let fake = Fake::default();
     // No attempt gets further than the previous one.
@@ -63,7 +69,7 @@ async fn a_node_that_always_breaks_is_left_and_in_the_end_given_up() {
     let address = fake.serve().await;
     let other = Fake::default();
     let second = other.serve().await;
-    let moved = line(CREATE, &[&address, &second]);
-    let ended = moved.directory(here.path()).run().await;
-    assert_eq!(ended.exit, Exit::Done, "{}", ended.errors);
+    let moved = fleet(CREATE, &[&address, &second]);
+    let outcome = moved.directory(here.path()).run().await;
+    assert_eq!(outcome.exit, Exit::Done, "{}", outcome.errors);
 }

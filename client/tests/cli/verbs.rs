@@ -3,40 +3,40 @@
 use fleet_client::Exit;
 
 use crate::fake::Fake;
-use crate::run::line;
+use crate::run::fleet;
 
 #[tokio::test]
 async fn counts_are_shown_and_changed() {
     let fake = Fake::default();
     let address = fake.serve().await;
-    let table = line("scale -a myapp", &[&address]).run().await;
+    let table = fleet("scale -a myapp", &[&address]).run().await;
     assert_eq!(
         table.output,
         "SERVICE  DESIRED  RUNNING  CPU  MEMORY  GPU  MIN  MAX  STATUS\n\
          queue    3        2        250  512     0    2    10   updating\n\
          web      3        2        250  512     0    2    10   updating\n"
     );
-    let one = line("scale web -a myapp", &[&address]).run().await;
+    let one = fleet("scale web -a myapp", &[&address]).run().await;
     assert_eq!(one.output.lines().count(), 2, "{}", one.output);
-    let unknown = line("scale wbe -a myapp", &[&address]).run().await;
+    let unknown = fleet("scale wbe -a myapp", &[&address]).run().await;
     assert_eq!(unknown.exit, Exit::NotFound);
     assert_eq!(
         unknown.errors,
         "error: no service wbe in environment prod of myapp\nhint: did you mean: web\n"
     );
-    let changed = line(
+    let changed = fleet(
         "scale web --count 4 --max 8 --memory 256 -a myapp",
         &[&address],
     )
     .run()
     .await;
     assert_eq!(changed.output, "Scaling web... OK\n");
-    let sent = fake.seen().last().unwrap().clone();
+    let sent = fake.calls().last().unwrap().clone();
     assert_eq!(
-        (sent.method, sent.release.as_str()),
+        (sent.method.as_str(), sent.release.as_str()),
         ("scale", "web Some(4) None Some(8) None Some(268435456)")
     );
-    let nameless = line("scale --count 4 -a myapp", &[&address]).run().await;
+    let nameless = fleet("scale --count 4 -a myapp", &[&address]).run().await;
     assert_eq!(nameless.exit, Exit::Usage);
 }
 
@@ -44,26 +44,26 @@ async fn counts_are_shown_and_changed() {
 async fn services_are_listed_and_restarted() {
     let fake = Fake::default();
     let address = fake.serve().await;
-    let hosts = line("services -a myapp", &[&address]).run().await;
+    let hosts = fleet("services -a myapp", &[&address]).run().await;
     assert_eq!(
         hosts.output,
         "SERVICE  DOMAIN                    PORTS\n\
          queue                              5000\n\
          web      web.prod.myapp.localhost  443:5000\n"
     );
-    let one = line("services restart web -a myapp", &[&address])
+    let one = fleet("services restart web -a myapp", &[&address])
         .run()
         .await;
     assert_eq!(one.output, "Restarting web... OK\n");
-    let all = line("restart -a myapp -o json", &[&address]).run().await;
+    let all = fleet("restart -a myapp -o json", &[&address]).run().await;
     let all: serde_json::Value = serde_json::from_str(&all.output).unwrap();
     assert_eq!(all["changed"], true);
-    let asked: Vec<_> = fake
-        .seen()
+    let services: Vec<_> = fake
+        .calls()
         .iter()
         .map(|call| call.release.clone())
         .collect();
-    assert_eq!(asked, ["", "web", ""]);
+    assert_eq!(services, ["", "web", ""]);
 }
 
 #[tokio::test]
@@ -78,27 +78,27 @@ async fn apps_are_locked_and_their_rollouts_cancelled() {
             "Cancelling deployment of shop... OK\n",
         ),
     ] {
-        let ended = line(words, &[&address]).run().await;
-        assert_eq!(ended.output, output, "{words}: {}", ended.errors);
+        let outcome = fleet(words, &[&address]).run().await;
+        assert_eq!(outcome.output, output, "{words}: {}", outcome.errors);
     }
-    let seen = fake.seen();
+    let calls = fake.calls();
     assert_eq!(
-        (seen[0].release.as_str(), seen[1].release.as_str()),
+        (calls[0].release.as_str(), calls[1].release.as_str()),
         ("true", "false")
     );
-    assert_eq!(seen[2].environment, "qa");
+    assert_eq!(calls[2].environment, "qa");
 }
 
 #[tokio::test]
 async fn builds_are_listed_by_id() {
     let address = Fake::default().serve().await;
-    let listed = line("builds -a myapp", &[&address]).run().await;
+    let listed = fleet("builds -a myapp", &[&address]).run().await;
     assert_eq!(
         listed.output,
         "ID          STATUS    RELEASE     STARTED        ELAPSED  DESCRIPTION\n\
          BABCDEFGHI  complete  RBCDEFGHIJ  5 minutes ago  7s       0a1b2c3d4e5f my commit message\n"
     );
-    let info = line("builds info BABCDEFGHI -a myapp", &[&address])
+    let info = fleet("builds info BABCDEFGHI -a myapp", &[&address])
         .run()
         .await;
     assert_eq!(
@@ -107,18 +107,18 @@ async fn builds_are_listed_by_id() {
          Description  0a1b2c3d4e5f my commit message\nStarted      2015-06-09T01:50:25Z\n\
          Elapsed      7s\n"
     );
-    let logs = line("builds logs BABCDEFGHI -a myapp", &[&address])
+    let logs = fleet("builds logs BABCDEFGHI -a myapp", &[&address])
         .run()
         .await;
     assert_eq!(logs.output, "compiling\ndone \\x1b[2J\n");
 }
 
 #[tokio::test]
-async fn masked_values_are_hidden_on_terminals_alone() {
+async fn masked_values_are_hidden_only_on_terminals() {
     let fake = Fake::default();
     fake.script.lock().unwrap().masked = vec!["FOO".to_owned()];
     let address = fake.serve().await;
-    let on_terminal = |words: &str| line(words, &[&address]).terminal().run();
+    let on_terminal = |words: &str| fleet(words, &[&address]).terminal().run();
     let shown = on_terminal("env -a shop").await;
     assert_eq!(shown.output, "FOO=****\nKEY=a\\x1b\\nb\n");
     assert!(
@@ -140,51 +140,51 @@ async fn masked_values_are_hidden_on_terminals_alone() {
         "{}",
         revealed.output
     );
-    let piped = line("env -a shop", &[&address]).run().await;
+    let piped = fleet("env -a shop", &[&address]).run().await;
     assert!(piped.output.starts_with("FOO=bar\n"), "{}", piped.output);
 
-    let masked = line("env mask set KEY OTHER -a shop", &[&address])
+    let masked = fleet("env mask set KEY OTHER -a shop", &[&address])
         .run()
         .await;
     assert_eq!(masked.output, "Masking KEY, OTHER... OK\n");
-    line("env mask unset KEY -a shop", &[&address]).run().await;
+    fleet("env mask unset KEY -a shop", &[&address]).run().await;
     let sent: Vec<_> = fake
-        .seen()
+        .calls()
         .iter()
         .rev()
         .take(2)
         .map(|c| c.release.clone())
         .collect();
     assert_eq!(sent, ["+ -KEY", "+KEY,OTHER -"]);
-    let listed = line("env mask -a shop", &[&address]).run().await;
+    let listed = fleet("env mask -a shop", &[&address]).run().await;
     assert_eq!(listed.output, "FOO\n");
 }
 
 #[tokio::test]
-async fn variables_are_edited_as_a_text_of_ones_own() {
+async fn variables_are_edited_in_a_private_file() {
     use std::os::unix::fs::PermissionsExt as _;
     let fake = Fake::default();
     let address = fake.serve().await;
     let here = tempfile::tempdir().unwrap();
     let editor = here.path().join("editor");
-    let told = here.path().join("told");
+    let record = here.path().join("record");
     let script = |change: &str| {
         let text = format!(
             "#!/bin/sh\n{{ stat -c %a \"$2\"; cat \"$2\"; }} > {}\n{change}\n",
-            told.display()
+            record.display()
         );
         std::fs::write(&editor, text).unwrap();
         std::fs::set_permissions(&editor, std::fs::Permissions::from_mode(0o700)).unwrap();
-        let edit = line("env edit -a shop", &[&address]);
+        let edit = fleet("env edit -a shop", &[&address]);
         edit.variable("EDITOR", &format!("{} --wait", editor.display()))
             .run()
     };
     let same = script("").await;
     assert_eq!(same.output, "Nothing was changed\n", "{}", same.errors);
-    let seen_by_editor = std::fs::read_to_string(&told).unwrap();
+    let seen_by_editor = std::fs::read_to_string(&record).unwrap();
     assert_eq!(
         seen_by_editor,
-        "600\nFOO=bar\n# KEY has several lines and stays as it is\n"
+        "600\nFOO=bar\n# KEY has several lines and cannot be edited here\n"
     );
 
     let changed = script("printf 'BAR=$(id) `x`\\n' > \"$2\"").await;
@@ -193,16 +193,19 @@ async fn variables_are_edited_as_a_text_of_ones_own() {
         "{}",
         changed.errors
     );
-    assert_eq!(fake.seen().last().unwrap().release, "BAR=$(id) `x` -FOO");
+    assert_eq!(fake.calls().last().unwrap().release, "BAR=$(id) `x` -FOO");
 
     let failed = script("exit 1").await;
     assert_eq!(failed.exit, Exit::Failed);
 
-    let odd = script("printf 'A=1\\ns3cret\\n' > \"$2\"").await;
-    assert_eq!(odd.exit, Exit::Usage);
-    let said = "error: line 2 is no NAME=VALUE\nhint: names have letters, digits, _, . and -; \
+    let invalid = script("printf 'A=1\\ns3cret\\n' > \"$2\"").await;
+    assert_eq!(invalid.exit, Exit::Usage);
+    let expected = "error: line 2 is not NAME=VALUE\nhint: names have letters, digits, _, . and -; \
                 a value of several lines needs quotes; your text is kept in ";
-    let kept = odd.errors.strip_prefix(said).expect(&odd.errors);
+    let kept = invalid
+        .errors
+        .strip_prefix(expected)
+        .expect(&invalid.errors);
     let kept = std::path::Path::new(kept.trim_end());
     assert_eq!(std::fs::read_to_string(kept).unwrap(), "A=1\ns3cret\n");
     let mode = std::fs::metadata(kept).unwrap().permissions().mode();
@@ -211,7 +214,7 @@ async fn variables_are_edited_as_a_text_of_ones_own() {
 }
 
 #[tokio::test]
-async fn without_another_editor_there_is_vi() {
+async fn the_default_editor_is_vi() {
     use std::os::unix::fs::PermissionsExt as _;
     let fake = Fake::default();
     let address = fake.serve().await;
@@ -219,12 +222,12 @@ async fn without_another_editor_there_is_vi() {
     let vi = here.path().join("vi");
     std::fs::write(&vi, "#!/bin/sh\necho FOO=new > \"$1\"\n").unwrap();
     std::fs::set_permissions(&vi, std::fs::Permissions::from_mode(0o700)).unwrap();
-    let edit = line("env edit -a shop", &[&address])
+    let edit = fleet("env edit -a shop", &[&address])
         .variable("EDITOR", "")
         .variable("PATH", here.path().to_str().unwrap());
     let edited = edit.process().output().await.unwrap();
     assert!(edited.status.success(), "{edited:?}");
-    assert_eq!(fake.seen().last().unwrap().release, "FOO=new");
+    assert_eq!(fake.calls().last().unwrap().release, "FOO=new");
 }
 
 #[tokio::test]
@@ -234,7 +237,7 @@ async fn variables_above_the_default_message_size_can_be_read() {
     fake.script.lock().unwrap().variables = variables.collect();
     let address = fake.serve().await;
     for words in ["env -a shop", "releases info RCDEFGHIJK -a shop"] {
-        let shown = line(words, &[&address]).run().await;
+        let shown = fleet(words, &[&address]).run().await;
         assert_eq!(shown.exit, Exit::Done, "{}", shown.errors);
         assert!(shown.output.len() > 80 * 60_000, "{words}");
     }
@@ -244,10 +247,10 @@ async fn variables_above_the_default_message_size_can_be_read() {
 async fn several_counts_are_validated_before_the_first_change() {
     let fake = Fake::default();
     let address = fake.serve().await;
-    let run = async |words: &str| line(&format!("{words} -a myapp"), &[&address]).run().await;
+    let run = async |words: &str| fleet(&format!("{words} -a myapp"), &[&address]).run().await;
     let scaled = || -> Vec<String> {
         let calls = fake
-            .seen()
+            .calls()
             .into_iter()
             .filter(|call| call.method == "scale");
         calls.map(|call| call.release).collect()
@@ -290,9 +293,9 @@ async fn short_forms_send_the_requests_of_the_long_ones() {
         ("restart web", "restart", "web"),
         ("rollback RBCDEFGHIJ --no-wait", "rollback", "RBCDEFGHIJ"),
     ] {
-        let ended = line(&format!("{words} -a myapp"), &[&address]).run().await;
-        ended.expect(Exit::Done, &[]);
-        let sent = fake.seen().into_iter().find(|call| call.method == method);
+        let outcome = fleet(&format!("{words} -a myapp"), &[&address]).run().await;
+        outcome.expect(Exit::Done, &[]);
+        let sent = fake.calls().into_iter().find(|call| call.method == method);
         assert_eq!(sent.unwrap().release, subject);
     }
 }

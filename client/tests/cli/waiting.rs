@@ -4,9 +4,9 @@ use fleet_client::Exit;
 use fleet_proto::v1::{Instant, ProgressLine, ProgressOutcome};
 
 use crate::fake::Fake;
-use crate::run::line;
+use crate::run::fleet;
 
-fn told(index: u64, text: &str) -> ProgressLine {
+fn progress(index: u64, text: &str) -> ProgressLine {
     ProgressLine {
         at: Some(Instant {
             unix_ms: 1_546_300_849_000,
@@ -21,12 +21,12 @@ fn last(index: u64, text: &str, outcome: ProgressOutcome) -> ProgressLine {
     ProgressLine {
         r#final: true,
         outcome: outcome.into(),
-        ..told(index, text)
+        ..progress(index, text)
     }
 }
 
 #[tokio::test]
-async fn tells_lines_until_the_end() {
+async fn prints_progress_until_the_final_line() {
     let fake = Fake::default();
     let waiting = ProgressLine {
         text: String::new(),
@@ -34,25 +34,25 @@ async fn tells_lines_until_the_end() {
         done: 1,
         total: 2,
         waiting_for: vec!["frontend 12 on node 2".to_owned()],
-        ..told(43, "")
+        ..progress(43, "")
     };
     fake.script.lock().unwrap().streams.push_back(vec![
-        told(42, "frontend 11 is healthy"),
+        progress(42, "frontend 11 is healthy"),
         waiting.clone(),
         waiting,
         last(44, "release 8ef9d2f is loaded", ProgressOutcome::Ok),
     ]);
     let address = fake.serve().await;
-    let ended = line("env load prod 8ef9d2f -a shop --wait", &[&address])
+    let outcome = fleet("env load prod 8ef9d2f -a shop --wait", &[&address])
         .run()
         .await;
-    assert_eq!(ended.exit, Exit::Done);
+    assert_eq!(outcome.exit, Exit::Done);
     assert_eq!(
-        ended.output,
+        outcome.output,
         "Release 8ef9d2f is now being loaded into environment prod\n"
     );
     assert_eq!(
-        ended.errors,
+        outcome.errors,
         "2019-01-01T00:00:49Z frontend 11 is healthy\n\
          2019-01-01T00:00:49Z loading, 1/2, frontend 12 on node 2\n\
          2019-01-01T00:00:49Z release 8ef9d2f is loaded\n"
@@ -64,15 +64,18 @@ async fn resumes_where_a_stream_broke() {
     let fake = Fake::default();
     let script = fake.script.clone();
     script.lock().unwrap().streams.extend([
-        vec![told(50, "warming")],
+        vec![progress(50, "warming")],
         vec![],
-        vec![told(52, "draining"), last(53, "done", ProgressOutcome::Ok)],
+        vec![
+            progress(52, "draining"),
+            last(53, "done", ProgressOutcome::Ok),
+        ],
     ]);
     let address = fake.serve().await;
-    let ended = line("env activate prod 8ef9d2f -a shop -w", &[&address])
+    let outcome = fleet("env activate prod 8ef9d2f -a shop -w", &[&address])
         .run()
         .await;
-    assert_eq!(ended.exit, Exit::Done, "{}", ended.errors);
+    assert_eq!(outcome.exit, Exit::Done, "{}", outcome.errors);
     let script = script.lock().unwrap();
     let since = |wait: &fleet_proto::v1::WaitRequest| wait.target.clone().unwrap().since_index;
     assert_eq!(
@@ -82,7 +85,7 @@ async fn resumes_where_a_stream_broke() {
 }
 
 #[tokio::test]
-async fn ends_as_the_cluster_says() {
+async fn the_outcome_sets_the_exit_code() {
     let fake = Fake::default();
     let address = fake.serve().await;
     let table = [
@@ -103,12 +106,12 @@ async fn ends_as_the_cluster_says() {
             .unwrap()
             .streams
             .push_back(vec![last(60, text, outcome)]);
-        let ended = line("env activate prod 8ef9d2f -a shop -w", &[&address])
+        let outcome = fleet("env activate prod 8ef9d2f -a shop -w", &[&address])
             .run()
             .await;
-        assert_eq!(ended.exit, exit);
+        assert_eq!(outcome.exit, exit);
         let lines: Vec<&str> = text.lines().collect();
-        assert_eq!(ended.errors, format!("error: {}\n", lines.join("\n  ")));
+        assert_eq!(outcome.errors, format!("error: {}\n", lines.join("\n  ")));
     }
 }
 
@@ -120,33 +123,33 @@ async fn json_is_one_document_after_the_wait() {
         .lock()
         .unwrap()
         .streams
-        .push_back(vec![told(43, "warming"), end]);
+        .push_back(vec![progress(43, "warming"), end]);
     let address = fake.serve().await;
-    let ended = line("env activate prod 8ef9d2f -a shop -w -o json", &[&address])
+    let outcome = fleet("env activate prod 8ef9d2f -a shop -w -o json", &[&address])
         .run()
         .await;
-    assert_eq!(ended.errors, "");
-    let receipt: serde_json::Value = serde_json::from_str(&ended.output).unwrap();
+    assert_eq!(outcome.errors, "");
+    let receipt: serde_json::Value = serde_json::from_str(&outcome.output).unwrap();
     assert_eq!(receipt["release"], "8ef9d2f");
     assert_eq!(receipt["waited"], true);
     assert_eq!(receipt["outcome"], "release 8ef9d2f is active");
 }
 
 #[tokio::test]
-async fn the_timeout_of_the_line_bounds_the_wait() {
+async fn the_timeout_flag_limits_the_wait() {
     let fake = Fake::default();
     let address = fake.serve().await;
     // Every stream ends at once, so without `--timeout` the client would reconnect for 30 s.
-    let ended = line(
+    let outcome = fleet(
         "env activate prod 8ef9d2f -a shop -w --timeout 5s",
         &[&address],
     )
     .run()
     .await;
-    assert_eq!(ended.exit, Exit::TimedOut);
+    assert_eq!(outcome.exit, Exit::TimedOut);
     assert!(
-        ended.errors.contains("it may still go on"),
+        outcome.errors.contains("may still be running"),
         "{}",
-        ended.errors
+        outcome.errors
     );
 }

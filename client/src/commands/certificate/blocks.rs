@@ -7,7 +7,7 @@ use fleet_trust::{certificates_to_pem, ordered_chain};
 use super::bundle::Bundle;
 use super::input;
 use crate::args::CertificateAdd;
-use crate::failure::Failure;
+use crate::failure::{Failure, Result};
 use crate::output::EchoOff;
 use crate::session::Session;
 
@@ -19,11 +19,11 @@ pub(super) struct Blocks {
     pub(super) key: String,
 }
 
-pub(super) fn read(session: &mut Session, asked: &CertificateAdd) -> Result<Blocks, Failure> {
-    let password_file = asked.password_file.as_deref();
-    let bundle = match &asked.cert {
-        Some(certificate) => files(session, certificate, asked)?,
-        None if session.console.input_is_terminal => typed(session)?,
+pub(super) fn read(session: &mut Session, options: &CertificateAdd) -> Result<Blocks> {
+    let password_file = options.password_file.as_deref();
+    let bundle = match &options.cert {
+        Some(certificate) => files(session, certificate, options)?,
+        None if session.console.stdin_is_terminal => prompt(session)?,
         None => {
             let bytes = session.console.read_bytes()?;
             input::parse(session, None, bytes, password_file)?
@@ -52,15 +52,15 @@ pub(super) fn read(session: &mut Session, asked: &CertificateAdd) -> Result<Bloc
     })
 }
 
-fn files(session: &mut Session, first: &Path, asked: &CertificateAdd) -> Result<Bundle, Failure> {
-    let mut read = |path: &Path| input::file(session, path, asked.password_file.as_deref());
+fn files(session: &mut Session, first: &Path, options: &CertificateAdd) -> Result<Bundle> {
+    let mut read = |path: &Path| input::file(session, path, options.password_file.as_deref());
     // A pipe can be read only once, and a password should be typed only once.
     let is_other = |path: &&Path| *path != first;
     let mut bundle = read(first)?;
-    if let Some(path) = asked.chain.as_deref().filter(is_other) {
+    if let Some(path) = options.chain.as_deref().filter(is_other) {
         bundle.extend(read(path)?);
     }
-    if let Some(path) = asked.key.as_deref().filter(is_other) {
+    if let Some(path) = options.key.as_deref().filter(is_other) {
         let other = read(path)?;
         // --key wins: the key in the first file may be an encrypted copy.
         if !other.keys.is_empty() {
@@ -74,9 +74,9 @@ fn files(session: &mut Session, first: &Path, asked: &CertificateAdd) -> Result<
 }
 
 /// A terminal can be read again after each ^D.
-fn typed(session: &mut Session) -> Result<Bundle, Failure> {
-    let mut block = |what: &str| {
-        session.console.remark(&format!("{what}, then ^D:"));
+fn prompt(session: &mut Session) -> Result<Bundle> {
+    let mut block = |message: &str| {
+        session.console.eprintln(&format!("{message}, then ^D:"));
         session.console.read_all()
     };
     let mut text = block("Certificate")? + "\n" + &block("Chain (may be empty)")? + "\n";

@@ -9,9 +9,9 @@ use pkcs12::pfx::Pfx;
 
 use super::bundle::Bundle;
 use super::pfx;
-use crate::failure::Failure;
+use crate::failure::{Failure, Result};
 use crate::grammar::quoted;
-use crate::output::{EchoOff, decode};
+use crate::output::decode;
 use crate::session::Session;
 
 /// Four times what the cluster accepts for a chain.
@@ -21,8 +21,8 @@ pub(super) fn file(
     session: &mut Session,
     path: &Path,
     password_file: Option<&Path>,
-) -> Result<Bundle, Failure> {
-    if session.surroundings.directory.join(path).is_dir() {
+) -> Result<Bundle> {
+    if session.invocation.directory.join(path).is_dir() {
         let mut bundle = file(session, &path.join("fullchain.pem"), None)?;
         bundle.extend(file(session, &path.join("privkey.pem"), None)?);
         return Ok(bundle);
@@ -32,7 +32,7 @@ pub(super) fn file(
 }
 
 /// Returns the certificates of a file as PEM.
-pub(super) fn authorities(session: &mut Session, path: &Path) -> Result<String, Failure> {
+pub(super) fn authorities(session: &mut Session, path: &Path) -> Result<String> {
     let certificates = file(session, path, None)?.certificates;
     if certificates.is_empty() {
         return Err(Failure::unreadable(path, &"it contains no certificate")
@@ -47,7 +47,7 @@ pub(super) fn parse(
     path: Option<&Path>,
     bytes: Vec<u8>,
     password_file: Option<&Path>,
-) -> Result<Bundle, Failure> {
+) -> Result<Bundle> {
     let error = |why: &str| Failure::unreadable(path.unwrap_or("standard input".as_ref()), &why);
     let file = path.map_or("FILE".to_owned(), |path| quoted(&path.to_string_lossy()));
     let pkcs7 = |form: &str| {
@@ -116,26 +116,20 @@ fn text(bytes: Vec<u8>) -> String {
 }
 
 /// `None` if there is neither a file nor a terminal.
-fn password(session: &mut Session, file: Option<&Path>) -> Result<Option<String>, Failure> {
+fn password(session: &mut Session, file: Option<&Path>) -> Result<Option<String>> {
     let text = match file {
         Some(path) if path == Path::new("-") => session.console.read_all()?,
         Some(path) => text(read(session, path)?),
-        None if session.console.input_is_terminal => {
-            let _echo_off = EchoOff::begin();
-            session.console.remark_part("Password: ");
-            let line = session.console.read_line();
-            session.console.remark("");
-            line?
-        }
+        None if session.console.stdin_is_terminal => session.console.read_password()?,
         None => return Ok(None),
     };
     let first_line = text.trim_start_matches('\u{feff}').lines().next();
     Ok(Some(first_line.unwrap_or_default().to_owned()))
 }
 
-fn read(session: &Session, path: &Path) -> Result<Vec<u8>, Failure> {
+fn read(session: &Session, path: &Path) -> Result<Vec<u8>> {
     let mut bytes = Vec::new();
-    File::open(session.surroundings.directory.join(path))
+    File::open(session.invocation.directory.join(path))
         .and_then(|file| file.take(MAX_BYTES + 1).read_to_end(&mut bytes))
         .map_err(|error| {
             Failure::unreadable(path, &error).hint(match error.kind() {

@@ -13,57 +13,59 @@ use fleet_proto::v1::{
 };
 use sha2::{Digest as _, Sha256};
 
-use crate::args::Every;
-use crate::commands::upload::bytes_meter;
-use crate::connection::{Connection, Next};
+use crate::args::{BackupArgs, BackupVerb, Every};
+use crate::commands::upload::progress_bar;
+use crate::connection::{Next, request_id};
 use crate::exit::Exit;
-use crate::failure::Failure;
+use crate::failure::{Failure, Result};
 use crate::session::Session;
 use crate::view::{BackupList, BackupView};
 
-pub(super) async fn take(
-    session: &mut Session,
-    file: &Path,
-    with_artefacts: bool,
-) -> Result<(), Failure> {
+pub(super) async fn run(session: &mut Session, options: BackupArgs) -> Result {
+    let file = options.file.unwrap_or_default();
+    match options.verb {
+        Some(BackupVerb::Schedule { every, keep, dir }) => {
+            schedule(session, every, keep, dir).await
+        }
+        Some(BackupVerb::List) => list(session).await,
+        None => take(session, &file, options.with_artefacts).await,
+    }
+}
+
+async fn take(session: &mut Session, file: &Path, with_artefacts: bool) -> Result {
     let connection = session.connection().await?;
-    let path = session.surroundings.directory.join(file);
-    let mut copy = Copy::new(&path)?;
-    let meter = (session.console.errors_are_terminal && !session.console.is_json())
-        .then(|| bytes_meter(None));
-    let question = |_: &Copy| BackupRequest { with_artefacts };
-    let taking = connection.follow(
-        &mut copy,
-        question,
-        |c, r| async move { ClusterClient::new(c).backup(r).await },
-        |copy, message: BackupResponse| {
-            let next = copy.take(message)?;
-            if let Some(meter) = &meter {
-                meter.set_position(copy.bytes);
-            }
-            Ok(next)
-        },
-    );
-    let taken = tokio::select! {
-        taken = taking => taken,
+    let path = session.invocation.directory.join(file);
+    let mut download = Download::new(&path)?;
+    let bar = (session.console.stderr_is_terminal && !session.console.is_json())
+        .then(|| progress_bar(None));
+    let receive = |_: &mut _, message| {
+        let next = download.receive(message)?;
+        if let Some(bar) = &bar {
+            bar.set_position(download.bytes);
+        }
+        Ok(next)
+    };
+    let request = BackupRequest { with_artefacts };
+    let result = tokio::select! {
+        result = connection.follow(ClusterClient::backup, request, receive) => result,
         // The default action of SIGINT would leave a temporary file with secrets behind.
         Ok(()) = tokio::signal::ctrl_c() => Err(Failure::new(
             Exit::TimedOut,
             "INTERRUPTED",
-            "stopped: no backup is kept",
+            "interrupted; no backup was written",
         )),
     };
-    if let Some(meter) = meter {
-        meter.finish_and_clear();
+    if let Some(bar) = bar {
+        bar.finish_and_clear();
     }
-    let (head, tail) = taken?;
-    copy.publish()?;
+    let (head, tail) = result?;
+    download.publish()?;
     let view = BackupView::new(&path, &head, &tail);
-    session.console.result(&view, BackupView::text)
+    session.console.print(&view, BackupView::text)
 }
 
 /// A backup that is being downloaded. Dropping it removes the temporary file.
-struct Copy {
+struct Download {
     path: PathBuf,
     temporary: PathBuf,
     out: Option<BufWriter<File>>,
@@ -72,15 +74,18 @@ struct Copy {
     bytes: u64,
 }
 
-impl Copy {
-    fn new(path: &Path) -> Result<Self, Failure> {
+impl Download {
+    fn new(path: &Path) -> Result<Self> {
         let Some(name) = path.file_name() else {
-            return Err(Failure::usage(format!("{} names no file", path.display())));
+            return Err(Failure::usage(format!(
+                "{} is not a file name",
+                path.display()
+            )));
         };
         let mut name = name.to_os_string();
         name.push(".tmp");
         let temporary = path.with_file_name(name);
-        let mut copy = Self {
+        let mut download = Self {
             path: path.to_owned(),
             temporary,
             out: None,
@@ -89,12 +94,12 @@ impl Copy {
             bytes: 0,
         };
         // Report an unwritable path before contacting the cluster.
-        copy.begin()?;
-        Ok(copy)
+        download.begin()?;
+        Ok(download)
     }
 
     /// Truncates the file. After a broken stream, the next node sends its backup from the start.
-    fn begin(&mut self) -> Result<(), Failure> {
+    fn begin(&mut self) -> Result {
         // The backup contains the secrets of all environments, so it is created with mode 0600.
         let file = File::options()
             .write(true)
@@ -109,7 +114,7 @@ impl Copy {
         Ok(())
     }
 
-    fn take(&mut self, message: BackupResponse) -> Result<Next<(BackupHead, BackupTail)>, Failure> {
+    fn receive(&mut self, message: BackupResponse) -> Result<Next<(BackupHead, BackupTail)>> {
         match message.part {
             Some(Part::Head(head)) => {
                 self.begin()?;
@@ -131,18 +136,20 @@ impl Copy {
         }
     }
 
-    fn end(&mut self, tail: BackupTail) -> Result<Next<(BackupHead, BackupTail)>, Failure> {
+    fn end(&mut self, tail: BackupTail) -> Result<Next<(BackupHead, BackupTail)>> {
         let hash = self.hash.finalize_reset();
         let hash: String = hash.iter().map(|byte| format!("{byte:02x}")).collect();
         let head = self.head.take();
         let (Some(head), true) = (head, tail.bytes == self.bytes && tail.sha256 == hash) else {
-            return Err(Failure::failed("the backup changed on its way here"));
+            return Err(Failure::failed(
+                "the received backup does not match its checksum",
+            ));
         };
         Ok(Next::Stop((head, tail)))
     }
 
     /// Syncs the file and renames it to its final name.
-    fn publish(mut self) -> Result<(), Failure> {
+    fn publish(mut self) -> Result {
         let Some(out) = self.out.take() else {
             return Ok(());
         };
@@ -164,19 +171,19 @@ impl Copy {
     }
 }
 
-impl Drop for Copy {
+impl Drop for Download {
     fn drop(&mut self) {
         // After `publish` the temporary file no longer exists.
         let _ = std::fs::remove_file(&self.temporary);
     }
 }
 
-pub(super) async fn schedule(
+async fn schedule(
     session: &mut Session,
     every: Option<Every>,
     keep: u32,
     dir: Option<String>,
-) -> Result<(), Failure> {
+) -> Result {
     let schedule = match every {
         None => return list(session).await,
         Some(Every::Off) => None,
@@ -186,28 +193,21 @@ pub(super) async fn schedule(
             directory: dir.unwrap_or_default(),
         }),
     };
-    let command = SetBackupScheduleRequest {
-        request_id: Connection::request_id(),
+    let request = SetBackupScheduleRequest {
+        request_id: request_id(),
         schedule,
     };
     session
-        .write(command, |c, r| async move {
-            ClusterClient::new(c).set_backup_schedule(r).await
-        })
+        .write(ClusterClient::set_backup_schedule, request)
         .await?;
     list(session).await
 }
 
-pub(super) async fn list(session: &mut Session) -> Result<(), Failure> {
-    let question = ListBackupsRequest {
+async fn list(session: &mut Session) -> Result {
+    let request = ListBackupsRequest {
         stale: session.globals.stale,
     };
-    let answer = session
-        .read(question, |c, r| async move {
-            ClusterClient::new(c).list_backups(r).await
-        })
-        .await?;
-    session
-        .console
-        .result(&BackupList::from(&answer), BackupList::text)
+    let response = session.read(ClusterClient::list_backups, request).await?;
+    let view = BackupList::from(&response);
+    session.console.print(&view, BackupList::text)
 }

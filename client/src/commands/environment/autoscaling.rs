@@ -1,31 +1,29 @@
-//! `env autoscaling`: what decides the counts of an environment, and what was decided.
+//! `env autoscaling`.
 
 use fleet_proto::v1::environments_client::EnvironmentsClient;
 use fleet_proto::v1::set_autoscaling_request::Change;
 use fleet_proto::v1::{
     AutoscalingPolicy, AutoscalingRates, AutoscalingTargets, AutoscalingThresholds,
-    DescribeAutoscalingRequest, DescribeAutoscalingResponse, Receipt, SetAutoscalingDesiredRequest,
+    DescribeAutoscalingRequest, DescribeAutoscalingResponse, SetAutoscalingDesiredRequest,
     SetAutoscalingLimitsRequest, SetAutoscalingRequest,
 };
 
+use super::mutate;
 use crate::args::{AutoscalingVerb, Policy, TargetOptions};
-use crate::commands::receipt;
-use crate::connection::Connection;
-use crate::exit::Exit;
-use crate::failure::Failure;
-use crate::grammar::nearest;
+use crate::connection::request_id;
+use crate::failure::{Failure, Result};
 use crate::session::Session;
 use crate::view::AutoscalingView;
 
-pub(super) async fn run(session: &mut Session, verb: AutoscalingVerb) -> Result<(), Failure> {
-    let (environment, change, now) = match verb {
+pub(super) async fn run(session: &mut Session, verb: AutoscalingVerb) -> Result {
+    let (environment, change, text) = match verb {
         AutoscalingVerb::Limits {
             environment,
             min,
             max,
         } => return limits(session, environment, min, max).await,
         AutoscalingVerb::Desired { environment, words } => {
-            return by_hand(session, environment, &words).await;
+            return desired(session, environment, &words).await;
         }
         AutoscalingVerb::Describe {
             environment,
@@ -41,8 +39,8 @@ pub(super) async fn run(session: &mut Session, verb: AutoscalingVerb) -> Result<
                 down_percent: down,
                 up_percent: up,
             });
-            let now = format!("thresholds are now {down} % and {up} %");
-            (environment, change, now)
+            let text = format!("thresholds are now {down} % and {up} %");
+            (environment, change, text)
         }
         AutoscalingVerb::Rates {
             environment,
@@ -53,15 +51,15 @@ pub(super) async fn run(session: &mut Session, verb: AutoscalingVerb) -> Result<
                 remove,
                 add_percent: add,
             });
-            let now = format!("rates are now -{remove} and +{add} %");
-            (environment, change, now)
+            let text = format!("rates are now -{remove} and +{add} %");
+            (environment, change, text)
         }
         AutoscalingVerb::GracePeriod {
             environment,
             seconds,
         } => {
-            let now = format!("grace period is now {seconds} s");
-            (environment, Change::GraceSeconds(seconds), now)
+            let text = format!("grace period is now {seconds} s");
+            (environment, Change::GraceSeconds(seconds), text)
         }
         AutoscalingVerb::Policy {
             environment,
@@ -71,67 +69,36 @@ pub(super) async fn run(session: &mut Session, verb: AutoscalingVerb) -> Result<
                 Policy::Step => (AutoscalingPolicy::Step, "step"),
                 Policy::Target => (AutoscalingPolicy::Target, "target"),
             };
-            let now = format!("policy is now {word}");
-            (environment, Change::Policy(policy.into()), now)
+            let text = format!("policy is now {word}");
+            (environment, Change::Policy(policy.into()), text)
         }
         AutoscalingVerb::Targets {
             environment,
             targets,
         } => {
-            let now = format!("targets are now {}", told(&targets));
-            (environment, changed(&targets), now)
+            let text = format!("targets are now {}", targets_text(&targets));
+            (environment, targets_change(&targets), text)
         }
         AutoscalingVerb::Cooldown {
             environment,
             seconds,
         } => {
-            let now = format!("cooldown is now {seconds} s");
-            (environment, Change::CooldownSeconds(seconds), now)
+            let text = format!("cooldown is now {seconds} s");
+            (environment, Change::CooldownSeconds(seconds), text)
         }
     };
-    set(session, environment, change, now).await
-}
-
-/// `desired [RELEASE] COUNT`.
-async fn by_hand(
-    session: &mut Session,
-    environment: String,
-    words: &[String],
-) -> Result<(), Failure> {
-    let (release, count) = match words {
-        [count] => (String::new(), count),
-        [release, count] => (release.clone(), count),
-        _ => return Err(Failure::usage("autoscaling desired ENV [RELEASE] COUNT")),
-    };
-    let count = count
-        .parse()
-        .map_err(|_| Failure::usage(format!("\"{count}\" is no number of frontends")))?;
-    desired(session, environment, release, count).await
-}
-
-/// Changes one thing; `now` says what it is from now on.
-async fn set(
-    session: &mut Session,
-    environment: String,
-    change: Change,
-    now: String,
-) -> Result<(), Failure> {
-    let command = SetAutoscalingRequest {
-        request_id: Connection::request_id(),
+    let message = format!("Autoscaling of environment {environment}: {text}");
+    let request = SetAutoscalingRequest {
+        request_id: request_id(),
         app: session.app().await?,
         environment,
         change: Some(change),
     };
-    let answer = session
-        .write(command, |c, r| async move {
-            EnvironmentsClient::new(c).set_autoscaling(r).await
-        })
-        .await?;
-    let message = |r: &Receipt| format!("Autoscaling of environment {}: {now}", r.environment);
-    receipt::tell(session, answer.receipt, message).await
+    let method = EnvironmentsClient::set_autoscaling;
+    mutate(session, method, request, |_| message).await
 }
 
-fn changed(targets: &TargetOptions) -> Change {
+fn targets_change(targets: &TargetOptions) -> Change {
     Change::Targets(AutoscalingTargets {
         cpu_percent: targets.cpu.map(|target| target.number()),
         memory_percent: targets.memory.map(|target| target.number()),
@@ -140,19 +107,16 @@ fn changed(targets: &TargetOptions) -> Change {
     })
 }
 
-/// Those that were given: `cpu 70, rps none`.
-fn told(targets: &TargetOptions) -> String {
-    let given = [
+/// Lists the given targets, as in `cpu 70, rps none`.
+fn targets_text(targets: &TargetOptions) -> String {
+    let all = [
         ("cpu", targets.cpu),
         ("memory", targets.memory),
         ("rps", targets.rps),
         ("concurrency", targets.concurrency),
     ];
-    let told: Vec<String> = given
-        .iter()
-        .filter_map(|(name, target)| target.map(|target| format!("{name} {target}")))
-        .collect();
-    told.join(", ")
+    let given = all.map(|(name, target)| Some(format!("{name} {}", target?)));
+    given.into_iter().flatten().collect::<Vec<_>>().join(", ")
 }
 
 async fn describe(
@@ -160,102 +124,76 @@ async fn describe(
     environment: String,
     release: Option<String>,
     service: Option<String>,
-) -> Result<(), Failure> {
-    let question = DescribeAutoscalingRequest {
+) -> Result {
+    let request = DescribeAutoscalingRequest {
         app: session.app().await?,
         environment,
         release: release.unwrap_or_default(),
-        // Of all, so that the nearest name of a misspelt one is known.
+        // Filtered in the client, which needs all names to suggest one for a typo.
         service: String::new(),
     };
-    let mut answer = session
-        .read(question, |c, r| async move {
-            EnvironmentsClient::new(c).describe_autoscaling(r).await
-        })
+    let mut response = session
+        .read(EnvironmentsClient::describe_autoscaling, request)
         .await?;
     if let Some(service) = service {
-        only(&mut answer, &service)?;
+        keep_service(&mut response, &service)?;
     }
-    let drawn = session.console.output_is_terminal;
-    let view = AutoscalingView::from(&answer);
-    session.console.result(&view, |view| view.text(drawn))
+    let bars = session.console.stdout_is_terminal;
+    let view = AutoscalingView::from(&response);
+    session.console.print(&view, |view| view.text(bars))
 }
 
-/// Leaves nothing but one service, which must exist.
-fn only(answer: &mut DescribeAutoscalingResponse, service: &str) -> Result<(), Failure> {
-    let services = answer.releases.iter().flat_map(|release| &release.services);
-    let names: Vec<String> = services.map(|service| service.name.clone()).collect();
-    if !names.iter().any(|name| name == service) {
-        let what = format!(
-            "no service {service} is scaled in environment {} of {}",
-            answer.environment, answer.app
-        );
-        let mut failure = Failure::new(Exit::NotFound, "UNKNOWN_SERVICE", what);
-        let near = nearest(service, names.iter().map(String::as_str));
-        failure.candidates = near.map(str::to_owned).into_iter().collect();
-        return Err(failure);
+/// Removes all other services from the response. Fails if `service` is not in it.
+fn keep_service(response: &mut DescribeAutoscalingResponse, service: &str) -> Result {
+    let services = response
+        .releases
+        .iter()
+        .flat_map(|release| &release.services);
+    let names = services.map(|service| &service.name);
+    if !names.clone().any(|name| name == service) {
+        let (environment, app) = (&response.environment, &response.app);
+        let message =
+            format!("no service {service} is scaled in environment {environment} of {app}");
+        return Err(Failure::not_found("UNKNOWN_SERVICE", message).suggest(service, names));
     }
-    for release in &mut answer.releases {
+    for release in &mut response.releases {
         release.services.retain(|scaled| scaled.name == service);
     }
     Ok(())
 }
 
-async fn limits(
-    session: &mut Session,
-    environment: String,
-    min: u32,
-    max: u32,
-) -> Result<(), Failure> {
-    let app = session.app().await?;
-    let request_id = Connection::request_id();
-    let command = SetAutoscalingLimitsRequest {
-        request_id,
-        app,
+async fn limits(session: &mut Session, environment: String, min: u32, max: u32) -> Result {
+    let message = format!("Autoscaling limits of environment {environment} are now {min} to {max}");
+    let request = SetAutoscalingLimitsRequest {
+        request_id: request_id(),
+        app: session.app().await?,
         environment,
         min,
         max,
     };
-    let answer = session
-        .write(command, |c, r| async move {
-            EnvironmentsClient::new(c).set_autoscaling_limits(r).await
-        })
-        .await?;
-    let message = |r: &Receipt| {
-        format!(
-            "Autoscaling limits of environment {} are now {min} to {max}",
-            r.environment
-        )
-    };
-    receipt::tell(session, answer.receipt, message).await
+    let method = EnvironmentsClient::set_autoscaling_limits;
+    mutate(session, method, request, |_| message).await
 }
 
-async fn desired(
-    session: &mut Session,
-    environment: String,
-    release: String,
-    count: u32,
-) -> Result<(), Failure> {
-    let app = session.app().await?;
-    let request_id = Connection::request_id();
-    let command = SetAutoscalingDesiredRequest {
-        request_id,
-        app,
+/// `words` is `[RELEASE] COUNT`.
+async fn desired(session: &mut Session, environment: String, words: &[String]) -> Result {
+    let (release, count) = match words {
+        [count] => (String::new(), count),
+        [release, count] => (release.clone(), count),
+        _ => return Err(Failure::usage("autoscaling desired ENV [RELEASE] COUNT")),
+    };
+    let invalid = |_| Failure::usage(format!("\"{count}\" is not a number of frontends"));
+    let count: u32 = count.parse().map_err(invalid)?;
+    let request = SetAutoscalingDesiredRequest {
+        request_id: request_id(),
+        app: session.app().await?,
         environment,
         release,
         count,
     };
-    let answer = session
-        .write(command, |c, r| async move {
-            EnvironmentsClient::new(c).set_autoscaling_desired(r).await
-        })
-        .await?;
-    let message = |r: &Receipt| {
-        let plural = if count == 1 { "" } else { "s" };
-        format!(
-            "Release {} is now being scaled to {count} frontend{plural} in environment {}",
-            r.release, r.environment
-        )
-    };
-    receipt::tell(session, answer.receipt, message).await
+    let plural = if count == 1 { "" } else { "s" };
+    let action = format!("scaled to {count} frontend{plural} in");
+    let message = |receipt: &_| super::release::message(receipt, &action);
+    let method = EnvironmentsClient::set_autoscaling_desired;
+    mutate(session, method, request, message).await
 }

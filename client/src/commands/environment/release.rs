@@ -5,43 +5,35 @@ use fleet_proto::v1::{
     ActivateRequest, EnvironmentResponse, LoadRequest, Receipt, UnloadRequest, WaitGoal, WaitTarget,
 };
 
+use crate::args::UnloadArgs;
 use crate::commands::{log, receipt};
-use crate::connection::Connection;
-use crate::failure::Failure;
+use crate::connection::request_id;
+use crate::failure::Result;
 use crate::session::Session;
 
-pub(super) async fn load(
-    session: &mut Session,
-    environment: String,
-    release: String,
-) -> Result<(), Failure> {
-    let command = LoadRequest {
-        request_id: Connection::request_id(),
+/// Scripts written for Anchor Fleet match this wording.
+pub(super) fn message(receipt: &Receipt, action: &str) -> String {
+    let (release, environment) = (&receipt.release, &receipt.environment);
+    format!("Release {release} is now being {action} environment {environment}")
+}
+
+pub(super) async fn load(session: &mut Session, environment: String, release: String) -> Result {
+    let request = LoadRequest {
+        request_id: request_id(),
         app: session.app().await?,
         environment,
         release,
     };
     let loaded = WaitTarget {
         goal: WaitGoal::Loaded.into(),
-        app: command.app.clone(),
-        environment: command.environment.clone(),
-        release: command.release.clone(),
+        app: request.app.clone(),
+        environment: request.environment.clone(),
+        release: request.release.clone(),
         ..WaitTarget::default()
     };
-    let answer = session
-        .write(command, |c, r| async move {
-            EnvironmentsClient::new(c).load(r).await
-        })
-        .await;
-    let receipt = or_done(session, answer, "ALREADY_LOADED", Some(loaded))?;
-    // The wording of this and of activate is fixed: scripts of the predecessor look for it.
-    let message = |r: &Receipt| {
-        format!(
-            "Release {} is now being loaded into environment {}",
-            r.release, r.environment
-        )
-    };
-    receipt::tell(session, receipt, message).await
+    let result = session.write(EnvironmentsClient::load, request).await;
+    let receipt = or_done(session, result, "ALREADY_LOADED", Some(loaded))?;
+    receipt::report_with(session, receipt, |r| message(r, "loaded into")).await
 }
 
 pub(super) async fn activate(
@@ -49,88 +41,63 @@ pub(super) async fn activate(
     environment: String,
     release: String,
     now: bool,
-) -> Result<(), Failure> {
-    let command = ActivateRequest {
-        request_id: Connection::request_id(),
+) -> Result {
+    let request = ActivateRequest {
+        request_id: request_id(),
         app: session.app().await?,
         environment,
         release,
         now,
     };
-    let answer = session
-        .write(command, |c, r| async move {
-            EnvironmentsClient::new(c).activate(r).await
-        })
-        .await;
-    let receipt = or_done(session, answer, "ALREADY_ACTIVE", None)?;
-    let message = |r: &Receipt| {
-        format!(
-            "Release {} is now being activated for environment {}",
-            r.release, r.environment
-        )
-    };
-    receipt::tell(session, receipt, message).await
+    let result = session.write(EnvironmentsClient::activate, request).await;
+    let receipt = or_done(session, result, "ALREADY_ACTIVE", None)?;
+    receipt::report_with(session, receipt, |r| message(r, "activated for")).await
 }
 
 /// `--wait` attaches to an operation in progress, so it must also succeed if that has just ended.
 fn or_done(
     session: &Session,
-    answer: Result<EnvironmentResponse, Failure>,
+    result: Result<EnvironmentResponse>,
     done: &str,
     wait: Option<WaitTarget>,
-) -> Result<Option<Receipt>, Failure> {
-    match answer {
+) -> Result<Option<Receipt>> {
+    match result {
         Err(failure) if session.globals.wait && failure.reason == done => Ok(Some(Receipt {
             unchanged: true,
-            notices: vec![failure.what],
+            notices: vec![failure.message],
             wait,
             ..Receipt::default()
         })),
-        answer => answer.map(|answer| answer.receipt),
+        result => Ok(result?.receipt),
     }
 }
 
-pub(super) async fn unload(
-    session: &mut Session,
-    environment: String,
-    release: String,
-    delete_logs: bool,
-    no_confirm: bool,
-) -> Result<(), Failure> {
+pub(super) async fn unload(session: &mut Session, options: UnloadArgs) -> Result {
     let console = &session.console;
-    let can_ask = console.input_is_terminal && console.errors_are_terminal && !console.is_json();
-    let mut command = UnloadRequest {
-        request_id: Connection::request_id(),
+    let can_prompt = console.stdin_is_terminal && console.stderr_is_terminal && !console.is_json();
+    let mut request = UnloadRequest {
+        request_id: request_id(),
         app: session.app().await?,
-        environment,
-        release,
-        refuse_active: can_ask && !no_confirm,
+        environment: options.environment,
+        release: options.release,
+        refuse_active: can_prompt && !options.no_confirm,
     };
-    let send = |c, r| async move { EnvironmentsClient::new(c).unload(r).await };
-    let receipt = match session.write(command.clone(), send).await {
+    let result = session.write(EnvironmentsClient::unload, request.clone());
+    let receipt = match result.await {
         Err(failure) if failure.reason == "ACTIVE_RELEASE" => {
-            session.console.remark(&format!("warning: {failure}"));
-            let question = "Type the name of the environment to continue";
-            session.confirm(&command.environment, question)?;
-            command.refuse_active = false;
-            let mut receipt = session
-                .write(command, send)
-                .await?
-                .receipt
-                .unwrap_or_default();
-            receipt.notices.retain(|notice| *notice != failure.what);
+            session.console.eprintln(&format!("warning: {failure}"));
+            let prompt = "Type the name of the environment to continue";
+            session.confirm(&request.environment, prompt)?;
+            request.refuse_active = false;
+            let response = session.write(EnvironmentsClient::unload, request).await?;
+            let mut receipt = response.receipt.unwrap_or_default();
+            receipt.notices.retain(|notice| *notice != failure.message);
             receipt
         }
-        answer => answer?.receipt.unwrap_or_default(),
+        result => result?.receipt.unwrap_or_default(),
     };
-    if delete_logs {
+    if options.delete_logs {
         log::delete_release(session, receipt.clone()).await;
     }
-    let message = |r: &Receipt| {
-        format!(
-            "Release {} is now being unloaded from environment {}",
-            r.release, r.environment
-        )
-    };
-    receipt::tell(session, Some(receipt), message).await
+    receipt::report_with(session, Some(receipt), |r| message(r, "unloaded from")).await
 }

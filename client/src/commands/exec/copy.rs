@@ -13,11 +13,11 @@ use tokio::sync::mpsc;
 use super::pipe::{self, Messages, QUEUE_LENGTH, RemoteInput};
 use super::{close, open, signals, time_limit, transport};
 use crate::args::CopyArgs;
-use crate::failure::Failure;
+use crate::failure::{Failure, Result};
 use crate::session::Session;
 
-pub(crate) async fn run(session: &mut Session, options: CopyArgs) -> Result<(), Failure> {
-    let directory = session.surroundings.directory.clone();
+pub(crate) async fn run(session: &mut Session, options: CopyArgs) -> Result {
+    let directory = session.invocation.directory.clone();
     let totals = match (remote(&options.source), remote(&options.destination)) {
         (Some((target, path)), None) => {
             let (name, destination) = (base_name(&path), directory.join(&options.destination));
@@ -43,7 +43,7 @@ pub(crate) async fn run(session: &mut Session, options: CopyArgs) -> Result<(), 
     let Totals { files, bytes } = totals;
     session
         .console
-        .document(&serde_json::json!({ "files": files, "bytes": bytes }))
+        .print_json(&serde_json::json!({ "files": files, "bytes": bytes }))
 }
 
 /// Runs `tool` in the frontend, and `local` on its output and input.
@@ -54,7 +54,7 @@ async fn transfer(
     local: impl FnOnce(io::PipeReader, &mut RemoteInput, &mut Messages) -> io::Result<Totals>
     + Send
     + 'static,
-) -> Result<Totals, Failure> {
+) -> Result<Totals> {
     let (from_tool, stdout) = io::pipe().map_err(failed)?;
     let transport = transport(session, target).await?;
     let mut client = open(session, transport, Mode::Start(tool.into())).await?;
@@ -102,7 +102,7 @@ async fn transfer(
         )));
     }
     for line in warnings.text().lines().chain(messages.text().lines()) {
-        session.console.remark(&format!("warning: {line}"));
+        session.console.eprintln(&format!("warning: {line}"));
     }
     totals.map_err(failed)
 }

@@ -22,13 +22,13 @@ use super::pipe::{Messages, QUEUE_LENGTH};
 use super::{CLOSE_TIMEOUT, OPEN_TIMEOUT, signals, transport};
 use crate::args::{Forward, ProxyArgs};
 use crate::connection::ExecTransport;
-use crate::failure::Failure;
+use crate::failure::{Failure, Result};
 use crate::session::Session;
 
 /// Further connections wait in the listen queue.
 const MAX_CONNECTIONS: usize = 64;
 
-pub(crate) async fn run(session: &mut Session, options: ProxyArgs) -> Result<(), Failure> {
+pub(crate) async fn run(session: &mut Session, options: ProxyArgs) -> Result {
     let transport = transport(session, options.service.as_deref().unwrap_or_default()).await?;
     let mut listeners = SelectAll::new();
     let (mut rows, mut text) = (Vec::new(), String::new());
@@ -37,11 +37,8 @@ pub(crate) async fn run(session: &mut Session, options: ProxyArgs) -> Result<(),
             mode: Some(start(forward)),
             ..SessionOpen::default()
         };
-        let resolve = |c, r| async move { ExecClient::new(c).resolve(r).await };
-        let via = session
-            .read(transport.first_message(open), resolve)
-            .await?
-            .name;
+        let request = transport.first_message(open);
+        let via = session.read(ExecClient::resolve, request).await?.name;
         let (listener, local) = listen((options.address, forward.local_port).into()).await?;
         text += &format!("Forwarding {local} to {forward} through {via}\n");
         rows.push(serde_json::json!({
@@ -52,7 +49,7 @@ pub(crate) async fn run(session: &mut Session, options: ProxyArgs) -> Result<(),
     let mut signals = signals::catch(&[Signal::HUP, Signal::INT, Signal::TERM])?;
     session
         .console
-        .result(&serde_json::json!({ "forwards": rows }), |_| text)?;
+        .print(&serde_json::json!({ "forwards": rows }), |_| text)?;
 
     let (stop, stopped) = watch::channel(());
     let mut connections = FuturesUnordered::new();
@@ -64,7 +61,7 @@ pub(crate) async fn run(session: &mut Session, options: ProxyArgs) -> Result<(),
             }
             Some(result) = connections.next() => {
                 if let Err(failure) = result {
-                    session.console.remark(&format!("warning: {failure}"));
+                    session.console.eprintln(&format!("warning: {failure}"));
                 }
             }
             _ = signals.next() => break,
@@ -80,7 +77,7 @@ fn start(forward: &Forward) -> Mode {
     Mode::Start(Tool::Connect { host, port }.into())
 }
 
-async fn listen(address: SocketAddr) -> Result<(TcpListener, SocketAddr), Failure> {
+async fn listen(address: SocketAddr) -> Result<(TcpListener, SocketAddr)> {
     let failed = |error| {
         Failure::failed(format!("cannot listen on {address}: {error}"))
             .hint("choose another local port: fleet proxy LOCAL:HOST:PORT")
@@ -95,7 +92,7 @@ async fn serve(
     forward: &Forward,
     transport: ExecTransport,
     mut stopped: watch::Receiver<()>,
-) -> Result<(), Failure> {
+) -> Result {
     drop(socket.set_nodelay(true));
     let mut client = Client::open(transport, start(forward), OPEN_TIMEOUT).await?;
     let (to_input, input) = mpsc::channel(QUEUE_LENGTH);

@@ -5,10 +5,10 @@ use rustix::process::Signal;
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::exit_with;
-use crate::failure::Failure;
+use crate::failure::{Failure, Result};
 
 /// Catches the signals from now on, except those that are ignored, as under `nohup`.
-pub(crate) fn catch(signals: &[Signal]) -> Result<BoxStream<'static, Signal>, Failure> {
+pub(crate) fn catch(signals: &[Signal]) -> Result<BoxStream<'static, Signal>> {
     let ignored = ignored().unwrap_or(0);
     let mut streams = vec![stream::pending().boxed()];
     for &kind in signals {

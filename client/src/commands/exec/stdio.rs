@@ -14,7 +14,7 @@ use super::pipe::{self, QUEUE_LENGTH, RemoteInput};
 use super::tty::{self, Escape, RawMode};
 use super::{CLOSE_TIMEOUT, close, exit_with, signals, time_limit};
 use crate::connection::ExecTransport;
-use crate::failure::Failure;
+use crate::failure::{Failure, Result};
 use crate::output::Console;
 
 const SIGNALS: [Signal; 7] = [
@@ -32,10 +32,10 @@ pub(super) async fn run(
     console: &mut Console,
     mut client: Client<ExecTransport>,
     limit: Option<Duration>,
-) -> Result<(), Failure> {
+) -> Result {
     let terminal = client.has_terminal();
     let mut signals = signals::catch(&SIGNALS)?;
-    let raw_mode = (terminal && console.input_is_terminal)
+    let raw_mode = (terminal && console.stdin_is_terminal)
         .then(RawMode::enter)
         .flatten();
     let escape = raw_mode.as_ref().map(|_| Escape::LineStart);
@@ -68,7 +68,7 @@ pub(super) async fn run(
         Some(signal) = forward(&mut signals, &to_urgent, true) => return Err(signals::ended_by(signal)),
     };
     if let Ok(Ok((written, stderr))) = written {
-        console.restore_errors(stderr);
+        console.restore_stderr(stderr);
         written.map_err(|error| match error.kind() {
             io::ErrorKind::BrokenPipe => signals::ended_by(Signal::PIPE),
             _ => Failure::failed(format!("cannot write the output: {error}")),
@@ -103,11 +103,7 @@ async fn forward(
 }
 
 /// A read error ends the session, so that the command does not take truncated input as complete.
-fn read_input(
-    mut stdin: impl Read,
-    mut remote: RemoteInput,
-    mut escape: Option<Escape>,
-) -> Result<(), Failure> {
+fn read_input(mut stdin: impl Read, mut remote: RemoteInput, mut escape: Option<Escape>) -> Result {
     let mut buffer = vec![0; MAX_CHUNK];
     loop {
         let data = match stdin.read(&mut buffer) {

@@ -7,13 +7,13 @@ use fleet_proto::v1::{GetAppRequest, LogLine, ReadLogsRequest, ReadLogsResponse}
 use crate::args::LogsArgs;
 use crate::connection::Next;
 use crate::exit::Exit;
-use crate::failure::Failure;
+use crate::failure::{Failure, Result};
 use crate::output::{Console, to_json_line};
 use crate::session::Session;
 use crate::view::OutputLine;
 
-pub(crate) async fn logs(session: &mut Session, options: LogsArgs) -> Result<(), Failure> {
-    let now = session.surroundings.now_ms;
+pub(crate) async fn logs(session: &mut Session, options: LogsArgs) -> Result {
+    let now = session.invocation.now_ms;
     let literal = options.filter.as_deref().map(regex::escape);
     let request = ReadLogsRequest {
         app: session.app().await?,
@@ -30,11 +30,8 @@ pub(crate) async fn logs(session: &mut Session, options: LogsArgs) -> Result<(),
     print_lines(session, request).await
 }
 
-pub(super) async fn print_lines(
-    session: &mut Session,
-    request: ReadLogsRequest,
-) -> Result<(), Failure> {
-    let (json, colour) = (session.console.is_json(), session.console.output_has_colour);
+pub(super) async fn print_lines(session: &mut Session, request: ReadLogsRequest) -> Result {
+    let (json, colour) = (session.console.is_json(), session.console.stdout_has_colour);
     print(session, request, |line| {
         let line = OutputLine::from(line);
         if json {
@@ -51,7 +48,7 @@ pub(super) async fn print(
     session: &mut Session,
     mut request: ReadLogsRequest,
     mut format: impl FnMut(&LogLine) -> String,
-) -> Result<(), Failure> {
+) -> Result {
     if let Some((since, until)) = request.since.zip(request.until)
         && since.unix_ms > until.unix_ms
     {
@@ -63,13 +60,11 @@ pub(super) async fn print(
         app: request.app.clone(),
         stale: request.stale,
     };
-    session
-        .read(app, |c, r| async move { AppsClient::new(c).get(r).await })
-        .await?;
+    session.read(AppsClient::get, app).await?;
 
     let connection = session.connection().await?;
     let mut missing = Vec::new();
-    let open = |c, r| async move { LogsClient::new(c).read_logs(r).await };
+
     let receive = |request: &mut ReadLogsRequest, response: ReadLogsResponse| {
         let text: String = response.lines.iter().map(&mut format).collect();
         session.console.write(&text)?;
@@ -81,21 +76,15 @@ pub(super) async fn print(
             missing = response.missing;
         }
         request.resume_token = response.resume_token;
-        Ok(if response.complete {
-            Next::Stop(())
-        } else {
-            Next::More
-        })
+        Ok(Next::stop_if(response.complete))
     };
-    let ended = connection
-        .follow(&mut request, Clone::clone, open, receive)
-        .await;
-    ended.map_err(|failure| match failure.exit {
+    let result = connection.follow(LogsClient::read_logs, request, receive);
+    result.await.map_err(|failure| match failure.exit {
         Exit::TimedOut => failure.hint("to continue, repeat the command with --since"),
         _ => failure,
     })
 }
 
 pub(super) fn warn_missing(console: &mut Console, source: &str) {
-    console.remark(&format!("warning: logs are missing from {source}"));
+    console.eprintln(&format!("warning: logs are missing from {source}"));
 }

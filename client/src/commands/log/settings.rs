@@ -7,18 +7,15 @@ use fleet_proto::v1::{GetLogSettingsRequest, LogCollector, Receipt, SetLogSettin
 
 use crate::args::LogSettingsArgs;
 use crate::commands::receipt;
-use crate::connection::Connection;
-use crate::failure::Failure;
+use crate::connection::request_id;
+use crate::failure::{Failure, Result};
 use crate::session::Session;
 use crate::view::LogSettingsView;
 
 const MAX_FILE_BYTES: u64 = 16 << 10;
 
-pub(crate) async fn settings(
-    session: &mut Session,
-    options: LogSettingsArgs,
-) -> Result<(), Failure> {
-    let read = |file: &str| read_file(&session.surroundings.directory.join(file));
+pub(crate) async fn settings(session: &mut Session, options: LogSettingsArgs) -> Result {
+    let read = |file: &str| read_file(&session.invocation.directory.join(file));
     let ca_pem = options.ca_file.as_deref().map(read).transpose()?;
     let mut headers = Vec::new();
     for header in options.otlp_header {
@@ -50,7 +47,7 @@ pub(crate) async fn settings(
     (request.app, request.environment) = (session.app().await?, options.environment);
     let receipt = set(session, request).await?;
     let message = |r: &Receipt| format!("Changed the log settings of {}", r.environment);
-    receipt::tell(session, receipt, message).await
+    receipt::report_with(session, receipt, message).await
 }
 
 /// A failure is only a warning, because the unload has succeeded.
@@ -62,32 +59,29 @@ pub(crate) async fn delete_release(session: &mut Session, unloaded: Receipt) {
         ..SetLogSettingsRequest::default()
     };
     if let Err(failure) = set(session, request).await {
-        let warning = format!("warning: the logs were not deleted: {}", failure.what);
-        session.console.remark(&warning);
+        let warning = format!("warning: the logs were not deleted: {}", failure.message);
+        session.console.eprintln(&warning);
     }
 }
 
-async fn set(
-    session: &mut Session,
-    mut request: SetLogSettingsRequest,
-) -> Result<Option<Receipt>, Failure> {
-    request.request_id = Connection::request_id();
-    let send = |c, r| async move { LogsClient::new(c).set_log_settings(r).await };
-    Ok(session.write(request, send).await?.receipt)
+async fn set(session: &mut Session, mut request: SetLogSettingsRequest) -> Result<Option<Receipt>> {
+    request.request_id = request_id();
+    let response = session.write(LogsClient::set_log_settings, request).await?;
+    Ok(response.receipt)
 }
 
-async fn show(session: &mut Session, environment: String) -> Result<(), Failure> {
+async fn show(session: &mut Session, environment: String) -> Result {
     let request = GetLogSettingsRequest {
         app: session.app().await?,
         environment,
         stale: session.globals.stale,
     };
-    let send = |c, r| async move { LogsClient::new(c).get_log_settings(r).await };
-    let view = LogSettingsView::from(session.read(request, send).await?);
-    session.console.result(&view, LogSettingsView::text)
+
+    let view = LogSettingsView::from(session.read(LogsClient::get_log_settings, request).await?);
+    session.console.print(&view, LogSettingsView::text)
 }
 
-fn read_file(path: &Path) -> Result<String, Failure> {
+fn read_file(path: &Path) -> Result<String> {
     let mut text = String::new();
     File::open(path)
         .and_then(|file| file.take(MAX_FILE_BYTES + 1).read_to_string(&mut text))

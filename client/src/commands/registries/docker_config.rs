@@ -11,8 +11,8 @@ use fleet_package::output_with_input;
 use fleet_proto::v1::AddRegistryRequest;
 use serde::Deserialize;
 
-use crate::failure::Failure;
-use crate::surroundings::Surroundings;
+use crate::failure::{Failure, Result};
+use crate::invocation::Invocation;
 
 const MAX_BYTES: u64 = 1 << 20;
 const HINT: &str = "run docker login first, or use: fleet registries add SERVER --username USER";
@@ -40,12 +40,12 @@ struct Login {
 
 /// Returns a request for each usable login, and adds a warning for each of the others.
 pub(super) fn logins(
-    surroundings: &Surroundings,
+    invocation: &Invocation,
     file: Option<&Path>,
     warnings: &mut Vec<String>,
-) -> Result<Vec<AddRegistryRequest>, Failure> {
-    let path = file.map_or_else(|| default_path(surroundings), Path::to_owned);
-    let config = read(&surroundings.directory.join(&path))
+) -> Result<Vec<AddRegistryRequest>> {
+    let path = file.map_or_else(|| default_path(invocation), Path::to_owned);
+    let config = read(&invocation.directory.join(&path))
         .map_err(|why| Failure::unreadable(&path, &why).hint(HINT))?;
     let mut servers: BTreeSet<_> = config
         .auths
@@ -56,7 +56,7 @@ pub(super) fn logins(
     servers.retain(|name| !name.ends_with("/access-token") && !name.ends_with("/refresh-token"));
     let mut requests = Vec::new();
     for server in servers {
-        match config.login(server, surroundings) {
+        match config.login(server, invocation) {
             Ok(login) => requests.push(AddRegistryRequest {
                 server: server.clone(),
                 username: login.username,
@@ -67,19 +67,19 @@ pub(super) fn logins(
         }
     }
     if requests.is_empty() {
-        let what = format!(
+        let message = format!(
             "{} has no usable login\n{}",
             path.display(),
             warnings.join("\n")
         );
-        return Err(Failure::failed(what.trim_end()).hint(HINT));
+        return Err(Failure::failed(message.trim_end()).hint(HINT));
     }
     Ok(requests)
 }
 
-fn default_path(surroundings: &Surroundings) -> PathBuf {
-    let home = Path::new(surroundings.variable("HOME").unwrap_or("/"));
-    let directory = surroundings.variable("DOCKER_CONFIG");
+fn default_path(invocation: &Invocation) -> PathBuf {
+    let home = Path::new(invocation.variable("HOME").unwrap_or("/"));
+    let directory = invocation.variable("DOCKER_CONFIG");
     directory
         .map_or_else(|| home.join(".docker"), PathBuf::from)
         .join("config.json")
@@ -99,12 +99,12 @@ fn read(path: &Path) -> Result<Config, String> {
 }
 
 impl Config {
-    fn login(&self, server: &str, surroundings: &Surroundings) -> Result<Login, String> {
+    fn login(&self, server: &str, invocation: &Invocation) -> Result<Login, String> {
         let helper = self.cred_helpers.get(server).unwrap_or(&self.creds_store);
         let mut login = if helper.is_empty() {
             self.auths.get(server).cloned().unwrap_or_default()
         } else {
-            ask_helper(helper, server, surroundings)?
+            ask_helper(helper, server, invocation)?
         };
         if !login.auth.is_empty() {
             (login.username, login.password) =
@@ -126,13 +126,13 @@ fn decode(auth: &str) -> Option<(String, String)> {
     Some((username.to_owned(), password.to_owned()))
 }
 
-fn ask_helper(helper: &str, server: &str, surroundings: &Surroundings) -> Result<Login, String> {
+fn ask_helper(helper: &str, server: &str, invocation: &Invocation) -> Result<Login, String> {
     if helper.contains('/') {
         return Err(format!("invalid credential helper \"{helper}\""));
     }
     let program = format!("docker-credential-{helper}");
     let mut command = Command::new(&program);
-    command.arg("get").envs(&surroundings.variables);
+    command.arg("get").envs(&invocation.variables);
     let output = output_with_input(&mut command, server.as_bytes())
         .map_err(|error| format!("cannot run {program}: {error}"))?;
     serde_json::from_slice(&output.stdout)

@@ -7,15 +7,15 @@ use crate::args::ReleaseCreate;
 use crate::commands::receipt;
 use crate::commands::source::{self, BuildSource};
 use crate::commands::upload::Steps;
-use crate::failure::Failure;
+use crate::failure::{Failure, Result};
 use crate::session::Session;
 
-pub(super) async fn run(session: &mut Session, options: ReleaseCreate) -> Result<(), Failure> {
+pub(super) async fn run(session: &mut Session, options: ReleaseCreate) -> Result {
     if let Some(name) = &options.name {
         check_name(name)?;
     }
     let word = options.source.as_deref().unwrap_or(".");
-    let source = Source::find(word, &session.surroundings.directory)?;
+    let source = Source::find(word, &session.invocation.directory)?;
     let revision = match &source {
         Source::Commit(commit) if options.image.image.is_none() => Some(commit.revision()?),
         _ => None,
@@ -31,26 +31,22 @@ pub(super) async fn run(session: &mut Session, options: ReleaseCreate) -> Result
         environment: None,
         deploy: false,
     };
-    let uploaded = source::upload(session, build, Steps::Beside).await?;
-    let mut command = uploaded.request;
-    command.name = options.name.unwrap_or(command.name);
-    command.message = options.message.unwrap_or(command.message);
-    let name = command.name.clone();
-    let answer = session
-        .write(command, |c, r| async move {
-            BuildsClient::new(c).create(r).await
-        })
-        .await?;
-    let name = answer.build.map_or(name, |build| build.name);
-    let mut receipt = answer.receipt.unwrap_or_default();
+    let uploaded = source::upload(session, build, Steps::Stderr).await?;
+    let mut request = uploaded.request;
+    request.name = options.name.unwrap_or(request.name);
+    request.message = options.message.unwrap_or(request.message);
+    let name = request.name.clone();
+    let response = session.write(BuildsClient::create, request).await?;
+    let name = response.build.map_or(name, |build| build.name);
+    let mut receipt = response.receipt.unwrap_or_default();
     receipt.notices.extend(uploaded.notices);
-    let wait = session.globals.wait || !options.no_wait;
-    let message = |_: &_| format!("Release {name} is now being created");
-    receipt::settle(session, Some(receipt), message, wait).await
+    session.globals.wait |= !options.no_wait;
+    let message = format!("Release {name} is now being created");
+    receipt::report(session, Some(receipt), &message).await
 }
 
 /// The name must have the form of a git name, because commands could not refer to it otherwise.
-fn check_name(name: &str) -> Result<(), Failure> {
+fn check_name(name: &str) -> Result {
     let hex = name.bytes().all(|b| matches!(b, b'0'..=b'9' | b'a'..=b'f'));
     if hex && (7..=40).contains(&name.len()) {
         return Ok(());

@@ -1,82 +1,69 @@
 //! `env edit`: opens the variables in the user's editor and sends the changes.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::process::Command;
 
 use fleet_package::ScratchDirectory;
 use fleet_proto::v1::{ChangeVariablesResponse, SetVariablesRequest};
 
-use super::{asked, begin, finish, send, text};
+use super::{fetch, finish, send, text};
 use crate::args::ChangeOptions;
 use crate::dotenv;
-use crate::failure::Failure;
+use crate::failure::{Failure, Result};
 use crate::session::Session;
 
-pub(super) async fn run(session: &mut Session, change: ChangeOptions) -> Result<(), Failure> {
-    let editor = session.surroundings.variable("EDITOR");
+pub(super) async fn run(session: &mut Session, change: ChangeOptions) -> Result {
+    let editor = session.invocation.variable("EDITOR");
     let editor = editor.unwrap_or("vi").to_owned();
-    let before: BTreeMap<String, String> = asked(session, change.release.clone())
-        .await?
-        .variables
-        .into_iter()
-        .collect();
-    let (text, kept) = written(&before);
+    let before = fetch(session, change.release.clone()).await?.variables;
+    let (text, multi_line) = editable_text(&before);
     let directory = ScratchDirectory::create()?;
     let file = directory.path().join("variables.env");
     ScratchDirectory::write(&file, &text)?;
     edit(&editor, &file)?;
-    let answer = match sent(session, &before, kept, &file, &change).await {
-        Ok(answer) => answer,
+    let response = match send_changes(session, &before, multi_line, &file, &change).await {
+        Ok(response) => response,
         Err(failure) => {
             directory.keep();
-            return Err(kept_at(&file, failure));
+            return Err(with_path_hint(&file, failure));
         }
     };
     // Remove the file with the secrets before the promotion, which can take long.
     drop(directory);
-    match answer {
-        Some(answer) => finish(session, answer, change).await,
+    match response {
+        Some(response) => finish(session, response, change).await,
         None => {
             session.console.line("Nothing was changed")?;
             session
                 .console
-                .document(&serde_json::json!({ "changed": false }))
+                .print_json(&serde_json::json!({ "changed": false }))
         }
     }
 }
 
 /// Sends the changes in the file. Returns `None` if there are none.
-async fn sent(
+async fn send_changes(
     session: &mut Session,
     before: &BTreeMap<String, String>,
-    kept: BTreeMap<String, String>,
+    multi_line: BTreeMap<String, String>,
     file: &Path,
     change: &ChangeOptions,
-) -> Result<Option<ChangeVariablesResponse>, Failure> {
+) -> Result<Option<ChangeVariablesResponse>> {
     let edited = std::fs::read_to_string(file)
-        .map_err(|error| Failure::failed(format!("cannot read what was edited: {error}")))?;
+        .map_err(|error| Failure::failed(format!("cannot read the edited file: {error}")))?;
     let mut after = text::lines(&mut session.console, &edited)?;
-    for (name, value) in kept {
+    for (name, value) in multi_line {
         after.entry(name).or_insert(value);
     }
-    let Some(mut command) = difference(before, after) else {
-        return Ok(None);
-    };
-    let touched: BTreeSet<&str> = command
-        .variables
-        .keys()
-        .chain(&command.unset)
-        .map(String::as_str)
-        .collect();
-    let names: Vec<&str> = touched.into_iter().collect();
-    let step = format!("Setting {}... ", names.join(", "));
-    begin(session, &mut command, change).await?;
-    send(session, command, &step).await.map(Some)
+    match difference(before, after) {
+        Some(request) => send(session, request, change).await.map(Some),
+        None => Ok(None),
+    }
 }
 
 /// Adds the path of the edited file to the hint.
-fn kept_at(file: &Path, mut failure: Failure) -> Failure {
+fn with_path_hint(file: &Path, mut failure: Failure) -> Failure {
     let place = format!("your text is kept in {}", file.display());
     failure.hint = Some(match failure.printed_hint() {
         Some(hint) => format!("{hint}; {place}"),
@@ -86,18 +73,20 @@ fn kept_at(file: &Path, mut failure: Failure) -> Failure {
 }
 
 /// Returns the text to edit, and the multi-line variables, which cannot be edited.
-fn written(variables: &BTreeMap<String, String>) -> (String, BTreeMap<String, String>) {
+fn editable_text(variables: &BTreeMap<String, String>) -> (String, BTreeMap<String, String>) {
     let mut text = String::new();
-    let mut kept = BTreeMap::new();
+    let mut multi_line = BTreeMap::new();
     for (name, value) in variables {
         if value.contains(['\n', '\r']) {
-            text.push_str(&format!("# {name} has several lines and stays as it is\n"));
-            kept.insert(name.clone(), value.clone());
+            text.push_str(&format!(
+                "# {name} has several lines and cannot be edited here\n"
+            ));
+            multi_line.insert(name.clone(), value.clone());
         } else {
             text.push_str(&dotenv::line(name, value));
         }
     }
-    (text, kept)
+    (text, multi_line)
 }
 
 /// Returns the changes from `before` to `after`, if any. Sending only these preserves concurrent
@@ -124,7 +113,7 @@ fn difference(
 
 /// Runs the editor. The command is split at spaces (`code --wait`) and run without a shell, so no
 /// part of a path or value can be executed.
-fn edit(editor: &str, file: &Path) -> Result<(), Failure> {
+fn edit(editor: &str, file: &Path) -> Result {
     let mut words = editor.split_whitespace();
     let program = words
         .next()
@@ -135,7 +124,7 @@ fn edit(editor: &str, file: &Path) -> Result<(), Failure> {
         .status()
         .map_err(|error| {
             Failure::failed(format!("cannot run the editor {program}: {error}"))
-                .hint("EDITOR names the one to run")
+                .hint("set EDITOR to the program to run")
         })?;
     if ended.success() {
         return Ok(());
@@ -157,11 +146,14 @@ mod tests {
     }
 
     #[test]
-    fn only_what_changed_is_sent() {
+    fn only_changes_are_sent() {
         let before = variables(&[("A", "1"), ("B", "2"), ("C", "x\ny")]);
-        let (text, kept) = written(&before);
-        assert_eq!(text, "A=1\nB=2\n# C has several lines and stays as it is\n");
-        assert_eq!(kept, variables(&[("C", "x\ny")]));
+        let (text, multi_line) = editable_text(&before);
+        assert_eq!(
+            text,
+            "A=1\nB=2\n# C has several lines and cannot be edited here\n"
+        );
+        assert_eq!(multi_line, variables(&[("C", "x\ny")]));
         assert_eq!(difference(&before, before.clone()), None);
 
         let sent = difference(

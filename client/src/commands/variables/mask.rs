@@ -3,15 +3,15 @@
 use fleet_proto::v1::MaskVariablesRequest;
 use fleet_proto::v1::variables_client::VariablesClient;
 
-use super::asked;
+use super::fetch;
 use crate::args::MaskVerb;
 use crate::commands::receipt;
-use crate::connection::Connection;
-use crate::failure::Failure;
+use crate::connection::request_id;
+use crate::failure::Result;
 use crate::output::escape;
 use crate::session::Session;
 
-pub(super) async fn run(session: &mut Session, verb: Option<MaskVerb>) -> Result<(), Failure> {
+pub(super) async fn run(session: &mut Session, verb: Option<MaskVerb>) -> Result {
     let (mask, unmask) = match verb {
         None => return list(session).await,
         Some(MaskVerb::Set { names }) => (names, Vec::new()),
@@ -21,26 +21,21 @@ pub(super) async fn run(session: &mut Session, verb: Option<MaskVerb>) -> Result
         [] => format!("Unmasking {}... ", unmask.join(", ")),
         names => format!("Masking {}... ", names.join(", ")),
     };
-    let command = MaskVariablesRequest {
-        request_id: Connection::request_id(),
+    let request = MaskVariablesRequest {
+        request_id: request_id(),
         app: session.app().await?,
         environment: session.environment(),
         mask,
         unmask,
     };
-    session.console.step(&text)?;
-    let answer = session
-        .write(command, |c, r| async move {
-            VariablesClient::new(c).mask(r).await
-        })
-        .await;
-    session.console.end_step(&answer)?;
-    receipt::settle_step(session, answer?.receipt, &format!("{text}OK")).await
+    let step = session.write_step(&text, VariablesClient::mask, request);
+    let receipt = step.await?.receipt;
+    receipt::report_step(session, receipt, &text).await
 }
 
-async fn list(session: &mut Session) -> Result<(), Failure> {
-    let masked = asked(session, None).await?.masked;
-    session.console.result(&masked, |names| {
+async fn list(session: &mut Session) -> Result {
+    let masked = fetch(session, None).await?.masked;
+    session.console.print(&masked, |names| {
         names.iter().map(|name| escape(name) + "\n").collect()
     })
 }

@@ -3,29 +3,26 @@
 use std::collections::BTreeMap;
 
 use crate::dotenv;
-use crate::failure::Failure;
+use crate::failure::{Failure, Result};
 use crate::grammar::is_environment_name;
 use crate::output::Console;
 
 /// Parses arguments. If a name is repeated, the last value is used.
-pub(super) fn pairs(words: &[String]) -> Result<BTreeMap<String, String>, Failure> {
+pub(super) fn pairs(words: &[String]) -> Result<BTreeMap<String, String>> {
     let numbered = words.iter().enumerate();
     numbered
-        .map(|(index, word)| pair(word).ok_or_else(|| odd_word(index, word)))
+        .map(|(index, word)| pair(word).ok_or_else(|| invalid_pair(index, word)))
         .collect()
 }
 
 /// Reads a `.env` file and prints its warnings.
-pub(super) fn lines(
-    console: &mut Console,
-    text: &str,
-) -> Result<BTreeMap<String, String>, Failure> {
+pub(super) fn lines(console: &mut Console, text: &str) -> Result<BTreeMap<String, String>> {
     let file = dotenv::File::parse(text).map_err(|error| {
         Failure::usage(error.to_string())
             .hint("names have letters, digits, _, . and -; a value of several lines needs quotes")
     })?;
     for warning in file.warnings() {
-        console.remark(&format!("warning: {warning}"));
+        console.eprintln(&format!("warning: {warning}"));
     }
     Ok(file.variables)
 }
@@ -36,8 +33,8 @@ fn pair(text: &str) -> Option<(String, String)> {
 }
 
 /// Reports only the position, because the argument may be part of a secret.
-fn odd_word(index: usize, word: &str) -> Failure {
-    let failure = Failure::usage(format!("pair {} is no NAME=VALUE", index + 1));
+fn invalid_pair(index: usize, word: &str) -> Failure {
+    let failure = Failure::usage(format!("pair {} is not NAME=VALUE", index + 1));
     match index {
         _ if word.contains('=') => {
             failure.hint("a name has letters, digits, _, . and -, and begins with a letter or _")
@@ -57,13 +54,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_no_pair_is_told_by_its_place_alone() {
+    fn an_invalid_pair_is_reported_only_by_position() {
         let words = ["PASSWORD=correct", "horse"].map(str::to_owned);
         let split = pairs(&words).unwrap_err();
-        assert_eq!(split.what, "pair 2 is no NAME=VALUE");
+        assert_eq!(split.message, "pair 2 is not NAME=VALUE");
         assert_eq!(
-            pairs(&["s3/cret=".to_owned()]).unwrap_err().what,
-            "pair 1 is no NAME=VALUE"
+            pairs(&["s3/cret=".to_owned()]).unwrap_err().message,
+            "pair 1 is not NAME=VALUE"
         );
         let name = pairs(&["prod".to_owned()]).unwrap_err();
         assert!(name.hint.unwrap().contains("env ENV set"));

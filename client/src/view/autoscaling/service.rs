@@ -6,7 +6,7 @@ use fleet_proto::v1::{
 use serde::Serialize;
 
 use super::settings::SettingsView;
-use crate::output::{Align, Columns, escape, rfc3339, sparkline, to_the_second};
+use crate::output::{Table, Time, escape, sparkline};
 
 /// The number of bars that fit in 80 columns together with the legend.
 const BARS: usize = 48;
@@ -48,18 +48,16 @@ struct SignalView {
 
 #[derive(Debug, Serialize)]
 struct DecisionView {
-    at: Option<String>,
+    at: Time,
     from: u32,
     to: u32,
     cause: String,
     text: String,
-    #[serde(skip)]
-    at_text: String,
 }
 
 #[derive(Debug, Serialize)]
 struct PointView {
-    at: Option<String>,
+    at: Time,
     load: Option<f64>,
     unit: String,
     count: u32,
@@ -67,7 +65,7 @@ struct PointView {
 
 impl ServiceView {
     /// `release` is the label of the service's release.
-    pub(super) fn text(&self, release: &str, drawn: bool) -> String {
+    pub(super) fn text(&self, release: &str, bars: bool) -> String {
         let Self { name, min, max, .. } = self;
         let counts = format!(
             "{} wanted, {} ready, {} starting",
@@ -80,17 +78,17 @@ impl ServiceView {
         let head = format!("{name} of {release}: {counts}; {min} to {max}");
         let mut out = escape(&head) + "\n";
         if let Some(settings) = self.settings.as_ref().filter(|_| self.from_manifest) {
-            let line = format!("by its manifest: {}", settings.line());
+            let line = format!("from its manifest: {}", settings.line());
             out.push_str(&(escape(&line) + "\n"));
         }
         if !self.signals.is_empty() {
             out.push('\n');
-            out.push_str(&self.signals_table().render());
+            out.push_str(&self.signals_table());
         }
-        let history = known(&self.history);
+        let history = skip_unmeasured(&self.history);
         if !history.is_empty() {
             out.push('\n');
-            out.push_str(&history_lines(history, drawn));
+            out.push_str(&history_lines(history, bars));
         }
         if !self.next.is_empty() {
             out.push_str(&format!("\nNext: {}\n", escape(&self.next)));
@@ -98,38 +96,24 @@ impl ServiceView {
         if !self.decisions.is_empty() {
             out.push_str("\nDecisions:\n");
             for decision in &self.decisions {
-                let line = format!("{} {}", decision.at_text, decision.text);
+                let line = format!("{} {}", decision.at.to_the_second(), decision.text);
                 out.push_str(&(escape(&line) + "\n"));
             }
         }
         out
     }
 
-    fn signals_table(&self) -> Columns {
-        let mut header = vec![
-            ("signal", Align::Left),
-            ("value", Align::Right),
-            ("aim", Align::Right),
-            ("window", Align::Right),
-            ("heard", Align::Right),
-        ];
-        let aged = self.signals.iter().any(|signal| signal.age_ms.is_some());
-        header.extend(aged.then_some(("newest", Align::Right)));
-        let mut table = Columns::new(&header);
-        let unknown = || "-".to_owned();
-        for signal in &self.signals {
-            let value = signal.value.map(|value| signal.with_unit(value));
-            let mut cells = vec![
-                signal.name.clone(),
-                value.unwrap_or_else(unknown),
-                signal.aim_text(),
-                format!("{} s", signal.window),
-                format!("{}/{}", signal.heard, signal.expected),
-            ];
-            cells.extend(aged.then(|| signal.age_ms.map_or_else(unknown, age)));
-            table.row(cells);
-        }
-        table
+    fn signals_table(&self) -> String {
+        let or_dash = |cell: Option<String>| cell.unwrap_or_else(|| "-".to_owned());
+        Table::ruled(&self.signals)
+            .column("signal", |s| &s.name)
+            .right("value", |s| or_dash(s.value.map(|v| s.with_unit(v))))
+            .right("aim", SignalView::aim_text)
+            .right("window", |s| format!("{} s", s.window))
+            .right("heard", |s| format!("{}/{}", s.heard, s.expected))
+            .right("newest", |s| or_dash(s.age_ms.map(age)))
+            .only_if(self.signals.iter().any(|s| s.age_ms.is_some()))
+            .render()
     }
 }
 
@@ -157,22 +141,22 @@ impl SignalView {
 }
 
 /// Skips the points before the first measurement, which a new leader or a new service has.
-fn known(history: &[PointView]) -> &[PointView] {
+fn skip_unmeasured(history: &[PointView]) -> &[PointView] {
     let first = history.iter().position(|point| point.load.is_some());
     first.map_or(&[], |first| &history[first..])
 }
 
 /// Returns one line for the load and one for the count, as bars or as numbers.
-fn history_lines(history: &[PointView], drawn: bool) -> String {
-    let columns = thinned(history);
+fn history_lines(history: &[PointView], bars: bool) -> String {
+    let columns = downsample(history);
     let loads: Vec<Option<f64>> = columns.iter().map(|column| column.0).collect();
     let counts: Vec<Option<f64>> = columns.iter().map(|column| column.1).collect();
     let unit = history.first().map_or("", |point| &point.unit);
     let rows = [("load ", loads, unit), ("count", counts, "frontends")];
     let line = |(name, values, unit): (&str, Vec<Option<f64>>, &str)| {
-        let most = values.iter().flatten().copied().fold(0.0, f64::max);
-        let shown = if drawn {
-            format!("{}  0 to {}", sparkline(&values, most), number(most))
+        let max = values.iter().flatten().copied().fold(0.0, f64::max);
+        let shown = if bars {
+            format!("{}  0 to {}", sparkline(&values, max), number(max))
         } else {
             let numbers = values.iter().map(|v| v.map_or("-".to_owned(), number));
             numbers.collect::<Vec<_>>().join(" ")
@@ -184,14 +168,14 @@ fn history_lines(history: &[PointView], drawn: bool) -> String {
 
 /// Reduces the points to at most [`BARS`] columns, each with the maximum load and count of its
 /// points.
-fn thinned(points: &[PointView]) -> Vec<(Option<f64>, Option<f64>)> {
+fn downsample(points: &[PointView]) -> Vec<(Option<f64>, Option<f64>)> {
     let each = points.len().div_ceil(BARS).max(1);
-    let most = |values: &mut dyn Iterator<Item = f64>| values.reduce(f64::max);
+    let max = |values: &mut dyn Iterator<Item = f64>| values.reduce(f64::max);
     points
         .chunks(each)
         .map(|chunk| {
-            let load = most(&mut chunk.iter().filter_map(|point| point.load));
-            let count = most(&mut chunk.iter().map(|point| f64::from(point.count)));
+            let load = max(&mut chunk.iter().filter_map(|point| point.load));
+            let count = max(&mut chunk.iter().map(|point| f64::from(point.count)));
             (load, count)
         })
         .collect()
@@ -260,12 +244,11 @@ impl From<&AutoscalingSignal> for SignalView {
 impl From<&AutoscalingDecision> for DecisionView {
     fn from(decision: &AutoscalingDecision) -> Self {
         Self {
-            at: rfc3339(decision.at.as_ref()),
+            at: Time(decision.at),
             from: decision.from,
             to: decision.to,
             cause: decision.cause.clone(),
             text: decision.line.clone(),
-            at_text: to_the_second(decision.at.as_ref()),
         }
     }
 }
@@ -273,7 +256,7 @@ impl From<&AutoscalingDecision> for DecisionView {
 impl From<&AutoscalingPoint> for PointView {
     fn from(point: &AutoscalingPoint) -> Self {
         Self {
-            at: rfc3339(point.at.as_ref()),
+            at: Time(point.at),
             load: point.load.filter(|load| load.is_finite()),
             unit: point.unit.clone(),
             count: point.count,

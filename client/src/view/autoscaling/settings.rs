@@ -3,7 +3,7 @@ use serde::Serialize;
 
 use crate::output::Block;
 
-/// The autoscaling settings, under Anchor's names where it has them.
+/// The autoscaling settings, under Anchor Fleet's names where it has them.
 #[derive(Debug, Serialize)]
 pub(in crate::view) struct SettingsView {
     /// `step`, `target`, `unknown`.
@@ -42,7 +42,7 @@ impl SettingsView {
         }
         block.row("scale down threshold", percent(self.scale_down_threshold));
         block.row("scale up threshold", percent(self.scale_up_threshold));
-        block.row("scale down rate", self.scale_down_rate.to_string());
+        block.row("scale down rate", self.scale_down_rate);
         block.row("scale up rate", percent(self.scale_up_rate));
         block.row("grace period", seconds(self.grace_period));
     }
@@ -64,7 +64,7 @@ impl SettingsView {
     }
 
     /// Returns whether any setting differs from its default.
-    pub(in crate::view) fn out_of_the_ordinary(&self) -> bool {
+    pub(in crate::view) fn differs_from_default(&self) -> bool {
         !self.as_created
     }
 }
@@ -76,12 +76,12 @@ impl TargetsView {
             ("rps", self.requests_per_second),
             ("concurrency", self.concurrency),
         ];
-        let percents = percents
-            .iter()
-            .filter_map(|(name, aim)| aim.map(|aim| format!("{name} {}", percent(aim))));
+        let percents = percents.iter().filter_map(|(name, target)| {
+            target.map(|target| format!("{name} {}", percent(target)))
+        });
         let numbers = numbers
             .iter()
-            .filter_map(|(name, aim)| aim.map(|aim| format!("{name} {aim}")));
+            .filter_map(|(name, target)| target.map(|target| format!("{name} {target}")));
         let all: Vec<String> = percents.chain(numbers).collect();
         match all.as_slice() {
             [] => "none".to_owned(),

@@ -3,7 +3,7 @@
 use fleet_proto::v1::{Acme, AcmeMethod, AcmeState, Certificate};
 use serde::Serialize;
 
-use crate::output::{escape, rfc3339, stamp};
+use crate::output::{Time, escape};
 
 #[derive(Debug, Serialize)]
 pub(super) struct AcmeView {
@@ -13,14 +13,13 @@ pub(super) struct AcmeView {
     domains: Vec<String>,
     domains_of_environments: bool,
     state: &'static str,
-    next_order: Option<String>,
+    next_order: Time,
     failures: u32,
     last_error: String,
-    #[serde(skip)]
-    next: String,
+
     /// The condition for the first order.
     #[serde(skip)]
-    wants: String,
+    prerequisite: String,
 }
 
 impl AcmeView {
@@ -43,11 +42,10 @@ impl AcmeView {
             domains: acme.domains.clone(),
             domains_of_environments: acme.domains_of_environments,
             state,
-            next_order: rfc3339(acme.next_order.as_ref()),
+            next_order: Time(acme.next_order),
             failures: acme.failures,
             last_error: acme.last_error.clone(),
-            next: stamp(acme.next_order.as_ref()),
-            wants: match certificate.environments.as_slice() {
+            prerequisite: match certificate.environments.as_slice() {
                 [] => format!(
                     "an environment with a domain (fleet env cert ENV {})",
                     escape(&certificate.name)
@@ -60,12 +58,12 @@ impl AcmeView {
     /// Returns the state and the last error as one line.
     pub(super) fn line(&self) -> String {
         let state = match self.state {
-            "unasked" => format!("waits for {}", self.wants),
-            "due" if self.failures > 0 => format!("tried again {}", self.next),
-            "due" => format!("ordered {}", self.next),
+            "unasked" => format!("waits for {}", self.prerequisite),
+            "due" if self.failures > 0 => format!("next attempt {}", self.next_order),
+            "due" => format!("next order {}", self.next_order),
             "placing" => "being ordered".to_owned(),
-            "telling" => "ingresses learn what to answer".to_owned(),
-            "looked" => "the authority looks".to_owned(),
+            "telling" => "sending the challenge to the ingresses".to_owned(),
+            "looked" => "the CA is validating the challenge".to_owned(),
             other => other.to_owned(),
         };
         match self.last_error.as_str() {

@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn describe_tells_how_counts_follow_the_load() {
+fn describe_shows_changed_autoscaling_settings() {
     let rows = |settings: AutoscalingSettings| {
         let mut description = prod();
         description.autoscaling = Some(settings);
@@ -17,11 +17,11 @@ fn describe_tells_how_counts_follow_the_load() {
             .collect();
         rows.join("\n")
     };
-    assert_eq!(rows(step()), "", "the predecessor's page is as it was");
+    assert_eq!(rows(step()), "", "default settings add no rows");
     let changed = AutoscalingSettings {
         grace_seconds: 600,
         as_created: false,
-        ..step()
+        ..begin_step()
     };
     assert_eq!(
         rows(changed),
@@ -41,7 +41,7 @@ fn describe_tells_how_counts_follow_the_load() {
 }
 
 #[test]
-fn autoscaling_says_why() {
+fn autoscaling_describe_shows_signals_and_decisions() {
     let view = AutoscalingView::from(&scaled());
     assert_snapshot!("autoscaling_describe", view.text(true));
     assert_snapshot!("autoscaling_describe_piped", view.text(false));
@@ -64,13 +64,13 @@ fn logs_have_groups_and_lines() {
         first: at("2015-06-09 01:50:25Z"),
         last: at("2015-06-09 01:55:25Z"),
     };
-    let silent = LogGroup {
+    let empty = LogGroup {
         release: "037205f".to_owned(),
         first: None,
         last: None,
         ..group.clone()
     };
-    assert_snapshot!("log_list", LogList::new(&[group, silent]).text());
+    assert_snapshot!("log_list", LogList::new(&[group, empty]).text());
     let line = LogLine {
         at: at("2015-06-09 01:55:25Z"),
         source: "autoscaling/web".to_owned(),
@@ -110,7 +110,7 @@ fn target() -> AutoscalingSettings {
             ..Default::default()
         }),
         as_created: false,
-        ..step()
+        ..begin_step()
     }
 }
 

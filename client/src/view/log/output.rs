@@ -6,7 +6,7 @@ use fleet_proto::v1::{LogLine, LogStream};
 use regex::Regex;
 use serde::Serialize;
 
-use crate::output::{escape, rfc3339};
+use crate::output::{Time, escape};
 
 static COLOUR_CODES: LazyLock<Regex> =
     LazyLock::new(|| Regex::new("\x1b\\[[0-9;:]*m").expect("the pattern is valid"));
@@ -29,7 +29,7 @@ pub(crate) struct OutputLine<'a> {
 impl<'a> From<&'a LogLine> for OutputLine<'a> {
     fn from(line: &'a LogLine) -> Self {
         Self {
-            at: rfc3339(line.at.as_ref()).unwrap_or_default(),
+            at: Time(line.at).to_the_millisecond(),
             source: &line.source,
             service: &line.service,
             frontend: &line.frontend,

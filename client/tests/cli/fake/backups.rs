@@ -10,7 +10,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::Fake;
 
-type Answer<T> = Result<Response<T>, Status>;
+type RpcResult<T> = Result<Response<T>, Status>;
 
 /// The content of every backup.
 pub(crate) const CHUNKS: [&[u8]; 2] = [b"FLEETBAK and ", b"the rest"];
@@ -19,19 +19,19 @@ pub(crate) const CHUNKS: [&[u8]; 2] = [b"FLEETBAK and ", b"the rest"];
 impl cluster_server::Cluster for Fake {
     type BackupStream = Pin<Box<dyn Stream<Item = Result<BackupResponse, Status>> + Send>>;
 
-    async fn get_config(&self, _: Request<GetConfigRequest>) -> Answer<GetConfigResponse> {
-        Err(Status::unimplemented("not here"))
+    async fn get_config(&self, _: Request<GetConfigRequest>) -> RpcResult<GetConfigResponse> {
+        Err(Status::unimplemented("not in the fake"))
     }
 
-    async fn set_config(&self, _: Request<SetConfigRequest>) -> Answer<SetConfigResponse> {
-        Err(Status::unimplemented("not here"))
+    async fn set_config(&self, _: Request<SetConfigRequest>) -> RpcResult<SetConfigResponse> {
+        Err(Status::unimplemented("not in the fake"))
     }
 
-    async fn status(&self, _: Request<ClusterStatusRequest>) -> Answer<ClusterStatusResponse> {
-        Err(Status::unimplemented("not here"))
+    async fn status(&self, _: Request<ClusterStatusRequest>) -> RpcResult<ClusterStatusResponse> {
+        Err(Status::unimplemented("not in the fake"))
     }
 
-    async fn backup(&self, request: Request<BackupRequest>) -> Answer<Self::BackupStream> {
+    async fn backup(&self, request: Request<BackupRequest>) -> RpcResult<Self::BackupStream> {
         let artefacts = u64::from(request.into_inner().with_artefacts);
         let breaks = self.script.lock().unwrap().backup_breaks.pop_front();
         let mut parts = vec![Ok(Part::Head(BackupHead {
@@ -62,8 +62,8 @@ impl cluster_server::Cluster for Fake {
         let parts = futures::stream::iter(parts);
         let stalls = self.script.lock().unwrap().backup_stalls.take();
         let parts: Self::BackupStream = match stalls {
-            Some(begun) => {
-                begun.send(()).unwrap();
+            Some(started) => {
+                started.send(()).unwrap();
                 Box::pin(parts.take(2).chain(futures::stream::pending()))
             }
             None => Box::pin(parts),
@@ -74,16 +74,19 @@ impl cluster_server::Cluster for Fake {
     async fn set_backup_schedule(
         &self,
         request: Request<SetBackupScheduleRequest>,
-    ) -> Answer<SetBackupScheduleResponse> {
+    ) -> RpcResult<SetBackupScheduleResponse> {
         self.script.lock().unwrap().schedule = request.into_inner().schedule;
         Ok(Response::new(SetBackupScheduleResponse {}))
     }
 
-    async fn upgrade(&self, _: Request<UpgradeClusterRequest>) -> Answer<UpgradeClusterResponse> {
+    async fn upgrade(
+        &self,
+        _: Request<UpgradeClusterRequest>,
+    ) -> RpcResult<UpgradeClusterResponse> {
         Ok(Response::new(UpgradeClusterResponse { format_level: 2 }))
     }
 
-    async fn list_backups(&self, _: Request<ListBackupsRequest>) -> Answer<ListBackupsResponse> {
+    async fn list_backups(&self, _: Request<ListBackupsRequest>) -> RpcResult<ListBackupsResponse> {
         let schedule = self.script.lock().unwrap().schedule.clone();
         let at = |unix_ms| Some(Instant { unix_ms });
         let next = schedule.as_ref().and(at(1_433_818_525_000));
@@ -104,7 +107,7 @@ impl cluster_server::Cluster for Fake {
     }
 }
 
-pub(super) async fn restore(mut parts: Streaming<RestoreRequest>) -> Answer<RestoreResponse> {
+pub(super) async fn restore(mut parts: Streaming<RestoreRequest>) -> RpcResult<RestoreResponse> {
     let mut name = String::new();
     let mut bytes = Vec::new();
     while let Some(part) = parts.message().await? {
@@ -123,7 +126,7 @@ pub(super) async fn restore(mut parts: Streaming<RestoreRequest>) -> Answer<Rest
             node_id: 43,
             name,
             address: "127.0.0.1:7400".to_owned(),
-            operator_token: "hush".to_owned(),
+            operator_token: "secret".to_owned(),
             authority: super::fingerprint(),
             domain: "localhost".to_owned(),
         }),
@@ -136,7 +139,7 @@ pub(super) async fn restore(mut parts: Streaming<RestoreRequest>) -> Answer<Rest
     }))
 }
 
-pub(super) fn recover() -> Answer<RecoverResponse> {
+pub(super) fn recover() -> RpcResult<RecoverResponse> {
     Ok(Response::new(RecoverResponse {
         damage: String::new(),
         lost_entries: 0,

@@ -4,7 +4,7 @@ use fleet_proto::v1::*;
 use tonic::{Request, Response, Status};
 
 use super::Fake;
-use super::services::{Answer, seen};
+use super::services::{RpcResult, recorded};
 
 fn certificate(name: &str) -> Certificate {
     let at = |unix_ms| Some(Instant { unix_ms });
@@ -41,21 +41,30 @@ fn ordered(state: AcmeState, failures: u32, last_error: &str) -> Acme {
 
 #[tonic::async_trait]
 impl certificates_server::Certificates for Fake {
-    async fn add(&self, request: Request<AddCertificateRequest>) -> Answer<AddCertificateResponse> {
-        self.note(&request, seen("add", &request.get_ref().request_id, "", ""))?;
-        let asked = request.into_inner();
-        let mut added = certificate(&asked.name);
-        if asked.acme.is_some() {
+    async fn add(
+        &self,
+        request: Request<AddCertificateRequest>,
+    ) -> RpcResult<AddCertificateResponse> {
+        self.record(
+            &request,
+            recorded("add", &request.get_ref().request_id, "", ""),
+        )?;
+        let message = request.into_inner();
+        let mut added = certificate(&message.name);
+        if message.acme.is_some() {
             added.acme = Some(ordered(AcmeState::Unasked, 0, ""));
         }
-        self.script.lock().unwrap().certificates.push(asked);
+        self.script.lock().unwrap().certificates.push(message);
         Ok(Response::new(AddCertificateResponse {
             receipt: Some(Receipt::default()),
             certificate: Some(added),
         }))
     }
 
-    async fn list(&self, _: Request<ListCertificatesRequest>) -> Answer<ListCertificatesResponse> {
+    async fn list(
+        &self,
+        _: Request<ListCertificatesRequest>,
+    ) -> RpcResult<ListCertificatesResponse> {
         let own = Certificate {
             name: "self-signed".to_owned(),
             ..Certificate::default()
@@ -80,7 +89,10 @@ impl certificates_server::Certificates for Fake {
         }))
     }
 
-    async fn get(&self, request: Request<GetCertificateRequest>) -> Answer<GetCertificateResponse> {
+    async fn get(
+        &self,
+        request: Request<GetCertificateRequest>,
+    ) -> RpcResult<GetCertificateResponse> {
         let name = request.into_inner().name;
         let chain = match name.as_str() {
             "self-signed" | "looked" => String::new(),
@@ -105,10 +117,10 @@ impl certificates_server::Certificates for Fake {
     async fn remove(
         &self,
         request: Request<RemoveCertificateRequest>,
-    ) -> Answer<RemoveCertificateResponse> {
-        self.note(
+    ) -> RpcResult<RemoveCertificateResponse> {
+        self.record(
             &request,
-            seen("remove", &request.get_ref().request_id, "", ""),
+            recorded("remove", &request.get_ref().request_id, "", ""),
         )?;
         Ok(Response::new(RemoveCertificateResponse {
             receipt: Some(Receipt::default()),

@@ -4,21 +4,21 @@ use fleet_proto::v1::*;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::Fake;
-use super::services::{Answer, Lines, seen};
+use super::services::{ResponseStream, RpcResult, recorded};
 
 #[tonic::async_trait]
 impl blobs_server::Blobs for Fake {
     async fn upload(
         &self,
         request: Request<Streaming<UploadBlobRequest>>,
-    ) -> Answer<UploadBlobResponse> {
+    ) -> RpcResult<UploadBlobResponse> {
         let mut messages = request.into_inner();
         let first = messages.message().await?.and_then(|message| message.part);
         let Some(upload_blob_request::Part::Header(header)) = first else {
             return Err(Status::invalid_argument("no header"));
         };
-        let (refusal, limit, mut bytes) = self.begin_upload(&header);
-        refusal.map_or(Ok(()), Err)?;
+        let (error, limit, mut bytes) = self.begin_upload(&header);
+        error.map_or(Ok(()), Err)?;
         assert!(bytes.len() as u64 >= header.offset, "a gap");
         bytes.truncate(usize::try_from(header.offset).unwrap());
         while let Some(message) = messages.message().await? {
@@ -49,7 +49,7 @@ impl blobs_server::Blobs for Fake {
         }))
     }
 
-    async fn has(&self, request: Request<HasBlobRequest>) -> Answer<HasBlobResponse> {
+    async fn has(&self, request: Request<HasBlobRequest>) -> RpcResult<HasBlobResponse> {
         let wanted = request.into_inner().sha256;
         let script = self.script.lock().unwrap();
         let present = script.blobs.iter().any(|(sha256, _)| *sha256 == wanted);
@@ -74,7 +74,7 @@ impl Fake {
             .position(|(digest, _)| *digest == header.sha256);
         let bytes = there.map(|at| script.partial.remove(at).1);
         (
-            script.refusals.pop_front(),
+            script.errors.pop_front(),
             script.breaks.pop_front(),
             bytes.unwrap_or_default(),
         )
@@ -101,15 +101,15 @@ fn build(name: &str) -> Build {
 
 #[tonic::async_trait]
 impl builds_server::Builds for Fake {
-    async fn create(&self, request: Request<CreateBuildRequest>) -> Answer<CreateBuildResponse> {
-        let asked = request.into_inner();
-        let refusal = self.script.lock().unwrap().refusals.pop_front();
-        refusal.map_or(Ok(()), Err)?;
-        let environment = asked.environment.clone();
-        let seen = seen("create_build", &asked.request_id, &asked.app, "");
-        let receipt = self.receipt(&seen, WaitGoal::BuildAvailable);
-        let build = build(&asked.name);
-        self.script.lock().unwrap().builds.push(asked);
+    async fn create(&self, request: Request<CreateBuildRequest>) -> RpcResult<CreateBuildResponse> {
+        let message = request.into_inner();
+        let error = self.script.lock().unwrap().errors.pop_front();
+        error.map_or(Ok(()), Err)?;
+        let environment = message.environment.clone();
+        let call = recorded("create_build", &message.request_id, &message.app, "");
+        let receipt = self.receipt(&call, WaitGoal::BuildAvailable);
+        let build = build(&message.name);
+        self.script.lock().unwrap().builds.push(message);
         Ok(Response::new(CreateBuildResponse {
             receipt: Some(receipt),
             build: Some(build),
@@ -117,21 +117,21 @@ impl builds_server::Builds for Fake {
         }))
     }
 
-    async fn check(&self, request: Request<CheckBuildRequest>) -> Answer<CheckBuildResponse> {
+    async fn check(&self, request: Request<CheckBuildRequest>) -> RpcResult<CheckBuildResponse> {
         let mut script = self.script.lock().unwrap();
         script.checks.push(request.into_inner());
         let answer = script.check.clone().map(Response::new);
         answer.ok_or_else(|| Status::unimplemented(""))
     }
 
-    async fn list(&self, _: Request<ListBuildsRequest>) -> Answer<ListBuildsResponse> {
+    async fn list(&self, _: Request<ListBuildsRequest>) -> RpcResult<ListBuildsResponse> {
         Ok(Response::new(ListBuildsResponse {
             builds: vec![build("0a1b2c3")],
             next_page_token: String::new(),
         }))
     }
 
-    async fn get(&self, _: Request<GetBuildRequest>) -> Answer<GetBuildResponse> {
+    async fn get(&self, _: Request<GetBuildRequest>) -> RpcResult<GetBuildResponse> {
         Ok(Response::new(GetBuildResponse {
             build: Some(Build {
                 images: self.script.lock().unwrap().images.clone(),
@@ -140,14 +140,14 @@ impl builds_server::Builds for Fake {
         }))
     }
 
-    type LogsStream = Lines<BuildLogsResponse>;
+    type LogsStream = ResponseStream<BuildLogsResponse>;
 
-    async fn logs(&self, request: Request<BuildLogsRequest>) -> Answer<Self::LogsStream> {
+    async fn logs(&self, request: Request<BuildLogsRequest>) -> RpcResult<Self::LogsStream> {
         let line = |text: &str| BuildLogLine {
             at: None,
             text: text.to_owned(),
         };
-        let said = |text: &str, offset: u64, r#final: bool| BuildLogsResponse {
+        let response = |text: &str, offset: u64, r#final: bool| BuildLogsResponse {
             lines: vec![line(text)],
             offset,
             r#final,
@@ -155,15 +155,18 @@ impl builds_server::Builds for Fake {
         let offset = request.into_inner().offset;
         let lines = match offset {
             0 => vec![
-                Ok(said("compiling", 10, false)),
+                Ok(response("compiling", 10, false)),
                 Err(Status::unavailable("the leader changed; ask again")),
             ],
-            _ => vec![Ok(said("done \x1b[2J", offset + 10, true))],
+            _ => vec![Ok(response("done \x1b[2J", offset + 10, true))],
         };
         Ok(Response::new(Box::pin(futures::stream::iter(lines))))
     }
 
-    async fn destroy(&self, request: Request<DestroyBuildRequest>) -> Answer<DestroyBuildResponse> {
+    async fn destroy(
+        &self,
+        request: Request<DestroyBuildRequest>,
+    ) -> RpcResult<DestroyBuildResponse> {
         let name = request.into_inner().build;
         Ok(Response::new(DestroyBuildResponse {
             name,

@@ -5,13 +5,16 @@ use fleet_proto::v1::*;
 use tonic::{Request, Response, Status};
 
 use super::Fake;
-use super::services::{Answer, seen};
+use super::services::{RpcResult, recorded};
 
 #[tonic::async_trait]
 impl logs_server::Logs for Fake {
     type ReadLogsStream = tokio_stream::Once<Result<ReadLogsResponse, Status>>;
 
-    async fn read_logs(&self, request: Request<ReadLogsRequest>) -> Answer<Self::ReadLogsStream> {
+    async fn read_logs(
+        &self,
+        request: Request<ReadLogsRequest>,
+    ) -> RpcResult<Self::ReadLogsStream> {
         let mut script = self.script.lock().unwrap();
         script.log_reads.push(request.into_inner());
         let response = script.log_responses.pop_front().unwrap();
@@ -21,22 +24,22 @@ impl logs_server::Logs for Fake {
     async fn get_log_settings(
         &self,
         _: Request<GetLogSettingsRequest>,
-    ) -> Answer<GetLogSettingsResponse> {
-        Err(Status::unimplemented("not here"))
+    ) -> RpcResult<GetLogSettingsResponse> {
+        Err(Status::unimplemented("not in the fake"))
     }
 
     async fn set_log_settings(
         &self,
         _: Request<SetLogSettingsRequest>,
-    ) -> Answer<SetLogSettingsResponse> {
-        Err(Status::unimplemented("not here"))
+    ) -> RpcResult<SetLogSettingsResponse> {
+        Err(Status::unimplemented("not in the fake"))
     }
 
-    async fn list_logs(&self, request: Request<ListLogsRequest>) -> Answer<ListLogsResponse> {
-        let asked = request.get_ref();
-        let mut call = seen("list_logs", "", &asked.app, &asked.environment);
-        call.release = asked.release.clone();
-        self.note(&request, call)?;
+    async fn list_logs(&self, request: Request<ListLogsRequest>) -> RpcResult<ListLogsResponse> {
+        let message = request.get_ref();
+        let mut call = recorded("list_logs", "", &message.app, &message.environment);
+        call.release = message.release.clone();
+        self.record(&request, call)?;
         Ok(Response::new(ListLogsResponse {
             groups: vec![LogGroup {
                 environment: "prod".to_owned(),
@@ -48,18 +51,18 @@ impl logs_server::Logs for Fake {
         }))
     }
 
-    async fn view_log(&self, request: Request<ViewLogRequest>) -> Answer<ViewLogResponse> {
-        let asked = request.get_ref().clone();
+    async fn view_log(&self, request: Request<ViewLogRequest>) -> RpcResult<ViewLogResponse> {
+        let message = request.get_ref().clone();
         let (page, token) = {
             let mut script = self.script.lock().unwrap();
-            script.views.push(asked.clone());
+            script.views.push(message.clone());
             (script.pages.pop_front(), script.views.len().to_string())
         };
         let lines = match page {
             Some(lines) => lines,
             None => {
-                let call = seen("view_log", "", &asked.app, &asked.environment);
-                self.note(&request, call)?;
+                let call = recorded("view_log", "", &message.app, &message.environment);
+                self.record(&request, call)?;
                 Vec::new()
             }
         };

@@ -4,7 +4,7 @@ use fleet_proto::v1::*;
 use tonic::{Request, Response};
 
 use super::Fake;
-use super::services::Answer;
+use super::services::RpcResult;
 
 fn registry(added: &AddRegistryRequest) -> Registry {
     Registry {
@@ -17,7 +17,7 @@ fn registry(added: &AddRegistryRequest) -> Registry {
 
 #[tonic::async_trait]
 impl registries_server::Registries for Fake {
-    async fn add(&self, request: Request<AddRegistryRequest>) -> Answer<AddRegistryResponse> {
+    async fn add(&self, request: Request<AddRegistryRequest>) -> RpcResult<AddRegistryResponse> {
         let added = request.into_inner();
         let registry = Some(registry(&added));
         self.script.lock().unwrap().registries.push(added);
@@ -27,7 +27,7 @@ impl registries_server::Registries for Fake {
         }))
     }
 
-    async fn list(&self, _: Request<ListRegistriesRequest>) -> Answer<ListRegistriesResponse> {
+    async fn list(&self, _: Request<ListRegistriesRequest>) -> RpcResult<ListRegistriesResponse> {
         let script = self.script.lock().unwrap();
         let registries = script.registries.iter().map(registry).collect();
         Ok(Response::new(ListRegistriesResponse { registries }))
@@ -36,7 +36,7 @@ impl registries_server::Registries for Fake {
     async fn remove(
         &self,
         request: Request<RemoveRegistryRequest>,
-    ) -> Answer<RemoveRegistryResponse> {
+    ) -> RpcResult<RemoveRegistryResponse> {
         let server = request.into_inner().server;
         let mut script = self.script.lock().unwrap();
         script.registries.retain(|added| added.server != server);

@@ -3,8 +3,8 @@
 use fleet_proto::v1::*;
 use tonic::{Request, Response};
 
-use super::services::{Answer, seen};
-use super::{Fake, Seen};
+use super::services::{RpcResult, recorded};
+use super::{Call, Fake};
 
 /// The fixed time of the tests, in milliseconds.
 const NOW: u64 = 1_433_814_925_000;
@@ -27,14 +27,14 @@ fn release(id: &str, active: bool, age_s: u64, description: &str) -> Release {
 
 #[tonic::async_trait]
 impl releases_server::Releases for Fake {
-    async fn list(&self, request: Request<ListReleasesRequest>) -> Answer<ListReleasesResponse> {
-        let asked = request.get_ref();
-        self.note(
+    async fn list(&self, request: Request<ListReleasesRequest>) -> RpcResult<ListReleasesResponse> {
+        let message = request.get_ref();
+        self.record(
             &request,
-            seen("list_releases", "", &asked.app, &asked.environment),
+            recorded("list_releases", "", &message.app, &message.environment),
         )?;
         // Always two pages, regardless of the page size.
-        let (row, next_page_token) = match asked.page_token.as_str() {
+        let (row, next_page_token) = match message.page_token.as_str() {
             "" => (release("RCDEFGHIJK", false, 61, "env add:FOO"), "more"),
             _ => {
                 let text = "build 0a1b2c3d4e5f my commit message";
@@ -47,13 +47,13 @@ impl releases_server::Releases for Fake {
         }))
     }
 
-    async fn get(&self, request: Request<GetReleaseRequest>) -> Answer<GetReleaseResponse> {
-        let asked = request.get_ref();
-        self.note(
+    async fn get(&self, request: Request<GetReleaseRequest>) -> RpcResult<GetReleaseResponse> {
+        let message = request.get_ref();
+        self.record(
             &request,
-            seen("get_release", "", &asked.app, &asked.environment),
+            recorded("get_release", "", &message.app, &message.environment),
         )?;
-        let mut found = release(&asked.release, false, 61, "env add:FOO");
+        let mut found = release(&message.release, false, 61, "env add:FOO");
         found.variables = [("FOO".to_owned(), "bar".to_owned())].into();
         let script = self.script.lock().unwrap();
         found.variables.extend(script.variables.clone());
@@ -65,47 +65,55 @@ impl releases_server::Releases for Fake {
         }))
     }
 
-    async fn promote(&self, request: Request<PromoteRequest>) -> Answer<PromoteResponse> {
-        let asked = request.get_ref();
-        let mut seen = seen("promote", &asked.request_id, &asked.app, &asked.environment);
-        seen.release.clone_from(&asked.release);
-        self.note(&request, seen.clone())?;
-        let named = Some(asked.release.clone()).filter(|named| !named.is_empty());
-        let receipt = self.begun(&seen, named.as_deref().unwrap_or("RCDEFGHIJK"));
+    async fn promote(&self, request: Request<PromoteRequest>) -> RpcResult<PromoteResponse> {
+        let message = request.get_ref();
+        let mut call = recorded(
+            "promote",
+            &message.request_id,
+            &message.app,
+            &message.environment,
+        );
+        call.release.clone_from(&message.release);
+        self.record(&request, call.clone())?;
+        let named = Some(message.release.clone()).filter(|named| !named.is_empty());
+        let receipt = self.started(&call, named.as_deref().unwrap_or("RCDEFGHIJK"));
         Ok(Response::new(PromoteResponse {
             receipt: Some(receipt),
-            attached: self.script.lock().unwrap().under_way,
+            attached: self.script.lock().unwrap().rollout_running,
         }))
     }
 
-    async fn rollback(&self, request: Request<RollbackRequest>) -> Answer<RollbackResponse> {
-        let asked = request.get_ref();
-        let mut seen = seen(
+    async fn rollback(&self, request: Request<RollbackRequest>) -> RpcResult<RollbackResponse> {
+        let message = request.get_ref();
+        let mut call = recorded(
             "rollback",
-            &asked.request_id,
-            &asked.app,
-            &asked.environment,
+            &message.request_id,
+            &message.app,
+            &message.environment,
         );
-        seen.release.clone_from(&asked.release);
-        self.note(&request, seen.clone())?;
+        call.release.clone_from(&message.release);
+        self.record(&request, call.clone())?;
         Ok(Response::new(RollbackResponse {
-            receipt: Some(self.begun(&seen, "RDEFGHIJKL")),
+            receipt: Some(self.started(&call, "RDEFGHIJKL")),
             source_id: "RBCDEFGHIJ".to_owned(),
         }))
     }
 
-    async fn create_from(&self, request: Request<CreateFromRequest>) -> Answer<CreateFromResponse> {
-        let asked = request.get_ref();
-        let mut seen = seen(
+    async fn create_from(
+        &self,
+        request: Request<CreateFromRequest>,
+    ) -> RpcResult<CreateFromResponse> {
+        let message = request.get_ref();
+        let mut call = recorded(
             "create_from",
-            &asked.request_id,
-            &asked.app,
-            &asked.environment,
+            &message.request_id,
+            &message.app,
+            &message.environment,
         );
-        seen.release = format!("{}+{}", asked.build_from, asked.variables_from);
-        self.note(&request, seen.clone())?;
+        call.release = format!("{}+{}", message.build_from, message.variables_from);
+        self.record(&request, call.clone())?;
         Ok(Response::new(CreateFromResponse {
-            receipt: Some(self.receipt(&seen, WaitGoal::Unspecified)),
+            receipt: Some(self.receipt(&call, WaitGoal::Unspecified)),
             description: "created-from".to_owned(),
         }))
     }
@@ -113,8 +121,8 @@ impl releases_server::Releases for Fake {
 
 impl Fake {
     /// Returns the receipt of a rollout of `release`.
-    fn begun(&self, seen: &Seen, release: &str) -> Receipt {
-        let mut receipt = self.receipt(seen, WaitGoal::Promoted);
+    fn started(&self, call: &Call, release: &str) -> Receipt {
+        let mut receipt = self.receipt(call, WaitGoal::Promoted);
         receipt.release_id = release.to_owned();
         if let Some(wait) = &mut receipt.wait {
             wait.rollout = 7;
@@ -125,11 +133,11 @@ impl Fake {
 
 #[tonic::async_trait]
 impl services_server::Services for Fake {
-    async fn list(&self, request: Request<ListServicesRequest>) -> Answer<ListServicesResponse> {
-        let asked = request.get_ref();
-        self.note(
+    async fn list(&self, request: Request<ListServicesRequest>) -> RpcResult<ListServicesResponse> {
+        let message = request.get_ref();
+        self.record(
             &request,
-            seen("list_services", "", &asked.app, &asked.environment),
+            recorded("list_services", "", &message.app, &message.environment),
         )?;
         let service = |name: &str, outside: u32| Service {
             name: name.to_owned(),
@@ -159,31 +167,41 @@ impl services_server::Services for Fake {
         }))
     }
 
-    async fn scale(&self, request: Request<ScaleRequest>) -> Answer<ServicesResponse> {
-        let asked = request.get_ref();
-        let mut seen = seen("scale", &asked.request_id, &asked.app, &asked.environment);
-        seen.release = format!(
-            "{} {:?} {:?} {:?} {:?} {:?}",
-            asked.service,
-            asked.count,
-            asked.min,
-            asked.max,
-            asked.cpu_millicores,
-            asked.memory_bytes
+    async fn scale(&self, request: Request<ScaleRequest>) -> RpcResult<ServicesResponse> {
+        let message = request.get_ref();
+        let mut call = recorded(
+            "scale",
+            &message.request_id,
+            &message.app,
+            &message.environment,
         );
-        self.note(&request, seen.clone())?;
+        call.release = format!(
+            "{} {:?} {:?} {:?} {:?} {:?}",
+            message.service,
+            message.count,
+            message.min,
+            message.max,
+            message.cpu_millicores,
+            message.memory_bytes
+        );
+        self.record(&request, call.clone())?;
         Ok(Response::new(ServicesResponse {
-            receipt: Some(self.receipt(&seen, WaitGoal::CountReached)),
+            receipt: Some(self.receipt(&call, WaitGoal::CountReached)),
         }))
     }
 
-    async fn restart(&self, request: Request<RestartRequest>) -> Answer<ServicesResponse> {
-        let asked = request.get_ref();
-        let mut seen = seen("restart", &asked.request_id, &asked.app, &asked.environment);
-        seen.release.clone_from(&asked.service);
-        self.note(&request, seen.clone())?;
+    async fn restart(&self, request: Request<RestartRequest>) -> RpcResult<ServicesResponse> {
+        let message = request.get_ref();
+        let mut call = recorded(
+            "restart",
+            &message.request_id,
+            &message.app,
+            &message.environment,
+        );
+        call.release.clone_from(&message.service);
+        self.record(&request, call.clone())?;
         Ok(Response::new(ServicesResponse {
-            receipt: Some(self.receipt(&seen, WaitGoal::Promoted)),
+            receipt: Some(self.receipt(&call, WaitGoal::Promoted)),
         }))
     }
 }

@@ -4,15 +4,18 @@ use fleet_proto::v1::*;
 use tonic::{Request, Response};
 
 use super::Fake;
-use super::services::{Answer, seen};
+use super::services::{RpcResult, recorded};
 
 #[tonic::async_trait]
 impl variables_server::Variables for Fake {
-    async fn list(&self, request: Request<ListVariablesRequest>) -> Answer<ListVariablesResponse> {
-        let asked = request.get_ref();
-        self.note(
+    async fn list(
+        &self,
+        request: Request<ListVariablesRequest>,
+    ) -> RpcResult<ListVariablesResponse> {
+        let message = request.get_ref();
+        self.record(
             &request,
-            seen("list_variables", "", &asked.app, &asked.environment),
+            recorded("list_variables", "", &message.app, &message.environment),
         )?;
         let script = self.script.lock().unwrap();
         Ok(Response::new(ListVariablesResponse {
@@ -29,15 +32,23 @@ impl variables_server::Variables for Fake {
         }))
     }
 
-    async fn set(&self, request: Request<SetVariablesRequest>) -> Answer<ChangeVariablesResponse> {
-        let asked = request.get_ref();
-        let set = asked.variables.iter().map(|(k, v)| format!("{k}={v}"));
-        let unset = asked.unset.iter().map(|name| format!("-{name}"));
+    async fn set(
+        &self,
+        request: Request<SetVariablesRequest>,
+    ) -> RpcResult<ChangeVariablesResponse> {
+        let message = request.get_ref();
+        let set = message.variables.iter().map(|(k, v)| format!("{k}={v}"));
+        let unset = message.unset.iter().map(|name| format!("-{name}"));
         let pairs: Vec<String> = set.chain(unset).collect();
-        let mut seen = seen("set", &asked.request_id, &asked.app, &asked.environment);
-        seen.release = pairs.join(" ");
-        self.note(&request, seen.clone())?;
-        let mut receipt = self.receipt(&seen, WaitGoal::Unspecified);
+        let mut call = recorded(
+            "set",
+            &message.request_id,
+            &message.app,
+            &message.environment,
+        );
+        call.release = pairs.join(" ");
+        self.record(&request, call.clone())?;
+        let mut receipt = self.receipt(&call, WaitGoal::Unspecified);
         receipt.notices = vec!["the newest release was never active".to_owned()];
         Ok(Response::new(ChangeVariablesResponse {
             receipt: Some(receipt),
@@ -48,20 +59,33 @@ impl variables_server::Variables for Fake {
     async fn unset(
         &self,
         request: Request<UnsetVariablesRequest>,
-    ) -> Answer<ChangeVariablesResponse> {
-        let asked = request.get_ref();
-        self.note(
+    ) -> RpcResult<ChangeVariablesResponse> {
+        let message = request.get_ref();
+        self.record(
             &request,
-            seen("unset", &asked.request_id, &asked.app, &asked.environment),
+            recorded(
+                "unset",
+                &message.request_id,
+                &message.app,
+                &message.environment,
+            ),
         )?;
         Ok(Response::new(ChangeVariablesResponse::default()))
     }
 
-    async fn mask(&self, request: Request<MaskVariablesRequest>) -> Answer<MaskVariablesResponse> {
-        let asked = request.get_ref();
-        let mut seen = seen("mask", &asked.request_id, &asked.app, &asked.environment);
-        seen.release = format!("+{} -{}", asked.mask.join(","), asked.unmask.join(","));
-        self.note(&request, seen)?;
+    async fn mask(
+        &self,
+        request: Request<MaskVariablesRequest>,
+    ) -> RpcResult<MaskVariablesResponse> {
+        let message = request.get_ref();
+        let mut call = recorded(
+            "mask",
+            &message.request_id,
+            &message.app,
+            &message.environment,
+        );
+        call.release = format!("+{} -{}", message.mask.join(","), message.unmask.join(","));
+        self.record(&request, call)?;
         Ok(Response::new(MaskVariablesResponse::default()))
     }
 }

@@ -4,7 +4,7 @@ use fleet_proto::v1::*;
 use tonic::{Request, Response};
 
 use super::Fake;
-use super::services::{Answer, seen};
+use super::services::{RpcResult, recorded};
 
 fn whitelist(name: &str) -> Whitelist {
     let (rules, environments) = match name {
@@ -34,47 +34,47 @@ fn response(name: &str, rule: &str) -> Response<WhitelistResponse> {
 
 #[tonic::async_trait]
 impl whitelists_server::Whitelists for Fake {
-    async fn create(&self, request: Request<WhitelistRequest>) -> Answer<WhitelistResponse> {
-        self.note(
+    async fn create(&self, request: Request<WhitelistRequest>) -> RpcResult<WhitelistResponse> {
+        self.record(
             &request,
-            seen("create", &request.get_ref().request_id, "", ""),
+            recorded("create", &request.get_ref().request_id, "", ""),
         )?;
         Ok(response(&request.get_ref().name, ""))
     }
 
-    async fn list(&self, _: Request<ListWhitelistsRequest>) -> Answer<ListWhitelistsResponse> {
+    async fn list(&self, _: Request<ListWhitelistsRequest>) -> RpcResult<ListWhitelistsResponse> {
         Ok(Response::new(ListWhitelistsResponse {
             whitelists: ["allow-all", "guests", "office"].map(whitelist).to_vec(),
         }))
     }
 
-    async fn get(&self, request: Request<GetWhitelistRequest>) -> Answer<WhitelistResponse> {
+    async fn get(&self, request: Request<GetWhitelistRequest>) -> RpcResult<WhitelistResponse> {
         Ok(response(&request.get_ref().name, ""))
     }
 
-    async fn allow(&self, request: Request<WhitelistRuleRequest>) -> Answer<WhitelistResponse> {
-        let asked = request.get_ref();
-        self.note(
+    async fn allow(&self, request: Request<WhitelistRuleRequest>) -> RpcResult<WhitelistResponse> {
+        let message = request.get_ref();
+        self.record(
             &request,
-            seen("allow", &asked.request_id, "", &asked.network),
+            recorded("allow", &message.request_id, "", &message.network),
         )?;
         // A real node also returns the address in CIDR form.
-        Ok(response(&asked.name, &format!("{}/32", asked.network)))
+        Ok(response(&message.name, &format!("{}/32", message.network)))
     }
 
-    async fn revoke(&self, request: Request<WhitelistRuleRequest>) -> Answer<WhitelistResponse> {
-        let asked = request.get_ref();
-        self.note(
+    async fn revoke(&self, request: Request<WhitelistRuleRequest>) -> RpcResult<WhitelistResponse> {
+        let message = request.get_ref();
+        self.record(
             &request,
-            seen("revoke", &asked.request_id, "", &asked.network),
+            recorded("revoke", &message.request_id, "", &message.network),
         )?;
-        Ok(response(&asked.name, &asked.network))
+        Ok(response(&message.name, &message.network))
     }
 
-    async fn destroy(&self, request: Request<WhitelistRequest>) -> Answer<WhitelistResponse> {
-        self.note(
+    async fn destroy(&self, request: Request<WhitelistRequest>) -> RpcResult<WhitelistResponse> {
+        self.record(
             &request,
-            seen("destroy", &request.get_ref().request_id, "", ""),
+            recorded("destroy", &request.get_ref().request_id, "", ""),
         )?;
         Ok(Response::new(WhitelistResponse {
             receipt: Some(Receipt::default()),

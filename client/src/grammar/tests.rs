@@ -1,6 +1,6 @@
 //! Command lines and their canonical forms.
 
-use super::{Misuse, canonical};
+use super::{SyntaxError, canonical};
 
 /// Splits at spaces; `''` is an empty word.
 fn words(line: &str) -> Vec<String> {
@@ -15,10 +15,10 @@ fn words(line: &str) -> Vec<String> {
         .collect()
 }
 
-fn meaning(line: &str) -> String {
+fn canonical_form(line: &str) -> String {
     match canonical(&words(line)) {
         Ok(tokens) => tokens.join(" "),
-        Err(misuse) => format!("! {misuse}"),
+        Err(error) => format!("! {error}"),
     }
 }
 
@@ -28,7 +28,7 @@ fn check(table: &str) {
     for row in table.lines().map(str::trim).filter(|row| !row.is_empty()) {
         let (typed, expected) = row.split_once(" => ").expect("every row has an arrow");
         let (typed, expected) = (typed.trim(), expected.trim());
-        let got = meaning(typed);
+        let got = canonical_form(typed);
         if got != expected {
             wrong.push(format!("{typed}\n  expected {expected}\n  got      {got}"));
         }
@@ -37,7 +37,7 @@ fn check(table: &str) {
 }
 
 #[test]
-fn seeds_mean_what_they_meant() {
+fn commands_of_anchor_fleet_and_convox_are_accepted() {
     check(
         "
         env prod load 8ef9d2f               => envs load prod 8ef9d2f
@@ -154,8 +154,8 @@ fn documented_variable_forms() {
 }
 
 #[test]
-fn documented_forms_of_later_versions_are_refused_as_such() {
-    let later = [
+fn unavailable_commands_are_reported_as_such() {
+    let unavailable = [
         "env workers prod AUTO",
         "env cache flush prod",
         "env prod cache flush",
@@ -190,14 +190,17 @@ fn documented_forms_of_later_versions_are_refused_as_such() {
         "update",
         "apps params",
     ];
-    for line in later.iter().filter(|line| **line != "release create") {
+    for line in unavailable.iter().filter(|line| **line != "release create") {
         let got = canonical(&words(line));
-        assert!(matches!(got, Err(Misuse::NotYet { .. })), "{line}: {got:?}");
+        assert!(
+            matches!(got, Err(SyntaxError::NotYet { .. })),
+            "{line}: {got:?}"
+        );
     }
 }
 
 #[test]
-fn flags_stand_anywhere() {
+fn global_flags_are_accepted_in_any_position() {
     check(
         "
         -a shop env prod load 8ef9d2f      => --app=shop envs load prod 8ef9d2f
@@ -322,19 +325,19 @@ fn wrong_arguments_get_the_usage() {
         ("env FOO=bar", "to set a variable: fleet env set FOO=..."),
         (
             "env create active",
-            "it reads as a release; environments come first: fleet env ENV VERB",
+            "it looks like a release; environments come first: fleet env ENV VERB",
         ),
         ("env create load", "it is a reserved word"),
     ];
     for (line, hint) in cases {
         let got = canonical(&words(line));
-        let misuse = got.expect_err(line);
-        assert_eq!(misuse.hint().as_deref(), Some(hint), "{line}: {misuse}");
+        let error = got.expect_err(line);
+        assert_eq!(error.hint().as_deref(), Some(hint), "{line}: {error}");
     }
 }
 
 #[test]
-fn what_stands_behind_an_equals_sign_is_not_repeated() {
+fn errors_do_not_repeat_text_after_an_equals_sign() {
     for line in [
         "env PASSWORD=s3cret",
         "env PASSWORD=s3cret TOKEN=s3cret",
@@ -345,9 +348,9 @@ fn what_stands_behind_an_equals_sign_is_not_repeated() {
         "envs PASSWORD=s3cret",
         "PASSWORD=s3cret",
     ] {
-        let misuse = canonical(&words(line)).expect_err(line);
-        let said = format!("{misuse} {:?}", misuse.hint());
-        assert!(!said.contains("s3cret"), "{line}: {said}");
+        let error = canonical(&words(line)).expect_err(line);
+        let message = format!("{error} {:?}", error.hint());
+        assert!(!message.contains("s3cret"), "{line}: {message}");
     }
 }
 
@@ -366,12 +369,18 @@ fn two_environments_on_one_line_are_refused() {
     ] {
         let got = canonical(&words(line));
         assert!(
-            matches!(got, Err(Misuse::TwoEnvironments { .. })),
+            matches!(got, Err(SyntaxError::TwoEnvironments { .. })),
             "{line}: {got:?}"
         );
     }
     let twice = canonical(&words("ps -e qa -e prod"));
-    assert!(matches!(twice, Err(Misuse::FlagTwice { .. })), "{twice:?}");
+    assert!(
+        matches!(twice, Err(SyntaxError::FlagTwice { .. })),
+        "{twice:?}"
+    );
     let valueless = canonical(&words("ps -e"));
-    assert_eq!(valueless, Err(Misuse::FlagWithoutValue { flag: "--env" }));
+    assert_eq!(
+        valueless,
+        Err(SyntaxError::FlagWithoutValue { flag: "--env" })
+    );
 }

@@ -1,25 +1,27 @@
 //! Errors of the grammar.
 
+use crate::failure::Failure;
+
 /// An invalid command line. The exit code is always 2.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum Misuse {
+pub enum SyntaxError {
     #[error("no command \"{}\"", shown(.word))]
     UnknownNoun { word: String },
     #[error("\"{noun}\" has no verb \"{}\"", shown(.word))]
     UnknownVerb { noun: String, word: String },
-    #[error("fleet {what} is not available yet")]
-    NotYet { what: String },
+    #[error("fleet {command} is not available yet")]
+    NotYet { command: String },
     #[error("too few arguments for \"fleet {verb}\"")]
-    TooFew { verb: String, usage: &'static str },
+    TooFew { verb: String, usage: String },
     #[error("too many arguments for \"fleet {verb}\": \"{}\"", shown(.extra))]
     TooMany {
         verb: String,
         extra: String,
-        usage: &'static str,
+        usage: String,
     },
     #[error("\"{}\" cannot be the name of an environment", shown(.word))]
     NotAName { word: String, hint: String },
-    #[error("environment \"{name}\" by name, but \"{flag}\" by -e")]
+    #[error("two environments: \"{name}\" and -e \"{flag}\"")]
     TwoEnvironments { name: String, flag: String },
     #[error("{flag} needs a value")]
     FlagWithoutValue { flag: &'static str },
@@ -31,7 +33,7 @@ pub enum Misuse {
     },
 }
 
-impl Misuse {
+impl SyntaxError {
     /// Returns the general hint, which is used if `hints` has no suggestion.
     #[must_use]
     pub fn hint(&self) -> Option<String> {
@@ -49,6 +51,15 @@ impl Misuse {
             | Self::TwoEnvironments { .. }
             | Self::FlagWithoutValue { .. }
             | Self::FlagTwice { .. } => None,
+        }
+    }
+}
+
+impl From<SyntaxError> for Failure {
+    fn from(error: SyntaxError) -> Self {
+        Self {
+            hint: error.hint(),
+            ..Self::usage(error.to_string())
         }
     }
 }

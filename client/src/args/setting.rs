@@ -1,0 +1,79 @@
+//! Turns the entries of [`SETTINGS`] into subcommands of `env`.
+
+use clap::error::ErrorKind;
+use clap::{Arg, ArgMatches, Command, Error, FromArgMatches, Subcommand, value_parser};
+use fleet_proto::v1::EnvironmentRequest;
+
+use crate::settings::{Parser, SETTINGS, Setting, Update};
+
+/// A parsed `env VERB ENV VALUE`.
+#[derive(Debug)]
+pub struct SettingArgs {
+    setting: &'static Setting,
+    pub(crate) environment: String,
+    matches: ArgMatches,
+}
+
+impl SettingArgs {
+    pub(crate) fn update(&self, target: EnvironmentRequest) -> Update {
+        match self.setting.parser {
+            Parser::Switch(build) => {
+                let word: String = required(&self.matches, "value");
+                build(target, word.eq_ignore_ascii_case("ON"))
+            }
+            Parser::Number(build) => build(target, required(&self.matches, "value")),
+            Parser::Name(build) => build(target, required(&self.matches, "value")),
+        }
+    }
+}
+
+/// Returns an argument whose presence clap has checked.
+fn required<T: Clone + Default + Send + Sync + 'static>(matches: &ArgMatches, id: &str) -> T {
+    matches.get_one(id).cloned().unwrap_or_default()
+}
+
+fn subcommand(setting: &Setting) -> Command {
+    let value = Arg::new("value").value_name(setting.arguments.trim_start_matches("ENV "));
+    let value = match setting.parser {
+        Parser::Switch(_) => value.value_parser(["ON", "OFF"]).ignore_case(true),
+        Parser::Number(_) => value.value_parser(value_parser!(u32)),
+        Parser::Name(_) => value,
+    };
+    Command::new(setting.verb)
+        .about(setting.about)
+        .arg(Arg::new("environment").value_name("ENV").required(true))
+        .arg(value.required(true))
+}
+
+impl Subcommand for SettingArgs {
+    fn augment_subcommands(command: Command) -> Command {
+        command.subcommands(SETTINGS.iter().map(subcommand))
+    }
+
+    fn augment_subcommands_for_update(command: Command) -> Command {
+        Self::augment_subcommands(command)
+    }
+
+    fn has_subcommand(name: &str) -> bool {
+        SETTINGS.iter().any(|setting| setting.verb == name)
+    }
+}
+
+impl FromArgMatches for SettingArgs {
+    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, Error> {
+        let parsed = SETTINGS.iter().find_map(|setting| {
+            let matches = matches.subcommand_matches(setting.verb)?;
+            Some(Self {
+                setting,
+                environment: required(matches, "environment"),
+                matches: matches.clone(),
+            })
+        });
+        parsed.ok_or_else(|| Error::new(ErrorKind::MissingSubcommand))
+    }
+
+    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), Error> {
+        *self = Self::from_arg_matches(matches)?;
+        Ok(())
+    }
+}

@@ -1,0 +1,72 @@
+//! `cluster restore` and `cluster recover`, which the local daemon performs.
+
+use std::path::Path;
+
+use fleet_proto::v1::local_client::LocalClient;
+use fleet_proto::v1::restore_request::Part;
+use fleet_proto::v1::{RecoverRequest, RestoreHead, RestoreRequest};
+use tokio::io::AsyncReadExt as _;
+
+use crate::commands::upload::progress_bar;
+use crate::failure::{Failure, Result};
+use crate::session::Session;
+use crate::view::{RecoveredView, RestoredView};
+
+/// The size of the chunks in which a backup is sent.
+const CHUNK: usize = 256 * 1024;
+
+pub(super) async fn restore(session: &mut Session, file: &Path, name: Option<String>) -> Result {
+    let path = session.invocation.directory.join(file);
+    let unreadable = |error: std::io::Error| {
+        let message = format!("cannot read {}: {error}", path.display());
+        Failure::not_found("UNREADABLE", message)
+    };
+    let file = tokio::fs::File::open(&path).await.map_err(unreadable)?;
+    let size = file.metadata().await.map_err(unreadable)?.len();
+    let bar = (session.console.stderr_is_terminal && !session.console.is_json())
+        .then(|| progress_bar(Some(size)));
+    let head = Part::Head(RestoreHead {
+        name: name.unwrap_or_default(),
+    });
+    let head = futures::stream::once(async move { request(head) });
+    let sent = bar.clone();
+    // A read error ends the stream early, and the daemon rejects the incomplete backup.
+    let chunks = futures::stream::unfold(file, move |mut file| {
+        let sent = sent.clone();
+        async move {
+            let mut chunk = Vec::with_capacity(CHUNK);
+            let mut limited = (&mut file).take(CHUNK as u64);
+            let read = limited.read_to_end(&mut chunk).await.ok()?;
+            if let Some(sent) = sent {
+                sent.inc(read as u64);
+            }
+            (read > 0).then(|| (request(Part::Chunk(chunk.into())), file))
+        }
+    });
+    let daemon = session.daemon().await?;
+    let parts = futures::StreamExt::chain(head, chunks);
+    let response = daemon.call(LocalClient::restore, parts).await;
+    if let Some(bar) = bar {
+        bar.finish_and_clear();
+    }
+    let view = RestoredView::from(&response?);
+    session.console.print(&view, RestoredView::text)
+}
+
+fn request(part: Part) -> RestoreRequest {
+    RestoreRequest { part: Some(part) }
+}
+
+pub(super) async fn recover(session: &mut Session, no_confirm: bool) -> Result {
+    let daemon = session.daemon().await?;
+    if !no_confirm {
+        let name = daemon.status().await?.name;
+        let prompt = format!(
+            "All other control nodes will be removed. Type the name of this node ({name}) to continue"
+        );
+        session.confirm(&name, &prompt)?;
+    }
+    let response = daemon.call(LocalClient::recover, RecoverRequest {}).await?;
+    let view = RecoveredView::from(&response);
+    session.console.print(&view, RecoveredView::text)
+}

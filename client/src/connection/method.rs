@@ -1,0 +1,64 @@
+//! Lets callers name an RPC by the method of its generated client, such as `AppsClient::get`.
+
+use fleet_proto::v1;
+use tonic::transport::Channel;
+use tonic::{Request, Response, Status};
+
+/// The default of gRPC is 4 MiB, but a release stored by fleet 0.1.0 can have 32 MiB of variables.
+const MAX_RESPONSE_BYTES: usize = 64 << 20;
+
+/// A method of the client `C` that takes the request `Q` and returns the response `A`.
+pub(crate) trait Method<C, Q, A> {
+    async fn invoke(&self, channel: Channel, request: Request<Q>) -> Result<A, Status>;
+}
+
+impl<C: ServiceClient, Q, A, F> Method<C, Q, A> for F
+where
+    F: AsyncFn(&mut C, Request<Q>) -> Result<Response<A>, Status>,
+{
+    async fn invoke(&self, channel: Channel, request: Request<Q>) -> Result<A, Status> {
+        let mut client = C::open(channel);
+        Ok(self(&mut client, request).await?.into_inner())
+    }
+}
+
+/// The constructor of a generated client, for which tonic has no trait.
+trait ServiceClient {
+    fn open(channel: Channel) -> Self;
+}
+
+macro_rules! impl_service_client {
+    ($($module:ident::$client:ident),* $(,)?) => {$(
+        impl ServiceClient for v1::$module::$client<Channel> {
+            fn open(channel: Channel) -> Self {
+                Self::new(channel).max_decoding_message_size(MAX_RESPONSE_BYTES)
+            }
+        }
+    )*};
+}
+
+impl_service_client!(
+    apps_client::AppsClient,
+    blobs_client::BlobsClient,
+    builds_client::BuildsClient,
+    certificates_client::CertificatesClient,
+    cluster_client::ClusterClient,
+    environments_client::EnvironmentsClient,
+    events_client::EventsClient,
+    exec_client::ExecClient,
+    git_client::GitClient,
+    keys_client::KeysClient,
+    local_client::LocalClient,
+    logs_client::LogsClient,
+    nodes_client::NodesClient,
+    overview_client::OverviewClient,
+    processes_client::ProcessesClient,
+    progress_client::ProgressClient,
+    registries_client::RegistriesClient,
+    releases_client::ReleasesClient,
+    services_client::ServicesClient,
+    timers_client::TimersClient,
+    trust_client::TrustClient,
+    variables_client::VariablesClient,
+    whitelists_client::WhitelistsClient,
+);

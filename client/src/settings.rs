@@ -1,0 +1,203 @@
+//! The settings of an environment that have a single value: `fleet env VERB ENV VALUE`.
+//!
+//! An entry in [`SETTINGS`] is all that the client needs for such a setting. The grammar, the help
+//! pages, completion, the request and `env describe` are derived from it.
+
+use std::sync::Arc;
+
+use fleet_proto::v1::environments_client::EnvironmentsClient;
+use fleet_proto::v1::{
+    EnvironmentDescription, EnvironmentRequest, EnvironmentResponse, SetCertificateRequest,
+    SetGuardRequest, SetWhitelistRequest, SwitchRequest,
+};
+use futures::FutureExt as _;
+use futures::future::LocalBoxFuture;
+
+use crate::connection::{Connection, Method};
+use crate::failure::Result;
+
+/// In the order of the help page and of `env describe`.
+pub(crate) static SETTINGS: &[Setting] = &[
+    Setting {
+        verb: "whitelist",
+        arguments: "ENV WHITELIST",
+        about: "Allow only the clients of a whitelist (fleet whitelist list)",
+        examples: ["whitelist staging office", "staging whitelist allow-all"],
+        parser: Parser::Name(|target, whitelist| {
+            let message = format!(
+                "Environment {} now uses whitelist {whitelist}",
+                target.environment
+            );
+            let request = SetWhitelistRequest {
+                request_id: target.request_id,
+                app: target.app,
+                environment: target.environment,
+                whitelist,
+            };
+            Update::new(EnvironmentsClient::set_whitelist, request, message)
+        }),
+        json: |env| Some(env.whitelist.clone().into()),
+        row: |_| None,
+    },
+    Setting {
+        verb: "cert",
+        arguments: "ENV CERT",
+        about: "Use a certificate (fleet cert list) for the environment's hosts",
+        examples: ["cert prod shop", "staging cert self-signed"],
+        parser: Parser::Name(|target, certificate| {
+            let message = format!(
+                "Environment {} now uses certificate {certificate}",
+                target.environment
+            );
+            let request = SetCertificateRequest {
+                request_id: target.request_id,
+                app: target.app,
+                environment: target.environment,
+                certificate,
+            };
+            Update::new(EnvironmentsClient::set_certificate, request, message)
+        }),
+        json: |_| None,
+        row: |_| None,
+    },
+    Setting {
+        verb: "guard",
+        arguments: "ENV SECONDS",
+        about: "Roll back automatically if a release fails within SECONDS of a deploy (0 = off)",
+        examples: ["guard prod 120", "staging guard 0"],
+        parser: Parser::Number(|target, seconds| {
+            let state = match seconds {
+                0 => "no longer checked after a deploy".to_owned(),
+                _ => format!("now checked for {seconds} s"),
+            };
+            let message = format!(
+                "New releases are {state} in environment {}",
+                target.environment
+            );
+            let request = SetGuardRequest {
+                request_id: target.request_id,
+                app: target.app,
+                environment: target.environment,
+                seconds,
+            };
+            Update::new(EnvironmentsClient::set_guard, request, message)
+        }),
+        json: |_| None,
+        row: |_| None,
+    },
+    Setting {
+        verb: "recycling",
+        arguments: "ENV ON|OFF",
+        about: "ON: replace unhealthy frontends. OFF: only take them out of routing",
+        examples: ["recycling prod OFF", "prod recycling ON"],
+        parser: Parser::Switch(|target, on| {
+            switch(EnvironmentsClient::set_recycling, "Recycling", target, on)
+        }),
+        json: |env| Some(env.recycling.into()),
+        row: |_| None,
+    },
+    Setting {
+        verb: "protected",
+        arguments: "ENV ON|OFF",
+        about: "ON: refuse destroy, deactivate, and unload of the active release",
+        examples: ["protected prod ON", "staging protected OFF"],
+        parser: Parser::Switch(|target, on| {
+            switch(EnvironmentsClient::set_protected, "Protection", target, on)
+        }),
+        json: |_| None,
+        row: |env| {
+            let protected = env.environment.as_ref()?.protected;
+            protected.then(|| ("protected", "ON".into()))
+        },
+    },
+    Setting {
+        verb: "maintenance",
+        arguments: "ENV ON|OFF",
+        about: "ON: answer 503 instead of the app",
+        examples: ["maintenance prod ON", "prod maintenance OFF"],
+        parser: Parser::Switch(|target, on| {
+            let name = "Maintenance mode";
+            switch(EnvironmentsClient::set_maintenance, name, target, on)
+        }),
+        json: |env| Some(env.maintenance.into()),
+        row: |env| env.maintenance.then(|| ("maintenance mode", "ON".into())),
+    },
+    Setting {
+        verb: "redirect",
+        arguments: "ENV ON|OFF",
+        about: "ON: redirect HTTP to HTTPS for hosts whose certificate is not self-signed",
+        examples: ["redirect prod OFF", "prod redirect ON"],
+        parser: Parser::Switch(|target, on| {
+            let name = "Redirection to HTTPS";
+            switch(EnvironmentsClient::set_redirect, name, target, on)
+        }),
+        json: |env| Some((!env.no_redirect).into()),
+        row: |env| env.no_redirect.then(|| ("redirect to https", "OFF".into())),
+    },
+];
+
+#[derive(Debug)]
+pub(crate) struct Setting {
+    pub(crate) verb: &'static str,
+    /// `ENV` and the name of the value, for usage lines.
+    pub(crate) arguments: &'static str,
+    pub(crate) about: &'static str,
+    /// The words after `fleet env`.
+    pub(crate) examples: [&'static str; 2],
+    pub(crate) parser: Parser,
+    /// Returns the value for the JSON of `env describe`. Its key is the verb, with `_` for `-`.
+    /// `None` if the description has no such value, or has it under another key.
+    pub(crate) json: fn(&EnvironmentDescription) -> Option<serde_json::Value>,
+    /// Returns the label and text of an extra row in `env describe`, if the value is not the default.
+    /// Settings that have a fixed row return `None`.
+    pub(crate) row: fn(&EnvironmentDescription) -> Option<(&'static str, String)>,
+}
+
+/// The type of a setting's value, and the function that builds the request from it.
+#[derive(Debug)]
+pub(crate) enum Parser {
+    Switch(fn(EnvironmentRequest, bool) -> Update),
+    Number(fn(EnvironmentRequest, u32) -> Update),
+    Name(fn(EnvironmentRequest, String) -> Update),
+}
+
+/// A request that is ready to be sent, and the message to print when it has succeeded.
+pub(crate) struct Update {
+    pub(crate) send: Box<dyn FnOnce(Arc<Connection>) -> PendingResponse>,
+    pub(crate) message: String,
+}
+
+type PendingResponse = LocalBoxFuture<'static, Result<EnvironmentResponse>>;
+
+impl Update {
+    fn new<C: 'static, Q: Clone + 'static>(
+        method: impl Method<C, Q, EnvironmentResponse> + 'static,
+        request: Q,
+        message: String,
+    ) -> Self {
+        let send = Box::new(move |connection: Arc<Connection>| {
+            async move { connection.write(method, request).await }.boxed_local()
+        });
+        Self { send, message }
+    }
+}
+
+fn switch<C: 'static>(
+    method: impl Method<C, SwitchRequest, EnvironmentResponse> + 'static,
+    name: &str,
+    target: EnvironmentRequest,
+    on: bool,
+) -> Update {
+    let state = if on { "ON" } else { "OFF" };
+    let message = format!(
+        "{name} is now {state} for environment {}",
+        target.environment
+    );
+    let request = SwitchRequest {
+        request_id: target.request_id,
+        app: target.app,
+        environment: target.environment,
+        on,
+    };
+    Update::new(method, request, message)
+}

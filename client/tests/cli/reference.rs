@@ -1,0 +1,121 @@
+//! Generates the tables of `docs/cli.md` from the clap definitions.
+
+use clap::{Arg, Command};
+use fleet_client::args;
+
+const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/cli.md");
+const BEGIN: &str =
+    "<!-- begin generated: UPDATE_GOLDEN=1 cargo test -p fleet-client reference -->\n";
+const END: &str = "<!-- end generated -->\n";
+
+fn is_listed(argument: &&Arg) -> bool {
+    !argument.is_hide_set() && !matches!(argument.get_long(), Some("help" | "version"))
+}
+
+/// Returns `a|b` for an argument with fixed values, and otherwise the name of its value.
+fn value(argument: &Arg) -> String {
+    let values = argument.get_possible_values();
+    if !values.is_empty() {
+        return Vec::from_iter(values.iter().map(|value| value.get_name())).join("|");
+    }
+    let mut names = Vec::from_iter(
+        argument
+            .get_value_names()
+            .unwrap()
+            .iter()
+            .map(ToString::to_string),
+    );
+    // Of several names, the first ones may be omitted.
+    let optional = names
+        .len()
+        .saturating_sub(argument.get_num_args().unwrap().min_values().max(1));
+    names[..optional]
+        .iter_mut()
+        .for_each(|name| *name = format!("[{name}]"));
+    names.join(" ")
+}
+
+fn syntax(argument: &Arg) -> String {
+    let is_unbounded = argument.get_num_args().unwrap().max_values() == usize::MAX;
+    let dots = if is_unbounded { "..." } else { "" };
+    match argument.get_long() {
+        None if argument.is_last_set() => format!("-- {}{dots}", value(argument)),
+        None => value(argument) + dots,
+        Some(long) if !argument.get_action().takes_values() => format!("--{long}"),
+        Some(long) if argument.is_require_equals_set() => format!("--{long}={}", value(argument)),
+        Some(long) => format!("--{long} {}", value(argument)),
+    }
+}
+
+fn row(syntax: &str, description: &str) -> String {
+    let escape = |text: &str| text.replace('|', "\\|");
+    format!(
+        "| `{}` | {} |\n",
+        escape(syntax),
+        escape(description).replace('*', "\\*")
+    )
+}
+
+/// Appends a row for `command` if it can be run, and the rows of its subcommands.
+fn add_rows(table: &mut String, path: &str, command: &Command) {
+    if !command.is_subcommand_required_set() && command.get_name() != "env" {
+        let own = command
+            .get_arguments()
+            .filter(is_listed)
+            .filter(|a| !a.is_global_set());
+        let mut arguments = Vec::from_iter(own);
+        arguments.sort_by_key(|argument| (argument.is_last_set(), !argument.is_positional()));
+        let words = arguments
+            .iter()
+            .map(|argument| match argument.is_required_set() {
+                true => format!(" {}", syntax(argument)),
+                false => format!(" [{}]", syntax(argument)),
+            });
+        let usage = path.to_owned() + &words.collect::<String>();
+        *table += &row(&usage, &command.get_about().unwrap().to_string());
+    }
+    for verb in command.get_subcommands().filter(|verb| !verb.is_hide_set()) {
+        add_rows(table, format!("{path} {}", verb.get_name()).trim(), verb);
+    }
+}
+
+fn tables() -> String {
+    let mut root = args::tree();
+    root.build();
+    let mut text = "\n## Commands\n\n| Usage | Description |\n|---|---|\n".to_owned();
+    add_rows(&mut text, "", &root);
+    // `vars list` is typed as `env` without a verb.
+    let variables = root.find_subcommand("vars").unwrap();
+    let mut bare_env = String::new();
+    add_rows(
+        &mut bare_env,
+        "env",
+        variables.find_subcommand("list").unwrap(),
+    );
+    text.insert_str(text.find("| `env get").unwrap(), &bare_env);
+    text += "\n## Global options\n\n| Option | Description |\n|---|---|\n";
+    for option in root.get_arguments().filter(is_listed) {
+        let short = option.get_short().map(|short| format!("-{short}, "));
+        text += &row(
+            &(short.unwrap_or_default() + &syntax(option)),
+            &option.get_help().unwrap().to_string(),
+        );
+    }
+    text + "\n"
+}
+
+#[test]
+fn the_reference_is_up_to_date() {
+    let page = std::fs::read_to_string(PAGE).unwrap();
+    let (before, rest) = page.split_once(BEGIN).unwrap();
+    let (_, after) = rest.split_once(END).unwrap();
+    let expected = [before, BEGIN, &tables(), END, after].concat();
+    if std::env::var_os("UPDATE_GOLDEN").is_some() {
+        std::fs::write(PAGE, &expected).unwrap();
+    } else {
+        assert!(
+            page == expected,
+            "docs/cli.md is outdated: run this test with UPDATE_GOLDEN=1"
+        );
+    }
+}

@@ -4,7 +4,7 @@ use serde::Serialize;
 
 use crate::args::ContextVerb;
 use crate::context::{Context, ContextsFile, from_daemon};
-use crate::failure::Failure;
+use crate::failure::{Failure, Result};
 use crate::output::Table;
 use crate::session::Session;
 

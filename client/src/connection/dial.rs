@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use tonic::transport::{Channel, Endpoint};
 
 use crate::exit::Exit;
-use crate::failure::Failure;
+use crate::failure::{Failure, Result};
 
 /// Limits the wait for a machine that is down and does not even refuse the connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);

@@ -149,15 +149,15 @@ async fn the_daemon_restores_and_recovers() {
         .run()
         .await;
     insta::assert_snapshot!(recovered.output, @r"
-    -------------------  ------------------------
-    cluster              c0ffee
-    goes on with         node 3 (three)
-    generation           1
-    index                98
-    state hash           abc123
-    no members any more  1 at a:7400, 2 at b:7400
-    old log kept in      /var/lib/fleet/raft
-    -------------------  ------------------------
+    ---------------  ------------------------
+    cluster          c0ffee
+    remaining node   node 3 (three)
+    generation       1
+    index            98
+    state hash       abc123
+    removed members  1 at a:7400, 2 at b:7400
+    old log kept in  /var/lib/fleet/raft
+    ---------------  ------------------------
 
     Changes after entry 99 are lost. Before a removed node joins again, run on it: fleet node leave --force
     ");

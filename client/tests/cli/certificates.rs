@@ -99,13 +99,13 @@ async fn certificates_are_listed_shown_and_removed() {
     let address = fake.serve().await;
     let listed = fleet("cert", &[&address]).run().await;
     insta::assert_snapshot!(listed.output, @r"
-    name         common name    organization    expires                             uploaded                   issuer          environments    order
-    -----------  -------------  --------------  ----------------------------------  -------------------------  --------------  --------------  ----------------------------------------------------------------------
-    old          shop.test      Shop \x1bLtd    2015-06-09 01:55:24+00:00 (over)    2015-06-09 01:55:25+00:00  Test Authority  shop/prod
-    refused                                                                                                                                    tried again 2015-06-18 04:00:00+00:00; last error: dns: no \x1baddress
-    renewed      shop.test      Shop \x1bLtd    2015-06-18 04:00:00+00:00 (9 days)  2015-06-09 01:55:25+00:00  Test Authority  shop/prod       ordered 2015-06-18 04:00:00+00:00
+    name         common name    organization    expires                              uploaded                   issuer          environments    order
+    -----------  -------------  --------------  -----------------------------------  -------------------------  --------------  --------------  -----------------------------------------------------------------------
+    old          shop.test      Shop \x1bLtd    2015-06-09 01:55:24+00:00 (expired)  2015-06-09 01:55:25+00:00  Test Authority  shop/prod
+    refused                                                                                                                                     next attempt 2015-06-18 04:00:00+00:00; last error: dns: no \x1baddress
+    renewed      shop.test      Shop \x1bLtd    2015-06-18 04:00:00+00:00 (9 days)   2015-06-09 01:55:25+00:00  Test Authority  shop/prod       next order 2015-06-18 04:00:00+00:00
     self-signed
-    shop         shop.test      Shop \x1bLtd    2015-06-18 04:00:00+00:00 (9 days)  2015-06-09 01:55:25+00:00  Test Authority  shop/prod
+    shop         shop.test      Shop \x1bLtd    2015-06-18 04:00:00+00:00 (9 days)   2015-06-09 01:55:25+00:00  Test Authority  shop/prod
     ");
     let json = fleet("cert list -o json", &[&address]).run().await;
     let json: serde_json::Value = serde_json::from_str(&json.output).unwrap();

@@ -21,7 +21,7 @@ fn describe_shows_changed_autoscaling_settings() {
     let changed = AutoscalingSettings {
         grace_seconds: 600,
         as_created: false,
-        ..begin_step()
+        ..step()
     };
     assert_eq!(
         rows(changed),
@@ -110,7 +110,7 @@ fn target() -> AutoscalingSettings {
             ..Default::default()
         }),
         as_created: false,
-        ..begin_step()
+        ..step()
     }
 }
 

@@ -12,7 +12,7 @@ use fleet_model::{
     ids::{AppName, Digest, EnvironmentKey, EnvironmentName, NodeId, ServiceName},
     manifest::{Manifest, Run, Scale, Service},
     node::Role,
-    plan::{IngressFacts, Load, plan},
+    plan::{IngressObservation, Observations, plan},
 };
 
 const NODES: u64 = 20;
@@ -121,7 +121,7 @@ impl Cluster {
 
     fn stopped(&self) -> Vec<Command> {
         self.reports(Phase::Stopped, |desired, phase| {
-            desired == Desired::Stop && !phase.over()
+            desired == Desired::Stop && !phase.has_ended()
         })
     }
 
@@ -143,19 +143,19 @@ impl Cluster {
             .collect()
     }
 
-    fn load(&self) -> Load {
-        let facts = IngressFacts {
-            heard: self.state.now,
-            applied: self.state.generation,
-            ..IngressFacts::default()
+    fn load(&self) -> Observations {
+        let facts = IngressObservation {
+            last_seen: self.state.now,
+            applied: self.state.route_version,
+            ..IngressObservation::default()
         };
         let nodes = || self.state.nodes.keys().copied();
-        Load {
+        Observations {
             workers: nodes().map(|node| (node, self.state.now)).collect(),
             ingresses: nodes()
                 .map(|node| (node, [(1, facts.clone())].into()))
                 .collect(),
-            ..Load::default()
+            ..Observations::default()
         }
     }
 
@@ -186,7 +186,7 @@ impl Cluster {
             digest: digest.clone(),
             size: 1,
             manifest: Arc::new(manifest),
-            holder: NodeId(1),
+            replica: NodeId(1),
             environment: None,
             description: None,
             images: Vec::new(),

@@ -16,7 +16,7 @@ use fleet_model::{
     },
     manifest::{Manifest, Run, Service, Targets},
     node::Role,
-    plan::{IngressFacts, Load, plan},
+    plan::{IngressObservation, Observations, plan},
     scaling::{FrontendTraffic, FrontendUsage, Signals},
     time::Millis,
 };
@@ -41,7 +41,7 @@ fn main() -> Result<(), &'static str> {
         cluster.hear(second, services);
     }
     // Looked at a moment before, so that only what there is news of is due.
-    cluster.signals.look(cluster.at(SECONDS));
+    cluster.signals.snapshot(cluster.at(SECONDS));
     cluster.hear(SECONDS, changed);
     let now = cluster.at(SECONDS);
     let load = cluster.load(now);
@@ -111,7 +111,7 @@ impl Cluster {
                 digest: fits(digest),
                 size: 1,
                 manifest: Arc::new(manifest()),
-                holder: NodeId(1),
+                replica: NodeId(1),
                 environment: None,
                 description: None,
                 images: Vec::new(),
@@ -207,20 +207,20 @@ impl Cluster {
             .traffic(&self.state, NodeId(1), 1, now, &traffic);
     }
 
-    fn load(&mut self, now: Time) -> Load {
-        let facts = IngressFacts {
-            heard: now,
-            applied: self.state.generation,
-            ..IngressFacts::default()
+    fn load(&mut self, now: Time) -> Observations {
+        let facts = IngressObservation {
+            last_seen: now,
+            applied: self.state.route_version,
+            ..IngressObservation::default()
         };
         let nodes = || self.nodes.iter().copied();
-        Load {
+        Observations {
             workers: nodes().map(|node| (node, now)).collect(),
             ingresses: nodes()
                 .map(|node| (node, [(1, facts.clone())].into()))
                 .collect(),
-            signals: self.signals.look(now),
-            ..Load::default()
+            signals: self.signals.snapshot(now),
+            ..Observations::default()
         }
     }
 }

@@ -11,14 +11,14 @@ use crate::{State, Time, environment::Environment, ids::EnvironmentKey, network:
 pub const ALLOW_ALL: &str = "allow-all";
 
 /// Rules of one whitelist (surface.md A.3).
-pub const MOST_RULES: usize = 50;
+pub const MAX_RULES: usize = 50;
 
 /// Whitelists of a cluster. All that are used travel with the route table.
-pub const MOST_WHITELISTS: usize = 1_000;
+pub const MAX_WHITELISTS: usize = 1_000;
 
 /// Requests a second, at once, or in flight, that a limit may allow; beyond it a typo is more likely
 /// than a wish.
-pub const LARGEST_LIMIT: u32 = 1_000_000;
+pub const MAX_LIMIT: u32 = 1_000_000;
 
 /// Who may reach an environment.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
@@ -85,7 +85,10 @@ pub struct RequestLimits {
 
 impl State {
     /// Environments that have a whitelist, by name.
-    pub fn admitted_by<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a EnvironmentKey> {
+    pub fn environments_with_whitelist<'a>(
+        &'a self,
+        name: &'a str,
+    ) -> impl Iterator<Item = &'a EnvironmentKey> {
         let all = self.environments.values();
         all.filter(move |environment| environment.settings.whitelist == name)
             .map(|environment| &environment.key)
@@ -94,7 +97,7 @@ impl State {
     /// The networks whose clients may reach an environment; `None`: everybody may. A whitelist that is
     /// not there admits nobody.
     #[must_use]
-    pub fn admitted_to(&self, environment: &Environment) -> Option<Vec<Network>> {
+    pub fn allowed_networks(&self, environment: &Environment) -> Option<Vec<Network>> {
         let name = environment.settings.whitelist.as_str();
         if name == ALLOW_ALL {
             return None;

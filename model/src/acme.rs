@@ -23,17 +23,17 @@ use crate::{
 pub const PUBLIC_DIRECTORY: &str = "https://acme-v02.api.letsencrypt.org/directory";
 
 /// Authorities a cluster has accounts with.
-pub const MOST_ACCOUNTS: usize = 20;
+pub const MAX_ACCOUNTS: usize = 20;
 
 /// Hosts of one certificate: what Let's Encrypt takes.
-pub const MOST_NAMES: usize = 100;
+pub const MAX_NAMES: usize = 100;
 
 /// Bytes of the certificates that an authority's own server is believed by.
-pub const LARGEST_ROOTS: usize = 32 << 10;
+pub const MAX_ROOTS_BYTES: usize = 32 << 10;
 
 /// Orders under way at once. Hundreds of certificates that fall due together come one after the
 /// other, and no authority sees more of us than it would of a person in a hurry.
-pub const ORDERS_AT_ONCE: usize = 4;
+pub const MAX_CONCURRENT_ORDERS: usize = 4;
 
 /// Orders an account begins in a window of three hours. Let's Encrypt allows 300 in any three hours;
 /// two windows that touch have 280 together.
@@ -42,11 +42,11 @@ pub const WINDOW: Millis = Millis::seconds(3 * 3_600);
 
 /// An order that has not ended by then is given up: authorities forget theirs after hours or days,
 /// and nobody should wait for one to see that something is wrong.
-pub const PATIENCE: Millis = Millis::seconds(3_600);
+pub const ORDER_TIMEOUT: Millis = Millis::seconds(3_600);
 
 /// Rests after failures, the last one for all that follow. Let's Encrypt allows five failed
 /// validations of a host an hour: three of ours, and then ever fewer.
-pub const RESTS: [Millis; 6] = [
+pub const RETRY_DELAYS: [Millis; 6] = [
     Millis::seconds(5 * 60),
     Millis::seconds(15 * 60),
     Millis::seconds(45 * 60),
@@ -56,7 +56,7 @@ pub const RESTS: [Millis; 6] = [
 ];
 
 /// An authority may ask for more than that, but not to be forgotten.
-pub const LONGEST_REST: Millis = Millis::seconds(7 * 86_400);
+pub const MAX_RETRY_AFTER: Millis = Millis::seconds(7 * 86_400);
 
 /// Attempts to place an order. After them it fails, so that the operator sees the error.
 const PLACING_ATTEMPTS: u32 = 5;
@@ -86,7 +86,7 @@ pub struct Account {
     pub window: Time,
     /// Orders begun in it.
     #[wire(7)]
-    pub begun: u32,
+    pub orders_in_window: u32,
 }
 
 /// What a certificate has beside its content when an authority gives it.
@@ -102,7 +102,7 @@ pub struct Managed {
     pub method: Method,
     /// What it shows came from somebody else: the next order is due at once, not when that ends.
     #[wire(9)]
-    pub anew: bool,
+    pub needs_reissue: bool,
     /// Orders that failed since there was a certificate for all hosts.
     #[wire(4)]
     pub failures: u32,
@@ -146,12 +146,12 @@ pub struct Order {
     pub names: BTreeSet<String>,
     /// `None`: the leader has yet to place it.
     #[wire(4)]
-    pub placed: Option<Placed>,
+    pub placed: Option<AcceptedOrder>,
 }
 
 /// An order that the authority knows.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
-pub struct Placed {
+pub struct AcceptedOrder {
     /// What the authority calls it.
     #[wire(1)]
     pub url: String,
@@ -160,40 +160,40 @@ pub struct Placed {
     pub sealed_key: Arc<[u8]>,
     /// What ingresses answer. None where the authority still believes us.
     #[wire(3)]
-    pub answers: Vec<Answer>,
+    pub challenges: Vec<ChallengeResponse>,
     /// The generation of the route table that brought the answers.
     #[wire(4)]
-    pub generation: u64,
+    pub route_version: u64,
     /// Every live ingress has the answers: the authority may look.
     #[wire(5)]
-    pub open: bool,
+    pub ready: bool,
 }
 
 /// What the authority is answered at a host.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
-pub struct Answer {
+pub struct ChallengeResponse {
     #[wire(1)]
     pub host: String,
     #[wire(2)]
     pub token: String,
     /// The token and a digest of the account's key. No secret: it is answered to whoever asks.
     #[wire(3)]
-    pub proof: String,
+    pub key_authorization: String,
 }
 
 /// How far it is with a certificate that an authority gives.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Progress {
     /// No environment has it, or none that has it has a domain of its own.
-    Unasked,
+    NoDomains,
     /// The next order begins then, or as soon as there is room for it.
     Due(Time),
     /// The leader places it with the authority.
     Placing,
     /// Ingresses learn the answers.
-    Telling,
+    PublishingChallenges,
     /// The authority looks.
-    Looked,
+    Validating,
 }
 
 impl Method {
@@ -216,14 +216,14 @@ impl Order {
         let delay = backoff.min(MAX_STEP_BACKOFF).max(retry_after);
         let retries =
             self.placed.is_some() || (failures < PLACING_ATTEMPTS && delay <= MAX_STEP_BACKOFF);
-        (retries && now.plus(delay) < self.began.plus(PATIENCE)).then_some(delay)
+        (retries && now.plus(delay) < self.began.plus(ORDER_TIMEOUT)).then_some(delay)
     }
 }
 
 impl Managed {
     /// When what a certificate shows shall be replaced.
     fn replaces(&self, certificate: &Certificate, issued: &Issued) -> Time {
-        match (self.anew, self.renewal_window) {
+        match (self.needs_reissue, self.renewal_window) {
             (true, _) => Time::default(),
             (false, Some(window)) => window.renewal(certificate, issued),
             (false, None) => renewal(&certificate.name, issued, certificate.uploaded),
@@ -232,10 +232,10 @@ impl Managed {
 
     /// When the next order may begin after one that failed `at`, with `failures` in a row.
     #[must_use]
-    pub fn rest(name: &str, failures: u32, at: Time) -> Time {
-        let last = RESTS.len() - 1;
+    pub fn retry_at(name: &str, failures: u32, at: Time) -> Time {
+        let last = RETRY_DELAYS.len() - 1;
         let step = usize::try_from(failures.saturating_sub(1)).map_or(last, |n| n.min(last));
-        let rest = RESTS[step];
+        let rest = RETRY_DELAYS[step];
         at.plus(rest).plus(spread(name, at, Millis(rest.0 / 4)))
     }
 }
@@ -271,14 +271,14 @@ fn fitting(names: BTreeSet<&String>, issued: Option<&Issued>) -> BTreeSet<String
     let has = |name: &&String| issued.is_some_and(|issued| issued.covers(name));
     let (old, new): (Vec<_>, Vec<_>) = names.into_iter().partition(has);
     let all = old.into_iter().chain(new);
-    all.take(MOST_NAMES).cloned().collect()
+    all.take(MAX_NAMES).cloned().collect()
 }
 
 impl Account {
     /// When it may begin another order.
     #[must_use]
-    pub fn room(&self) -> Time {
-        match self.begun < ORDERS_PER_WINDOW {
+    pub fn next_order_allowed_at(&self) -> Time {
+        match self.orders_in_window < ORDERS_PER_WINDOW {
             true => Time::default(),
             false => self.window.plus(WINDOW),
         }
@@ -299,16 +299,16 @@ impl State {
     }
 
     /// What ingresses answer to authorities.
-    pub fn answers(&self) -> impl Iterator<Item = (Method, &Answer)> {
+    pub fn challenge_responses(&self) -> impl Iterator<Item = (Method, &ChallengeResponse)> {
         self.orders().flat_map(|(_, managed, order)| {
-            let answers = order.placed.iter().flat_map(|placed| &placed.answers);
+            let answers = order.placed.iter().flat_map(|placed| &placed.challenges);
             answers.map(|answer| (managed.method, answer))
         })
     }
 
     /// The hosts that a certificate shall be for: those that were named, else the domains at which
     /// active releases of its environments answer. Wildcards are none of them: an authority asks
-    /// the name service for those. At most [`MOST_NAMES`].
+    /// the name service for those. At most [`MAX_NAMES`].
     #[must_use]
     pub fn wanted_names<'a>(
         &'a self,
@@ -333,10 +333,10 @@ impl State {
             return managed.problem.clone();
         }
         let answered = self.answered_names(self.served_by(&certificate.name));
-        match answered.len().saturating_sub(MOST_NAMES) {
+        match answered.len().saturating_sub(MAX_NAMES) {
             0 => String::new(),
             more => format!(
-                "a certificate names at most {MOST_NAMES} hosts: {more} more domains show the cluster's own"
+                "a certificate names at most {MAX_NAMES} hosts: {more} more domains show the cluster's own"
             ),
         }
     }
@@ -380,7 +380,7 @@ impl State {
         let some_lose = wanted
             .intersection(&managed.refused)
             .any(|host| issued.covers(host));
-        match some_wait && (!some_lose || issued.is_nearly_over(self.now)) {
+        match some_wait && (!some_lose || issued.expires_soon(self.now)) {
             true => believed,
             false => wanted,
         }
@@ -416,7 +416,11 @@ impl State {
             .map_or(Time::default(), |issued| {
                 managed.replaces(certificate, issued)
             });
-        Some(needed.max(managed.not_before).max(account.room()))
+        Some(
+            needed
+                .max(managed.not_before)
+                .max(account.next_order_allowed_at()),
+        )
     }
 
     /// How far it is with a certificate; `None` for one that somebody brought.
@@ -426,14 +430,14 @@ impl State {
         Some(match &managed.order {
             None => self
                 .order_due(certificate)
-                .map_or(Progress::Unasked, Progress::Due),
+                .map_or(Progress::NoDomains, Progress::Due),
             Some(Order { placed: None, .. }) => Progress::Placing,
             Some(Order {
                 placed: Some(placed),
                 ..
-            }) => match placed.open {
-                true => Progress::Looked,
-                false => Progress::Telling,
+            }) => match placed.ready {
+                true => Progress::Validating,
+                false => Progress::PublishingChallenges,
             },
         })
     }

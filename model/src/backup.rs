@@ -5,16 +5,16 @@ use fleet_wire::Wire;
 use crate::{Time, ids::NodeId, time::Millis};
 
 /// Shortest time between two: a backup reads the whole state, which at its largest takes seconds.
-pub const SHORTEST: Millis = Millis::seconds(60);
+pub const MIN_INTERVAL: Millis = Millis::seconds(60);
 
 /// Longest time between two: a year. What is rarer is done by hand.
-pub const LONGEST: Millis = Millis::seconds(366 * 24 * 3_600);
+pub const MAX_INTERVAL: Millis = Millis::seconds(366 * 24 * 3_600);
 
 /// Most files kept on one node.
-pub const MOST_KEPT: u32 = 1_000;
+pub const MAX_KEPT: u32 = 1_000;
 
 /// Kept where nothing else is said: a week of daily ones.
-pub const KEPT: u32 = 7;
+pub const DEFAULT_KEPT: u32 = 7;
 
 /// After a failed one the next is tried this soon, or at the next regular time if that is sooner.
 const RETRY: Millis = Millis::seconds(600);
@@ -30,7 +30,7 @@ pub struct Backups {
     pub last: Option<Attempt>,
     /// Those that are kept, oldest first, as many as the schedule says.
     #[wire(3)]
-    pub taken: Vec<Taken>,
+    pub taken: Vec<BackupFile>,
 }
 
 /// How often, and how many are kept.
@@ -60,7 +60,7 @@ pub struct Attempt {
 
 /// A backup that was written.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
-pub struct Taken {
+pub struct BackupFile {
     /// Log index of the state in it.
     #[wire(1)]
     pub index: u64,

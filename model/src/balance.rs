@@ -24,7 +24,7 @@ pub const MOVES_PER_MINUTE: u32 = 6;
 
 /// After a node joined, came back, or takes frontends again, nothing moves for this long: it may go
 /// again as fast as it came.
-pub const SETTLE: Millis = Millis::seconds(60);
+pub const SETTLE_TIME: Millis = Millis::seconds(60);
 
 impl Default for Balance {
     fn default() -> Self {
@@ -58,12 +58,12 @@ impl State {
     #[must_use]
     pub fn is_rolling(&self, environment: &crate::ids::EnvironmentKey) -> bool {
         let rollout = self.rollouts.get(environment);
-        rollout.is_some_and(|rollout| !rollout.phase.over())
+        rollout.is_some_and(|rollout| !rollout.phase.has_ended())
     }
 
     /// A node came: what it changes about the spread is looked at when it has settled.
     pub(crate) fn settle_balance(&mut self) {
-        let settled = self.now.plus(SETTLE);
+        let settled = self.now.plus(SETTLE_TIME);
         self.balance.not_before = self.balance.not_before.max(settled);
     }
 }

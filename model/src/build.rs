@@ -44,7 +44,7 @@ pub struct Build {
     pub log: Option<Blob>,
     /// Control nodes that hold a verified copy of the archive.
     #[wire(9)]
-    pub holders: OrdSet<NodeId>,
+    pub replicas: OrdSet<NodeId>,
     /// Services that are in none of them run as plain processes.
     #[wire(15)]
     pub images: Vec<BuildImage>,
@@ -72,19 +72,19 @@ impl Build {
 
     /// The archive and the layers, each with its size and the nodes that hold it.
     pub fn content(&self) -> impl Iterator<Item = (&Digest, u64, &OrdSet<NodeId>)> {
-        std::iter::once((&self.digest, self.size, &self.holders))
+        std::iter::once((&self.digest, self.size, &self.replicas))
             .chain(self.layers.iter().map(Blob::parts))
     }
 
     /// Everything stored for it: [`Self::content`], then the log.
-    pub fn kept(&self) -> impl Iterator<Item = (&Digest, u64, &OrdSet<NodeId>)> {
+    pub fn blobs(&self) -> impl Iterator<Item = (&Digest, u64, &OrdSet<NodeId>)> {
         self.content().chain(self.log.iter().map(Blob::parts))
     }
 
     pub(crate) fn holders_mut(&mut self) -> impl Iterator<Item = (&Digest, &mut OrdSet<NodeId>)> {
         let blobs = self.layers.iter_mut().chain(&mut self.log);
-        std::iter::once((&self.digest, &mut self.holders))
-            .chain(blobs.map(|blob| (&blob.digest, &mut blob.holders)))
+        std::iter::once((&self.digest, &mut self.replicas))
+            .chain(blobs.map(|blob| (&blob.digest, &mut blob.replicas)))
     }
 
     /// The lowest number of copies of any part of its content.
@@ -143,7 +143,7 @@ impl Build {
 
     /// The step that is still to end.
     #[must_use]
-    pub fn due(&self) -> Option<&BuildStep> {
+    pub fn pending_step(&self) -> Option<&BuildStep> {
         self.step
             .as_ref()
             .filter(|_| self.status == BuildStatus::Running)
@@ -194,12 +194,12 @@ pub struct Blob {
     pub size: u64,
     /// Control nodes that hold a verified copy.
     #[wire(3)]
-    pub holders: OrdSet<NodeId>,
+    pub replicas: OrdSet<NodeId>,
 }
 
 impl Blob {
     fn parts(&self) -> (&Digest, u64, &OrdSet<NodeId>) {
-        (&self.digest, self.size, &self.holders)
+        (&self.digest, self.size, &self.replicas)
     }
 }
 

@@ -19,13 +19,13 @@ pub const SELF_SIGNED: &str = "self-signed";
 
 /// Certificates of a cluster. Each is 2 to 6 KiB, and an ingress that begins without a table is
 /// sent all of them in one order.
-pub const MOST_CERTIFICATES: usize = 1_000;
+pub const MAX_CERTIFICATES: usize = 1_000;
 
 /// Bytes of a chain with its sealed key: four times a long chain of large RSA certificates.
-pub const LARGEST_CHAIN: usize = 32 << 10;
+pub const MAX_CHAIN_BYTES: usize = 32 << 10;
 
 /// Whoever is responsible is told that many days before a certificate ends, and when it has.
-pub const WARNINGS: [u32; 4] = [30, 7, 1, 0];
+pub const WARNING_DAYS: [u32; 4] = [30, 7, 1, 0];
 
 const DAY: Millis = Millis::seconds(86_400);
 
@@ -41,11 +41,11 @@ pub struct Certificate {
     pub uploaded: Time,
     /// The generation of the route table that brought its present content.
     #[wire(401)]
-    pub generation: u64,
+    pub route_version: u64,
     /// `None`: the cluster's own until the leader has made it, and what an authority has yet to give.
     #[wire(402)]
     pub issued: Option<Arc<Issued>>,
-    /// The last of [`WARNINGS`] that was said of its present content.
+    /// The last of [`WARNING_DAYS`] that was said of its present content.
     #[wire(403)]
     pub warned: Option<u32>,
     /// An authority gives it.
@@ -85,7 +85,7 @@ pub struct Tls {
     /// The generation of the route table in which a certificate or a key of tickets last came, went
     /// or changed.
     #[wire(1)]
-    pub generation: u64,
+    pub route_version: u64,
     #[wire(flatten)]
     pub tickets: Tickets,
 }
@@ -110,7 +110,7 @@ pub struct TicketKey {
     #[wire(2)]
     pub sealed: Arc<[u8]>,
     #[wire(3)]
-    pub made: Time,
+    pub created: Time,
 }
 
 /// Of tickets: previous, present, next.
@@ -126,14 +126,14 @@ impl Tickets {
     #[must_use]
     pub fn due(&self) -> Time {
         match self.keys.as_slice() {
-            [.., newest] if self.keys.len() >= 2 => newest.made.plus(TICKET_PERIOD),
+            [.., newest] if self.keys.len() >= 2 => newest.created.plus(TICKET_PERIOD),
             _ => Time::default(),
         }
     }
 
     /// The one that tickets are sealed with.
     #[must_use]
-    pub fn present(&self) -> Option<&TicketKey> {
+    pub fn current(&self) -> Option<&TicketKey> {
         let before_next = self.keys.len().saturating_sub(2);
         self.keys.get(before_next)
     }
@@ -149,7 +149,7 @@ impl Issued {
 
     /// Whether the last ninth of its life has begun: ten days of ninety.
     #[must_use]
-    pub fn is_nearly_over(&self, now: Time) -> bool {
+    pub fn expires_soon(&self, now: Time) -> bool {
         let life = self.ends().since(self.begins);
         self.ends().since(now).0 <= life.0 / 9
     }
@@ -178,7 +178,7 @@ impl Certificate {
     pub fn warning(&self, now: Time) -> Option<u32> {
         let ends = self.issued.as_ref()?.ends();
         let reached = |days: &&u32| ends <= now.plus(days_long(**days));
-        let due = *WARNINGS.iter().rev().find(reached)?;
+        let due = *WARNING_DAYS.iter().rev().find(reached)?;
         self.warned.is_none_or(|said| due < said).then_some(due)
     }
 
@@ -186,7 +186,7 @@ impl Certificate {
     #[must_use]
     pub fn next_warning(&self, now: Time) -> Option<Time> {
         let ends = self.issued.as_ref()?.ends();
-        WARNINGS
+        WARNING_DAYS
             .iter()
             .map(|days| Time(ends.0.saturating_sub(days_long(*days).0)))
             .find(|at| *at > now)
@@ -211,14 +211,15 @@ impl State {
     /// A host of an environment that a certificate is not for: one of its own domains, or, where it has none and
     /// the certificate is for none of those that fleet gives it, the first of these.
     #[must_use]
-    pub fn uncovered(&self, key: &EnvironmentKey, certificate: &str) -> Option<String> {
+    pub fn uncovered_host(&self, key: &EnvironmentKey, certificate: &str) -> Option<String> {
         let issued = self.certificates.get(certificate)?.issued.as_deref()?;
         if certificate == SELF_SIGNED {
             return None;
         }
         let hosts = route::environment(self, key)?.hosts;
         let hosts = hosts.into_keys().filter(|host| !host.starts_with("*."));
-        let (given, own): (Vec<_>, Vec<_>) = hosts.partition(|host| self.is_ours(host));
+        let (given, own): (Vec<_>, Vec<_>) =
+            hosts.partition(|host| self.is_under_cluster_domain(host));
         match own.is_empty() {
             false => own.into_iter().find(|host| !issued.covers(host)),
             true if given.iter().any(|host| issued.covers(host)) => None,
@@ -247,7 +248,7 @@ impl State {
     /// Whether the cluster's own certificate must be made: there is none, it is for another domain, or
     /// two thirds of its life are over.
     #[must_use]
-    pub fn own_certificate_due(&self, now: Time) -> bool {
+    pub fn self_signed_due(&self, now: Time) -> bool {
         if self.cluster.id.is_empty() {
             return false;
         }
@@ -290,7 +291,7 @@ mod tests {
             name: "shop".into(),
             created: Time(0),
             uploaded: Time(0),
-            generation: 1,
+            route_version: 1,
             issued: Some(Arc::new(issued(&[], ends_on_day * DAY.0, None))),
             warned,
             managed: None,
@@ -344,12 +345,12 @@ mod tests {
         let key = |id| TicketKey {
             id,
             sealed: [0].into(),
-            made: Time(id * 1000),
+            created: Time(id * 1000),
         };
         let tickets = |ids: &[u64]| Tickets {
             keys: ids.iter().copied().map(key).collect(),
         };
-        let present = |ids: &[u64]| tickets(ids).present().map(|key| key.id);
+        let present = |ids: &[u64]| tickets(ids).current().map(|key| key.id);
         assert_eq!((present(&[]), tickets(&[]).due()), (None, Time(0)));
         assert_eq!((present(&[1]), tickets(&[1]).due()), (Some(1), Time(0)));
         let period = |id: u64| Time(id * 1000).plus(TICKET_PERIOD);

@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{
     State,
-    access::{ALLOW_ALL, MOST_RULES, MOST_WHITELISTS, Whitelist},
-    acme::{Account, MOST_ACCOUNTS, ORDERS_AT_ONCE, ORDERS_PER_WINDOW},
+    access::{ALLOW_ALL, MAX_RULES, MAX_WHITELISTS, Whitelist},
+    acme::{Account, MAX_ACCOUNTS, MAX_CONCURRENT_ORDERS, ORDERS_PER_WINDOW},
     build::{BuildStatus, STEP_ATTEMPTS, STEPS_PER_NODE},
-    certificate::{MOST_CERTIFICATES, SELF_SIGNED, TICKET_KEYS},
+    certificate::{MAX_CERTIFICATES, SELF_SIGNED, TICKET_KEYS},
     environment::LoadedStatus,
     frontend::Desired,
     ids::{FrontendId, LoadedKey, NodeId},
@@ -76,7 +76,7 @@ fn trust_is_of_nodes(state: &State, found: &mut Vec<String>) {
         found.push(format!("{authorities} authorities, {:?}", trust.rotation));
     }
     let strangers = trust
-        .held
+        .node_certificates
         .keys()
         .filter(|node| !state.nodes.contains_key(*node));
     found.extend(strangers.map(|node| format!("{node} is no node and has a certificate")));
@@ -116,7 +116,7 @@ fn certificates_are_there(state: &State, found: &mut Vec<String>) {
         }
     }
     for certificate in state.certificates.values() {
-        if certificate.generation > state.tls.generation {
+        if certificate.route_version > state.tls.route_version {
             found.push(format!(
                 "certificate {} changed in silence",
                 certificate.name
@@ -125,10 +125,10 @@ fn certificates_are_there(state: &State, found: &mut Vec<String>) {
     }
     let keys = &state.tls.tickets.keys;
     let in_order = keys.is_sorted_by(|a, b| a.id < b.id);
-    if !in_order || keys.len() > TICKET_KEYS || state.tls.generation > state.generation {
+    if !in_order || keys.len() > TICKET_KEYS || state.tls.route_version > state.route_version {
         found.push(format!("what ingresses need for TLS is {:?}", state.tls));
     }
-    if state.certificates.len() > MOST_CERTIFICATES {
+    if state.certificates.len() > MAX_CERTIFICATES {
         found.push(format!(
             "there are {} certificates",
             state.certificates.len()
@@ -159,8 +159,8 @@ fn whitelists_are_there(state: &State, found: &mut Vec<String>) {
     let long = state
         .whitelists
         .values()
-        .find(|list| list.rules.len() > MOST_RULES);
-    if long.is_some() || state.whitelists.len() > MOST_WHITELISTS {
+        .find(|list| list.rules.len() > MAX_RULES);
+    if long.is_some() || state.whitelists.len() > MAX_WHITELISTS {
         found.push(format!("whitelists have grown: {long:?}"));
     }
 }
@@ -169,7 +169,7 @@ fn whitelists_are_there(state: &State, found: &mut Vec<String>) {
 /// answer.
 fn orders_are_few_and_known(state: &State, found: &mut Vec<String>) {
     let orders = state.orders().count();
-    if orders > ORDERS_AT_ONCE || state.accounts.len() > MOST_ACCOUNTS {
+    if orders > MAX_CONCURRENT_ORDERS || state.accounts.len() > MAX_ACCOUNTS {
         let accounts = state.accounts.len();
         found.push(format!(
             "{orders} orders are under way, {accounts} accounts"
@@ -182,18 +182,17 @@ fn orders_are_few_and_known(state: &State, found: &mut Vec<String>) {
         }
         let order = managed.order.as_ref();
         let placed = order.and_then(|order| order.placed.as_ref());
-        if placed.is_some_and(|placed| placed.generation > state.tls.generation) {
+        if placed.is_some_and(|placed| placed.route_version > state.tls.route_version) {
             found.push(format!("answers for certificate {name} came in silence"));
         }
     }
-    let begun = |account: &&Account| account.begun > ORDERS_PER_WINDOW;
-    found.extend(
-        state
-            .accounts
-            .values()
-            .filter(begun)
-            .map(|account| format!("{} orders from {}", account.begun, account.directory)),
-    );
+    let begun = |account: &&Account| account.orders_in_window > ORDERS_PER_WINDOW;
+    found.extend(state.accounts.values().filter(begun).map(|account| {
+        format!(
+            "{} orders from {}",
+            account.orders_in_window, account.directory
+        )
+    }));
 }
 
 /// A step belongs to a build that is not over; no worker has more of them than it may.
@@ -278,8 +277,8 @@ fn frontends_belong(state: &State, found: &mut Vec<String>) {
         if frontend.id.0 >= state.next_frontend {
             found.push(format!("{} has an id not yet given", frontend.name()));
         }
-        let withdrawn = matches!(frontend.desired, Desired::Withdrawn { generation }
-            if generation > state.generation);
+        let withdrawn = matches!(frontend.desired, Desired::Withdrawn { route_version }
+            if route_version > state.route_version);
         if withdrawn {
             found.push(format!("{} left with a table to come", frontend.name()));
         }
@@ -329,12 +328,20 @@ fn counts_are_in_bounds(state: &State, found: &mut Vec<String>) {
 /// What autoscaling added to a promotion is part of what the promotion aims at, and that is within
 /// bounds like every count.
 fn promotions_aim_within_bounds(state: &State, found: &mut Vec<String>) {
-    for rollout in state.rollouts.values().filter(|r| !r.phase.over()) {
+    for rollout in state.rollouts.values().filter(|r| !r.phase.has_ended()) {
         let Some(roll) = rollout.roll() else { continue };
         let environment = state.environments.get(&rollout.environment);
         let sides = [
-            (rollout.incoming_key(), &roll.targets, &roll.grown.targets),
-            (rollout.outgoing_key(), &roll.outgoing, &roll.grown.outgoing),
+            (
+                rollout.incoming_key(),
+                &roll.targets,
+                &roll.autoscaled.targets,
+            ),
+            (
+                rollout.outgoing_key(),
+                &roll.outgoing,
+                &roll.autoscaled.outgoing,
+            ),
         ];
         for (key, counts, grown) in sides {
             let loaded = key.and_then(|key| state.loaded.get(&key));
@@ -376,7 +383,7 @@ fn memory_is_bounded(state: &State, found: &mut Vec<String>) {
     if state.events.len() > crate::event::KEPT {
         found.push(format!("{} events are kept", state.events.len()));
     }
-    if state.requests.len() > crate::state::REMEMBERED_REQUESTS
+    if state.requests.len() > crate::state::MAX_CACHED_RESPONSES
         || state.requests.len() != state.request_order.len()
     {
         found.push(format!("{} answers are remembered", state.requests.len()));

@@ -45,7 +45,7 @@ use std::{
 
 pub use access::{Change as AccessChange, LimitChange};
 pub use acme::{Change as AcmeChange, Failed as AcmeFailed, NewManaged, NewPlaced as PlacedOrder};
-pub use anew::{Recovered, Restored, SKIPPED};
+pub use anew::{RECOVERY_ID_GAP, Recovered, Restored};
 pub use backup::BackupResult;
 pub use certificate::{Change as CertificateChange, NewCertificate};
 pub use environment::EnvironmentOptions;
@@ -63,8 +63,8 @@ pub use session::NewSession;
 pub use source::{BuildReport, Built};
 pub use ssh::KeyChange;
 pub use timer::TimerCommand;
-pub use trust::{Change as TrustChange, NewAuthority, NewToken, Presented};
-pub use variables::{LONGEST_VALUE, MOST_VARIABLES, SYSTEM};
+pub use trust::{Change as TrustChange, NewAuthority, NewToken, PresentedToken};
+pub use variables::{MAX_VALUE_BYTES, MAX_VARIABLES, SYSTEM_VARIABLES};
 
 use fleet_wire::Wire;
 
@@ -264,7 +264,7 @@ pub enum Command {
         #[wire(2)]
         name: String,
         #[wire(flatten)]
-        wishes: EnvironmentOptions,
+        options: EnvironmentOptions,
     },
     #[wire(31)]
     DestroyEnvironment {
@@ -438,7 +438,7 @@ pub enum Command {
         #[wire(2)]
         assumed: u64,
         #[wire(flatten)]
-        verdict: Verdict,
+        verdict: LoadResult,
     },
     #[wire(53)]
     AdvanceRollout {
@@ -474,7 +474,7 @@ pub enum Command {
     },
     /// How many frontends may move a minute only to spread better.
     #[wire(162)]
-    SetMoves {
+    SetRebalanceRate {
         #[wire(1)]
         per_minute: u32,
     },
@@ -539,7 +539,7 @@ pub struct NewBuild {
     pub manifest: Arc<Manifest>,
     /// The control node that took the upload.
     #[wire(7)]
-    pub holder: NodeId,
+    pub replica: NodeId,
     /// Makes a release of it there, with the variables that are newest there.
     #[wire(8)]
     pub environment: Option<EnvironmentName>,
@@ -570,7 +570,7 @@ pub struct VariableChange {
 
 /// What became of a loaded release.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
-pub enum Verdict {
+pub enum LoadResult {
     /// LOADING ended well.
     #[wire(3)]
     Running,
@@ -614,7 +614,7 @@ pub enum Advance {
 
 /// The actor of what the cluster does by itself.
 #[must_use]
-pub fn itself() -> Arc<str> {
+pub fn system_actor() -> Arc<str> {
     "fleet".into()
 }
 

@@ -14,7 +14,7 @@ use crate::{
     logs::LogSettings,
     manifest::{Manifest, Resources},
     release::Variables,
-    scaling::{Autoscaling, Past},
+    scaling::{Autoscaling, ScalingHistory},
     time::Millis,
 };
 
@@ -148,7 +148,7 @@ pub const DEFAULT_DRAIN: Millis = Millis::seconds(30);
 pub const DEFAULT_GUARD: Millis = Millis::seconds(30);
 
 /// The largest count one service may be given; beyond it a typo is more likely than a wish.
-pub const MOST_FRONTENDS: u32 = 10_000;
+pub const MAX_FRONTENDS: u32 = 10_000;
 
 impl Settings {
     /// Fleet's defaults (surface.md A.4): 2/10 for `prod`, 2/2 elsewhere; recycling OFF.
@@ -212,7 +212,7 @@ pub struct Loaded {
     pub restarts: OrdMap<ServiceName, Time>,
     /// When and why counts changed, of services whose count follows the load.
     #[wire(300)]
-    pub scaling: OrdMap<ServiceName, Past>,
+    pub scaling: OrdMap<ServiceName, ScalingHistory>,
     /// Log index of the last change of `status` or `desired`.
     #[wire(12)]
     pub revision: u64,
@@ -365,7 +365,7 @@ impl Loaded {
             // As many as there are workers.
             return Limits {
                 min: 0,
-                max: MOST_FRONTENDS,
+                max: MAX_FRONTENDS,
             };
         }
         let own = match described.and_then(|service| service.scale) {

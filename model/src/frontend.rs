@@ -49,7 +49,7 @@ pub enum Desired {
     Run,
     /// Out of the route table since `generation`; runs on until no ingress can still send to it.
     #[wire(2)]
-    Withdrawn { generation: u64 },
+    Withdrawn { route_version: u64 },
     #[wire(3)]
     Stop,
 }
@@ -127,7 +127,7 @@ pub enum Phase {
 impl Phase {
     /// Whether the process behind it is over, as far as its worker said.
     #[must_use]
-    pub fn over(self) -> bool {
+    pub fn has_ended(self) -> bool {
         matches!(self, Self::Stopped | Self::Failed)
     }
 
@@ -137,7 +137,7 @@ impl Phase {
     pub fn may_become(self, next: Self) -> bool {
         match (self, next) {
             (Self::Lost, _) => true,
-            (from, _) if from.over() => false,
+            (from, _) if from.has_ended() => false,
             (Self::Healthy, Self::Unhealthy) | (Self::Unhealthy, Self::Healthy) => true,
             // Its machine lost its power, and its worker starts it again in its place.
             (Self::Healthy | Self::Unhealthy, Self::Starting) => true,
@@ -202,8 +202,8 @@ impl Frontend {
 
     /// Whether it runs or is about to, as far as anybody can tell: neither over nor lost.
     #[must_use]
-    pub fn is_there(&self) -> bool {
-        !self.observed.phase.over() && self.observed.phase != Phase::Lost
+    pub fn is_live(&self) -> bool {
+        !self.observed.phase.has_ended() && self.observed.phase != Phase::Lost
     }
 
     /// Whether it is wanted and known to be healthy.
@@ -215,7 +215,7 @@ impl Frontend {
     /// Whether it holds its slot: wanted, and neither over nor lost.
     #[must_use]
     pub fn holds_slot(&self) -> bool {
-        self.desired == Desired::Run && self.is_there()
+        self.desired == Desired::Run && self.is_live()
     }
 
     /// What `ps` and the logs call it.

@@ -216,7 +216,7 @@ impl Push {
 
 /// Whether the queued build of an environment can start now.
 pub(crate) fn can_start(state: &State, key: &EnvironmentKey, tracker: &Tracker) -> bool {
-    tracker.queued.is_some() && state.rollouts.get(key).is_none_or(|r| r.phase.over())
+    tracker.queued.is_some() && state.rollouts.get(key).is_none_or(|r| r.phase.has_ended())
 }
 
 pub(crate) fn check(state: &State, found: &mut Vec<String>) {

@@ -5,7 +5,7 @@ use crate::{
     build::BuildStatus,
     environment::LoadedStatus,
     ids::{BuildId, EnvironmentKey, LoadedKey, NodeId, ReleaseId, RolloutId},
-    plan::{copies, drain, rolling, warmth},
+    plan::{copies, drain, rolling, warm_up},
     report::{Reason, Waiting},
     rollout::{Phase, Rollout},
 };
@@ -34,7 +34,7 @@ pub enum Progress {
     },
     Reached(String),
     /// It will not come to pass; why.
-    Missed(String),
+    Failed(String),
 }
 
 impl Goal {
@@ -57,7 +57,7 @@ impl Goal {
             Self::BuildAvailable(id) => build(state, id),
             Self::Loaded(key) => loaded(state, key),
             Self::RolloutComplete(key, id, release) => match state.rollouts.get(key) {
-                None => Progress::Missed(format!("environment {} is gone", key.name)),
+                None => Progress::Failed(format!("environment {} is gone", key.name)),
                 Some(later) if later.id > *id => followed(state, later, release.as_ref()),
                 Some(found) => {
                     stopping(state, found, waiting).unwrap_or_else(|| rollout(state, found))
@@ -66,12 +66,12 @@ impl Goal {
             Self::Unloaded(key) => match state.loaded.get(key) {
                 None => Progress::Reached("unloaded".to_owned()),
                 Some(loaded) if loaded.status == LoadedStatus::Unloading => leaving(state, key),
-                Some(_) => Progress::Missed("the release was loaded again".to_owned()),
+                Some(_) => Progress::Failed("the release was loaded again".to_owned()),
             },
             Self::Gone(key) => match state.environments.get(key) {
                 None => Progress::Reached(format!("environment {} is gone", key.name)),
                 Some(environment) if !environment.destroying => {
-                    Progress::Missed(format!("environment {} was created again", key.name))
+                    Progress::Failed(format!("environment {} was created again", key.name))
                 }
                 Some(_) => {
                     let total = state.loaded_in(key).count() as u32;
@@ -93,10 +93,10 @@ fn drained(state: &State, id: NodeId) -> Progress {
         return Progress::Reached("the node has left".to_owned());
     };
     if !node.draining {
-        return Progress::Missed(format!("node {} takes frontends again", node.name));
+        return Progress::Failed(format!("node {} takes frontends again", node.name));
     }
-    let left = drain::left(state, id);
-    let lost = |left: &drain::Left| left.reason == drain::Stay::Lost;
+    let left = drain::remaining(state, id);
+    let lost = |left: &drain::Remaining| left.reason == drain::WaitReason::Lost;
     if left.iter().all(lost) {
         return Progress::Reached(format!("node {} is drained", node.name));
     }
@@ -109,11 +109,11 @@ fn drained(state: &State, id: NodeId) -> Progress {
 
 fn build(state: &State, id: &BuildId) -> Progress {
     match state.builds.get(id).map(|build| (build, &build.status)) {
-        None => Progress::Missed("the release was destroyed".to_owned()),
+        None => Progress::Failed("the release was destroyed".to_owned()),
         Some((build, BuildStatus::Complete)) => {
             Progress::Reached(format!("release {} is AVAILABLE", build.name))
         }
-        Some((_, BuildStatus::Failed { reason })) => Progress::Missed(reason.clone()),
+        Some((_, BuildStatus::Failed { reason })) => Progress::Failed(reason.clone()),
         Some((build, BuildStatus::Running)) if build.step.is_some() => Progress::Pending {
             phase: "building",
             done: 0,
@@ -129,19 +129,19 @@ fn build(state: &State, id: &BuildId) -> Progress {
 
 fn loaded(state: &State, key: &LoadedKey) -> Progress {
     let Some(loaded) = state.loaded.get(key) else {
-        return Progress::Missed("the release was unloaded".to_owned());
+        return Progress::Failed("the release was unloaded".to_owned());
     };
     match &loaded.status {
         LoadedStatus::Loading => {
-            let warmth = warmth::of(state, key);
+            let warmth = warm_up::of(state, key);
             Progress::Pending {
                 phase: "loading",
                 done: warmth.healthy,
                 total: warmth.wanted,
             }
         }
-        LoadedStatus::Failed { reason } => Progress::Missed(reason.clone()),
-        LoadedStatus::Unloading => Progress::Missed("the release is being unloaded".to_owned()),
+        LoadedStatus::Failed { reason } => Progress::Failed(reason.clone()),
+        LoadedStatus::Unloading => Progress::Failed("the release is being unloaded".to_owned()),
         _ => Progress::Reached(format!(
             "release {} is {}",
             state.label(&key.release),
@@ -156,7 +156,7 @@ fn followed(state: &State, later: &Rollout, release: Option<&ReleaseId>) -> Prog
     let active = environment.and_then(|environment| environment.active.as_ref());
     match release.filter(|id| ![later.outgoing.as_ref(), active].contains(&Some(id))) {
         None => Progress::Reached("a later rollout followed it".to_owned()),
-        Some(id) => Progress::Missed(format!(
+        Some(id) => Progress::Failed(format!(
             "release {} is not active: a later rollout has replaced it",
             state.label(id)
         )),
@@ -174,8 +174,8 @@ fn stopping(state: &State, rollout: &Rollout, waiting: &[Waiting]) -> Option<Pro
         matches!(waiting.reason, Reason::SilentIngress { .. })
             && waiting.environment.as_ref() == Some(&key.environment)
     });
-    let total = state.frontends_of(&key).filter(|f| f.is_there()).count() as u32;
-    (complete && unloading && !rollout.roll()?.proven && !held && total > 0).then_some(
+    let total = state.frontends_of(&key).filter(|f| f.is_live()).count() as u32;
+    (complete && unloading && !rollout.roll()?.known_good && !held && total > 0).then_some(
         Progress::Pending {
             phase: "stopping",
             done: 0,
@@ -189,7 +189,7 @@ fn rollout(state: &State, rollout: &Rollout) -> Progress {
     let name = rollout.incoming.as_ref().map(|id| state.label(id));
     match &rollout.phase {
         Phase::Warming => {
-            let warmth = incoming.map(|key| warmth::of(state, &key));
+            let warmth = incoming.map(|key| warm_up::of(state, &key));
             let (done, total) = warmth.map_or((0, 0), |w| (w.healthy, w.wanted));
             Progress::Pending {
                 phase: "warming",
@@ -232,7 +232,7 @@ fn rollout(state: &State, rollout: &Rollout) -> Progress {
             Some(name) => format!("release {name} is ACTIVE"),
             None => "no release is active".to_owned(),
         }),
-        Phase::Failed { reason } => Progress::Missed(reason.clone()),
+        Phase::Failed { reason } => Progress::Failed(reason.clone()),
     }
 }
 
@@ -247,11 +247,11 @@ fn leaving(state: &State, key: &LoadedKey) -> Progress {
 
 fn count(state: &State, key: &LoadedKey) -> Progress {
     let Some(loaded) = state.loaded.get(key) else {
-        return Progress::Missed("the release was unloaded".to_owned());
+        return Progress::Failed("the release was unloaded".to_owned());
     };
     let wanted: u32 = loaded.desired.values().sum();
     let there = state.frontends_of(key).count() as u32;
-    let warmth = warmth::of(state, key);
+    let warmth = warm_up::of(state, key);
     if warmth.is_warm() && there == wanted {
         return Progress::Reached(format!(
             "{wanted} frontends of {} are healthy",

@@ -10,7 +10,7 @@ pub const START_ATTEMPTS: u32 = 3;
 pub const LOAD_DEADLINE: Millis = Millis::seconds(600);
 
 /// A frontend healthy for this long has proved itself: its next failure counts as the first.
-pub const PROVEN_AFTER: Millis = Millis::seconds(60);
+pub const STABLE_AFTER: Millis = Millis::seconds(60);
 
 /// Waiting time before the slot of a failed frontend is filled again: 1 s, doubled with every
 /// failure in a row, 60 s at most, so that a crash loop costs little and a hiccup even less.

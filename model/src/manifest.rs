@@ -17,7 +17,7 @@ mod variables;
 use std::collections::{BTreeMap, BTreeSet};
 
 pub use self::{
-    check::{Doubt, domain, health_path, network},
+    check::{Requirement, domain, health_path, network},
     health::{Health, Liveness, Startup, Timings},
     interpolate::{interpolated, names_in},
     scale::{Resources, Scale, Targets},

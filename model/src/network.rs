@@ -33,7 +33,7 @@ impl Network {
     ///
     /// # Errors
     /// With the network that was probably meant, where that can be told.
-    pub fn typed(text: &str) -> Result<Self, Rejection> {
+    pub fn parse_argument(text: &str) -> Result<Self, Rejection> {
         text.parse().map_err(|error| {
             let code = Code::InvalidValue;
             match error {
@@ -210,7 +210,10 @@ mod tests {
                 bad.parse::<Network>(),
                 Err(NetworkError::Form(bad.to_owned()))
             );
-            assert_eq!(Network::typed(bad).unwrap_err().code, Code::InvalidValue);
+            assert_eq!(
+                Network::parse_argument(bad).unwrap_err().code,
+                Code::InvalidValue
+            );
         }
         for (bad, meant) in [
             ("10.0.0.1/8", "10.0.0.0/8"),
@@ -219,7 +222,7 @@ mod tests {
         ] {
             let refused = bad.parse::<Network>().unwrap_err().to_string();
             assert!(refused.ends_with(&format!("is {meant}")), "{refused}");
-            let hint = Network::typed(bad).unwrap_err().hint;
+            let hint = Network::parse_argument(bad).unwrap_err().hint;
             assert_eq!(hint, Some(format!("that network is {meant}")));
         }
     }

@@ -41,15 +41,15 @@ pub struct Node {
     pub leaving: bool,
     #[wire(62)]
     pub vote: Vote,
-    /// Since when its control process was known to be silent for longer than [`MUTE_AFTER`].
+    /// Since when its control process was known to be silent for longer than [`UNREACHABLE_AFTER`].
     #[wire(63)]
-    pub mute: Option<Time>,
+    pub unreachable_since: Option<Time>,
     /// How often it was lost and came back without being steady between
-    /// ([`Node::held_back_until`]), and when it did last.
+    /// ([`Node::quarantined_until`]), and when it did last.
     #[wire(64)]
-    pub relapses: u32,
+    pub flap_count: u32,
     #[wire(65)]
-    pub returned: Option<Time>,
+    pub returned_at: Option<Time>,
     /// The worker's version, capacity and ladder; `None` until it was heard once.
     #[wire(11)]
     pub facts: Option<Facts>,
@@ -143,15 +143,15 @@ impl Vote {
 
 /// A voter whose control process is silent for that long is replaced by a control node that waits
 /// (docs/nodes.md).
-pub const MUTE_AFTER: Millis = Millis::seconds(600);
+pub const UNREACHABLE_AFTER: Millis = Millis::seconds(600);
 
 /// A node that comes back from being lost is held back from new frontends for this long, doubled
-/// with each time in a row, up to [`LONGEST_HOLD`]. The first return costs nothing.
-pub const FIRST_HOLD: Millis = Millis::seconds(30);
-pub const LONGEST_HOLD: Millis = Millis::seconds(1_800);
+/// with each time in a row, up to [`MAX_QUARANTINE`]. The first return costs nothing.
+pub const MIN_QUARANTINE: Millis = Millis::seconds(30);
+pub const MAX_QUARANTINE: Millis = Millis::seconds(1_800);
 
 /// Readiness for this long in a row makes up for every relapse before.
-pub const STEADY_AFTER: Millis = Millis::seconds(1_800);
+pub const FLAP_RESET_AFTER: Millis = Millis::seconds(1_800);
 
 /// docs/rollout.md: session heartbeat 1 s, suspect after 3 s, lost after 15 s.
 pub const SUSPECT_AFTER: Millis = Millis::seconds(3);
@@ -232,9 +232,9 @@ impl Node {
 
     /// Until when it gets no new frontends, because it was lost and came back again and again.
     #[must_use]
-    pub fn held_back_until(&self) -> Option<Time> {
-        let doublings = self.relapses.checked_sub(2)?;
-        let hold = FIRST_HOLD.0.saturating_mul(1 << doublings.min(16));
-        Some(self.returned?.plus(Millis(hold).min(LONGEST_HOLD)))
+    pub fn quarantined_until(&self) -> Option<Time> {
+        let doublings = self.flap_count.checked_sub(2)?;
+        let hold = MIN_QUARANTINE.0.saturating_mul(1 << doublings.min(16));
+        Some(self.returned_at?.plus(Millis(hold).min(MAX_QUARANTINE)))
     }
 }

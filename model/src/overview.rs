@@ -33,7 +33,7 @@ pub struct Readiness {
 #[must_use]
 pub fn readiness(state: &State, environment: &Environment) -> Readiness {
     let rollout = state.rollouts.get(&environment.key);
-    let rollout = rollout.filter(|rollout| !rollout.phase.over());
+    let rollout = rollout.filter(|rollout| !rollout.phase.has_ended());
     let counts = |release: &ReleaseId| {
         let rolling = rollout.iter().flat_map(|r| [&r.incoming, &r.outgoing]);
         let mut releases = rolling.chain([&environment.active]).flatten();
@@ -144,7 +144,7 @@ fn is_problem(reason: &Reason) -> bool {
             | Reason::Guarding { .. }
             | Reason::Unconfirmed { .. }
             | Reason::InFlight { .. }
-            | Reason::Listening { .. }
+            | Reason::AwaitingReports { .. }
             | Reason::Building { .. }
             | Reason::Copies { .. }
     )

@@ -1,6 +1,6 @@
 //! What should happen next.
 //!
-//! [`plan`] looks at the state, at what the leader has heard ([`Load`]) and at the time, and answers
+//! [`plan`] looks at the state, at what the leader has heard ([`Observations`]) and at the time, and answers
 //! with the commands to commit, the sentences that say what is waited for, and when to look again.
 //! It is pure and infallible; it decides everything the cluster does by itself.
 //!
@@ -31,6 +31,7 @@ pub mod ingress;
 mod jobs;
 pub mod lease;
 pub mod loading;
+pub mod mass_failure;
 pub mod membership;
 pub mod placement;
 mod promotion;
@@ -39,15 +40,14 @@ pub mod rollout;
 mod scaling;
 pub mod slots;
 pub mod standby;
-pub mod storm;
 mod timers;
 mod trust;
-pub mod warmth;
+pub mod warm_up;
 pub mod withdrawal;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-pub use self::guard::{Answers, Responses};
+pub use self::guard::{ResponseCounts, Responses};
 use crate::{
     State, Time,
     command::{Command, Placement, Step},
@@ -59,16 +59,16 @@ use crate::{
 
 /// What the leader has heard since it became leader. Never committed, never assumed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Load {
+pub struct Observations {
     /// When this leader began to listen; nothing heard counts as heard then.
     pub since: Time,
     /// When each worker's session was last heard.
     pub workers: BTreeMap<NodeId, Time>,
     /// By node and process: while an ingress is replaced, a node has two.
-    pub ingresses: BTreeMap<NodeId, BTreeMap<u64, IngressFacts>>,
+    pub ingresses: BTreeMap<NodeId, BTreeMap<u64, IngressObservation>>,
     /// What ingresses counted of the responses of each loaded release.
     pub responses: BTreeMap<LoadedKey, Responses>,
-    /// What agents and ingresses measured ([`Signals::look`]).
+    /// What agents and ingresses measured ([`Signals::snapshot`]).
     pub signals: Signals,
     /// Nodes that report less free disk space than the reserve.
     pub full_disks: BTreeSet<NodeId>,
@@ -76,8 +76,8 @@ pub struct Load {
 
 /// What an ingress process last said.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct IngressFacts {
-    pub heard: Time,
+pub struct IngressObservation {
+    pub last_seen: Time,
     /// The generation of the route table it routes by.
     pub applied: u64,
     /// Frontends with requests in flight there.
@@ -100,7 +100,7 @@ const BATCH: usize = 256;
 
 /// Decides what should happen next.
 #[must_use]
-pub fn plan(state: &State, load: &Load, now: Time) -> Plan {
+pub fn plan(state: &State, load: &Observations, now: Time) -> Plan {
     let mut draft = Draft {
         now,
         ..Draft::default()
@@ -139,7 +139,7 @@ pub fn plan(state: &State, load: &Load, now: Time) -> Plan {
 /// Decides what the load asks for, and nothing else: the part of a plan that is made again whenever
 /// something was measured. It costs in proportion to the services that were.
 #[must_use]
-pub fn rescale(state: &State, load: &Load, now: Time) -> Vec<Command> {
+pub fn rescale(state: &State, load: &Observations, now: Time) -> Vec<Command> {
     let mut draft = Draft {
         now,
         ..Draft::default()

@@ -6,11 +6,11 @@ use fleet_wire::{Wire, with};
 
 use crate::{Rejection, command::Code};
 
-pub const MOST_REGISTRIES: usize = 100;
-pub const MOST_MIRRORS: usize = 10;
+pub const MAX_REGISTRIES: usize = 100;
+pub const MAX_MIRRORS: usize = 10;
 
 /// Bytes of a user name with its password. Keys of cloud registries have 2 to 3 KiB.
-pub const LONGEST_LOGIN: usize = 32 << 10;
+pub const MAX_LOGIN_BYTES: usize = 32 << 10;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Wire)]
 pub struct Registry {

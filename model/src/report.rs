@@ -5,7 +5,7 @@ use std::fmt;
 use crate::{
     Time,
     ids::{EnvironmentKey, NodeId, ReleaseId, ServiceName},
-    plan::storm::Storm,
+    plan::mass_failure::MassFailure,
     time::Millis,
 };
 
@@ -42,13 +42,16 @@ pub enum Reason {
     /// What has to stop before the next one starts stays, for that one would have no place.
     Stuck { frontend: String, why: String },
     /// Many workers vanished at once: replacements are made a few at a time.
-    Storm { storm: Storm, held_back: u32 },
+    MassFailure {
+        failure: MassFailure,
+        held_back: u32,
+    },
     /// A slot failed and rests before the next attempt.
     BackOff {
         service: ServiceName,
         slot: u32,
         failures: u32,
-        rest: Millis,
+        remaining: Millis,
         last: String,
     },
     /// The incoming release is not at the count of the outgoing one.
@@ -60,7 +63,7 @@ pub enum Reason {
         left: u32,
     },
     /// The promoted release is watched for this much longer.
-    Guarding { rest: Millis },
+    Guarding { remaining: Millis },
     /// The outgoing release is being brought back, because of this.
     Reverting {
         healthy: u32,
@@ -69,15 +72,15 @@ pub enum Reason {
     },
     /// Live ingresses have not confirmed a generation.
     Unconfirmed {
-        generation: u64,
+        route_version: u64,
         nodes: Vec<NodeName>,
     },
     /// An ingress is silent; it is not waited for, but it may still serve its last table.
     SilentIngress { nodes: Vec<NodeName>, held: u32 },
     /// Requests in flight are ending.
-    InFlight { frontends: u32, rest: Millis },
+    InFlight { frontends: u32, remaining: Millis },
     /// A new leader has not heard everybody yet.
-    Listening { nodes: Vec<NodeName> },
+    AwaitingReports { nodes: Vec<NodeName> },
     /// A worker runs the build step.
     Building { node: NodeName },
     /// No worker can take the build step.
@@ -135,18 +138,18 @@ impl fmt::Display for Reason {
                 refused(f, refusals)
             }
             Self::Stuck { frontend, why } => write!(f, "{frontend} {why}"),
-            Self::Storm { storm, held_back } => {
-                write!(f, "{storm}; {held_back} wait for their turn")
+            Self::MassFailure { failure, held_back } => {
+                write!(f, "{failure}; {held_back} wait for their turn")
             }
             Self::BackOff {
                 service,
                 slot,
                 failures,
-                rest,
+                remaining,
                 last,
             } => write!(
                 f,
-                "{service} {slot} failed {} ({last}); next attempt in {rest}",
+                "{service} {slot} failed {} ({last}); next attempt in {remaining}",
                 Times(*failures)
             ),
             Self::Warming { healthy, wanted } => {
@@ -160,8 +163,8 @@ impl fmt::Display for Reason {
                 f,
                 "rolling: {healthy} of {wanted} new frontends are healthy, {left} old ones are left"
             ),
-            Self::Guarding { rest } => {
-                write!(f, "checking the new release for {rest} more")
+            Self::Guarding { remaining } => {
+                write!(f, "checking the new release for {remaining} more")
             }
             Self::Reverting {
                 healthy,
@@ -171,10 +174,13 @@ impl fmt::Display for Reason {
                 f,
                 "going back, {healthy} of {wanted} frontends are healthy again ({cause})"
             ),
-            Self::Unconfirmed { generation, nodes } => {
+            Self::Unconfirmed {
+                route_version,
+                nodes,
+            } => {
                 write!(
                     f,
-                    "waiting for the ingress of {} to confirm route table {generation}",
+                    "waiting for the ingress of {} to confirm route table {route_version}",
                     List(nodes)
                 )
             }
@@ -184,11 +190,14 @@ impl fmt::Display for Reason {
                  {held} frontends stay up for it",
                 List(nodes)
             ),
-            Self::InFlight { frontends, rest } => write!(
+            Self::InFlight {
+                frontends,
+                remaining,
+            } => write!(
                 f,
-                "requests in flight on {frontends} frontends may take {rest} more"
+                "requests in flight on {frontends} frontends may take {remaining} more"
             ),
-            Self::Listening { nodes } => {
+            Self::AwaitingReports { nodes } => {
                 write!(f, "a new leader waits to hear from {}", List(nodes))
             }
             Self::Building { node } => write!(f, "the build step runs on {}", node.name),

@@ -36,7 +36,10 @@ impl Retention {
             apps.entry(&build.app).or_default().push(build);
         }
         // A running step does not send the layers that any app had when it started.
-        let step_running = state.builds.values().any(|build| build.due().is_some());
+        let step_running = state
+            .builds
+            .values()
+            .any(|build| build.pending_step().is_some());
         apps.into_values()
             .flat_map(|builds| self.expired_of_app(builds, &used))
             .filter(|build| !step_running || build.layers.is_empty())

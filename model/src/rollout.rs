@@ -87,7 +87,7 @@ pub struct Roll {
     pub outgoing: OrdMap<ServiceName, u32>,
     /// How many of them autoscaling added since.
     #[wire(flatten)]
-    pub grown: Grown,
+    pub autoscaled: AutoscaledCounts,
     /// Frontends the incoming release had: it was loaded before, and is RUNNING again after a
     /// reversal. `None`: the promotion loaded it.
     #[wire(3, with = with::wrapped)]
@@ -98,21 +98,21 @@ pub struct Roll {
     /// Failures of frontends of the outgoing release in the time a guard lasts before it began: so
     /// much does not speak against the incoming one.
     #[wire(5)]
-    pub tolerated: u32,
+    pub tolerated_failures: u32,
     /// The services whose old frontends stay on standby, each with the number of new frontends that
     /// take over its traffic. Empty at format level 1.
     #[wire(6)]
     pub standby: OrdMap<ServiceName, u32>,
     /// A rollback to a release that ran well: it has no guard period.
     #[wire(7)]
-    pub proven: bool,
+    pub known_good: bool,
 }
 
 /// What autoscaling added to the counts of a promotion under way. They are wanted like the others,
 /// but the promotion neither waits for them nor keeps old frontends for them: a cluster that has no
 /// room for more must not hold it up.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Wire)]
-pub struct Grown {
+pub struct AutoscaledCounts {
     /// Of [`Roll::targets`].
     #[wire(300)]
     pub targets: OrdMap<ServiceName, u32>,
@@ -129,10 +129,10 @@ pub enum Phase {
     Warming,
     /// The pointer moved with route table `generation`; not every live ingress has confirmed it.
     #[wire(2)]
-    Switching { generation: u64 },
+    Switching { route_version: u64 },
     /// Every live ingress confirmed; requests sent to the outgoing release before are ending.
     #[wire(3)]
-    Draining { generation: u64 },
+    Draining { route_version: u64 },
     /// Frontends are being replaced, both releases serve.
     #[wire(6)]
     Rolling,
@@ -140,7 +140,7 @@ pub enum Phase {
     #[wire(7)]
     Guarding {
         #[wire(1)]
-        generation: u64,
+        route_version: u64,
         #[wire(2)]
         until: Time,
     },
@@ -148,7 +148,7 @@ pub enum Phase {
     #[wire(8)]
     Reverting { reason: String },
     #[wire(4)]
-    Complete { generation: u64 },
+    Complete { route_version: u64 },
     #[wire(5)]
     Failed { reason: String },
 }
@@ -174,11 +174,11 @@ impl Phase {
     pub fn may_become(&self, next: &Self) -> bool {
         match (self, next) {
             (Self::Warming, Self::Switching { .. } | Self::Failed { .. }) => true,
-            (Self::Switching { generation: a }, Self::Draining { generation: b })
+            (Self::Switching { route_version: a }, Self::Draining { route_version: b })
             // Nothing was in flight when the last confirmation came.
-            | (Self::Switching { generation: a }, Self::Complete { generation: b })
-            | (Self::Draining { generation: a }, Self::Complete { generation: b })
-            | (Self::Guarding { generation: a, .. }, Self::Complete { generation: b }) => a == b,
+            | (Self::Switching { route_version: a }, Self::Complete { route_version: b })
+            | (Self::Draining { route_version: a }, Self::Complete { route_version: b })
+            | (Self::Guarding { route_version: a, .. }, Self::Complete { route_version: b }) => a == b,
             (Self::Rolling, Self::Guarding { .. } | Self::Reverting { .. })
             | (Self::Guarding { .. }, Self::Reverting { .. })
             | (Self::Reverting { .. }, Self::Failed { .. }) => true,
@@ -187,13 +187,13 @@ impl Phase {
     }
 
     #[must_use]
-    pub fn over(&self) -> bool {
+    pub fn has_ended(&self) -> bool {
         matches!(self, Self::Complete { .. } | Self::Failed { .. })
     }
 
     /// Whether both releases of a promotion serve the environment's own hosts.
     #[must_use]
-    pub fn shared(&self) -> bool {
+    pub fn shares_traffic(&self) -> bool {
         matches!(
             self,
             Self::Rolling | Self::Guarding { .. } | Self::Reverting { .. }
@@ -202,12 +202,12 @@ impl Phase {
 
     /// The generation of the switch, once it happened.
     #[must_use]
-    pub fn generation(&self) -> Option<u64> {
+    pub fn route_version(&self) -> Option<u64> {
         match self {
-            Self::Switching { generation }
-            | Self::Draining { generation }
-            | Self::Guarding { generation, .. }
-            | Self::Complete { generation } => Some(*generation),
+            Self::Switching { route_version }
+            | Self::Draining { route_version }
+            | Self::Guarding { route_version, .. }
+            | Self::Complete { route_version } => Some(*route_version),
             Self::Warming | Self::Rolling | Self::Reverting { .. } | Self::Failed { .. } => None,
         }
     }
@@ -235,7 +235,7 @@ impl Rollout {
     /// The guard period of this promotion. The first release has nothing to go back to.
     #[must_use]
     pub fn guard(&self, state: &State) -> Millis {
-        let guarded = self.outgoing.is_some() && self.roll().is_some_and(|roll| !roll.proven);
+        let guarded = self.outgoing.is_some() && self.roll().is_some_and(|roll| !roll.known_good);
         let environment = state.environments.get(&self.environment);
         environment
             .filter(|_| guarded)
@@ -245,20 +245,20 @@ impl Rollout {
     /// Whether it is in progress and not being reversed.
     #[must_use]
     pub fn advances(&self) -> bool {
-        !self.phase.over() && !matches!(self.phase, Phase::Reverting { .. })
+        !self.phase.has_ended() && !matches!(self.phase, Phase::Reverting { .. })
     }
 
     /// Whether a release takes part in a promotion that is under way.
     #[must_use]
     pub fn concerns(&self, release: &ReleaseId) -> bool {
-        self.phase.shared()
+        self.phase.shares_traffic()
             && (self.incoming.as_ref() == Some(release) || self.outgoing.as_ref() == Some(release))
     }
 
     /// Whether this is the promotion that somebody means who asks for `release` again, having lost
     /// sight of it: under way, going back, or over with the release still `active`.
     #[must_use]
-    pub fn answers(&self, release: &ReleaseId, active: Option<&ReleaseId>) -> bool {
+    pub fn is_promotion_of(&self, release: &ReleaseId, active: Option<&ReleaseId>) -> bool {
         let stands = match self.phase {
             Phase::Complete { .. } => active == Some(release),
             Phase::Failed { .. } => false,
@@ -269,7 +269,7 @@ impl Rollout {
 
     /// The release whose frontends a promotion is taking away just now.
     #[must_use]
-    pub fn giving_way(&self) -> Option<&ReleaseId> {
+    pub fn shrinking_release(&self) -> Option<&ReleaseId> {
         match self.phase {
             Phase::Rolling | Phase::Guarding { .. } => self.outgoing.as_ref(),
             Phase::Reverting { .. } => self.incoming.as_ref(),

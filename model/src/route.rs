@@ -19,7 +19,7 @@ pub struct EnvironmentRoutes {
     pub environment: EnvironmentKey,
     pub maintenance: bool,
     /// Whose clients are let in; `None`: everybody's.
-    pub admitted: Option<Vec<Network>>,
+    pub allowed_networks: Option<Vec<Network>>,
     pub requests: RequestLimits,
     /// The certificate that its hosts show.
     pub certificate: String,
@@ -30,7 +30,7 @@ pub struct EnvironmentRoutes {
     /// Frontends that may be sent to, by target.
     pub backends: BTreeMap<Target, BTreeMap<FrontendId, Backend>>,
     /// How requests are sent to them.
-    pub manners: BTreeMap<Target, Manner>,
+    pub options: BTreeMap<Target, TargetOptions>,
 }
 
 /// A frontend that may be sent to.
@@ -43,7 +43,7 @@ pub struct Backend {
 
 /// What the manifest says about requests to a service.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Manner {
+pub struct TargetOptions {
     /// How long an answer is waited for; `None`: as long as the ingress thinks right.
     pub timeout: Option<Millis>,
     /// A client keeps its frontend.
@@ -54,7 +54,7 @@ pub struct Manner {
     pub drain: Millis,
     /// Each of these must let a client in, beside what its environment says. Where two releases share
     /// the traffic, nobody is shown one that would not have him.
-    pub admitted: Vec<Vec<Network>>,
+    pub whitelists: Vec<Vec<Network>>,
 }
 
 /// A service of a release.
@@ -78,19 +78,19 @@ pub fn environment(state: &State, key: &EnvironmentKey) -> Option<EnvironmentRou
     let mut routes = EnvironmentRoutes {
         environment: key.clone(),
         maintenance: environment.settings.maintenance,
-        admitted: state.admitted_to(environment),
+        allowed_networks: state.allowed_networks(environment),
         requests: environment.settings.requests,
         certificate: state.certificate_of(environment).to_owned(),
         redirect: state.redirects(environment),
         hosts: BTreeMap::new(),
         backends: BTreeMap::new(),
-        manners: BTreeMap::new(),
+        options: BTreeMap::new(),
     };
     // The first release has nobody to share with: it answers when it is complete.
     let shared = state
         .rollouts
         .get(key)
-        .filter(|rollout| rollout.phase.shared() && rollout.outgoing.is_some());
+        .filter(|rollout| rollout.phase.shares_traffic() && rollout.outgoing.is_some());
     for (loaded_key, loaded) in state.loaded_in(key) {
         let release = Some(&loaded_key.release);
         let sharing = shared.is_some_and(|rollout| rollout.concerns(&loaded_key.release));
@@ -104,12 +104,12 @@ pub fn environment(state: &State, key: &EnvironmentKey) -> Option<EnvironmentRou
             .iter()
             .filter(|(_, service)| service.public());
         for (name, service) in public {
-            let manner = Manner {
+            let manner = TargetOptions {
                 timeout: service.timeout,
                 sticky: service.sticky,
                 streams_requests: service.runtime.streams_requests,
                 drain: service.drain.unwrap_or(environment.settings.drain),
-                admitted: admitted(service).into_iter().collect(),
+                whitelists: admitted(service).into_iter().collect(),
             };
             let target = Target {
                 release: release.cloned(),
@@ -138,12 +138,12 @@ pub fn environment(state: &State, key: &EnvironmentKey) -> Option<EnvironmentRou
                     }
                 }
                 let decides = shared.is_none_or(|r| r.incoming.as_ref() == release);
-                let before = routes.manners.remove(&front);
+                let before = routes.options.remove(&front);
                 let manner = manner.clone().beside(before, decides);
-                routes.manners.insert(front.clone(), manner);
+                routes.options.insert(front.clone(), manner);
                 routes.backends.entry(front).or_default();
             }
-            routes.manners.insert(target.clone(), manner);
+            routes.options.insert(target.clone(), manner);
             routes.backends.entry(target).or_default();
         }
         for frontend in state.frontends_of(loaded_key) {
@@ -151,7 +151,7 @@ pub fn environment(state: &State, key: &EnvironmentKey) -> Option<EnvironmentRou
                 let service = loaded.manifest.services.get(&frontend.service);
                 let backend = Backend {
                     address: address.clone(),
-                    http2: service.is_some_and(Service::speaks_http2),
+                    http2: service.is_some_and(Service::uses_http2),
                 };
                 let target = Target {
                     release: release.cloned(),
@@ -180,7 +180,7 @@ fn admitted(service: &Service) -> Option<Vec<Network>> {
     (!texts.is_empty()).then(|| networks.collect())
 }
 
-impl Manner {
+impl TargetOptions {
     /// This one, of a release that shares a target with another whose manner is known already; it
     /// decides, or the other does, but whom either keeps out is kept out.
     fn beside(self, other: Option<Self>, decides: bool) -> Self {
@@ -192,9 +192,9 @@ impl Manner {
         } else {
             (other, self)
         };
-        for networks in rest.admitted {
-            if !manner.admitted.contains(&networks) {
-                manner.admitted.push(networks);
+        for networks in rest.whitelists {
+            if !manner.whitelists.contains(&networks) {
+                manner.whitelists.push(networks);
             }
         }
         manner

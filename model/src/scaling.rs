@@ -3,9 +3,9 @@
 //!
 //! Three things are kept apart. [`Signals`] is the leader's memory of what it has heard: windows of
 //! a fixed size, never committed, empty when another leads. [`decide`] is a function of a
-//! [`Question`] that says everything it depends on, so that a simulator asks exactly what the
+//! [`DecisionInput`] that says everything it depends on, so that a simulator asks exactly what the
 //! leader asks. [`Decision`] is the answer with the numbers it was reached by; it is committed, and
-//! [`Past`] remembers the last ones. `plan::scaling` brings the three together.
+//! [`ScalingHistory`] remembers the last ones. `plan::scaling` brings the three together.
 //!
 //! Invariants: a decision never leaves the bounds; what was not heard, or makes no sense, never
 //! lowers a count; frontends that start count as capacity when more are asked for. All arithmetic
@@ -22,15 +22,17 @@ mod signals;
 mod window;
 
 pub use self::{
-    decide::{Gate, Gates, Heard, Question, decide},
-    decision::{Cause, Decision, Hold, KEPT_DECISIONS, Past, Reading, Signal},
+    decide::{Coverage, DecisionInput, Gate, Gates, decide},
+    decision::{Cause, Decision, Hold, KEPT_DECISIONS, Reading, ScalingHistory, Signal},
     explain::{Explanation, Measure, Point, explain},
     policy::{
-        Autoscaling, COOLDOWN, LEAST_GRACE, LONGEST_COOLDOWN, Policy, PolicyKind, Size, Step,
+        Autoscaling, COOLDOWN, MAX_COOLDOWN, MIN_GRACE, Policy, PolicyKind, Size, Step,
         TOLERANCE_PERCENT, Target,
     },
-    signals::{FRESH, FrontendTraffic, FrontendUsage, SWEEP, ServiceKey, Signals},
-    window::{Flow, ServiceSignals},
+    signals::{
+        FrontendTraffic, FrontendUsage, MAX_SAMPLE_AGE, SWEEP_INTERVAL, ServiceKey, Signals,
+    },
+    window::{ServiceSignals, Totals},
 };
 pub(crate) use self::{
     policy::policy_of,

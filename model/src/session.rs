@@ -72,7 +72,7 @@ impl<'a> Process<'a> {
         let name = self.name();
         let status = match self {
             Self::Frontend(frontend) if is_running(frontend) => return Ok(frontend.node),
-            Self::Frontend(frontend) if !frontend.is_there() => frontend.observed.phase.to_string(),
+            Self::Frontend(frontend) if !frontend.is_live() => frontend.observed.phase.to_string(),
             Self::Job(Job { end: Some(end), .. }) => end.to_string(),
             Self::Job(Job {
                 pid: Some(_),
@@ -244,7 +244,7 @@ fn select<'a>(
 }
 
 fn is_running(frontend: &Frontend) -> bool {
-    frontend.is_there() && frontend.observed.phase >= Phase::Starting
+    frontend.is_live() && frontend.observed.phase >= Phase::Starting
 }
 
 fn services<'a>(state: &'a State, key: &'a EnvironmentKey) -> BTreeSet<&'a str> {

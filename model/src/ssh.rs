@@ -151,7 +151,7 @@ impl State {
             return Err(Denied::UnknownEnvironment(environment));
         };
         if self
-            .admitted_to(found)
+            .allowed_networks(found)
             .is_some_and(|rules| !rules.iter().any(|rule| rule.contains(client)))
         {
             return Err(Denied::Whitelist {

@@ -51,7 +51,7 @@ pub struct State {
     /// The latest time any command was stamped with. Only `SetClock` sets it back.
     pub now: Time,
     /// Generation of the route table; grows whenever a route, a backend or a pointer changes.
-    pub generation: u64,
+    pub route_version: u64,
     pub nodes: OrdMap<NodeId, Node>,
     pub apps: OrdMap<AppName, App>,
     pub repositories: OrdMap<AppName, Repository>,
@@ -73,7 +73,7 @@ pub struct State {
     pub registries: OrdMap<String, Registry>,
     pub events: OrdMap<u64, Event>,
     /// Answers to requests, so that a retry takes effect once.
-    pub requests: OrdMap<RequestId, Arc<Answered>>,
+    pub requests: OrdMap<RequestId, Arc<CachedResponse>>,
     /// The same by age, so that the oldest can be forgotten.
     pub request_order: OrdMap<u64, RequestId>,
     /// The generation in which an environment's routes last changed; a removed environment stays
@@ -112,7 +112,7 @@ pub struct Cluster {
     /// How often the log began anew, by a restore or a recovery; 0 for the log that the cluster was
     /// founded with. Logs of different generations never mix.
     #[wire(100)]
-    pub generation: u64,
+    pub log_epoch: u64,
     /// The backup it was restored from, if it was.
     #[wire(101)]
     pub origin: Option<Origin>,
@@ -134,11 +134,11 @@ pub struct Origin {
 
 /// The first answer to a request, given again to every retry.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
-pub struct Answered {
+pub struct CachedResponse {
     #[wire(2)]
     pub index: u64,
     #[wire(3)]
-    pub answer: Result<Outcome, Rejection>,
+    pub result: Result<Outcome, Rejection>,
     /// `None` at format level 1, and for requests that the cluster makes itself.
     #[wire(4)]
     pub fingerprint: Option<RequestFingerprint>,
@@ -164,7 +164,7 @@ impl fleet_wire::Value for RequestFingerprint {
 
 /// How many answers are remembered. At 100 commands a second a retry may come 100 s late; the CLI
 /// gives up long before.
-pub const REMEMBERED_REQUESTS: usize = 10_000;
+pub const MAX_CACHED_RESPONSES: usize = 10_000;
 
 impl State {
     /// The state before the first command: what exists in every cluster from the beginning.
@@ -182,7 +182,7 @@ impl State {
             name: SELF_SIGNED.into(),
             created: Time::default(),
             uploaded: Time::default(),
-            generation: 0,
+            route_version: 0,
             issued: None,
             warned: None,
             managed: None,

@@ -31,7 +31,7 @@ pub struct Trust {
     pub tokens: OrdMap<Arc<str>, Token>,
     /// What each node was given.
     #[wire(5, with = with::keyed)]
-    pub held: OrdMap<NodeId, Held>,
+    pub node_certificates: OrdMap<NodeId, NodeCertificate>,
 }
 
 /// An authority whose nodes are believed.
@@ -44,7 +44,7 @@ pub struct Authority {
     #[wire(3)]
     pub sealed_key: Arc<[u8]>,
     #[wire(4)]
-    pub made: Time,
+    pub created: Time,
 }
 
 /// One authority replaces another.
@@ -93,12 +93,12 @@ pub struct Token {
     #[wire(5)]
     pub expires: Time,
     #[wire(6)]
-    pub made: Time,
+    pub created: Time,
 }
 
 /// What a node was given, and says of itself.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
-pub struct Held {
+pub struct NodeCertificate {
     /// Of the key that its newest certificate is for.
     #[wire(2)]
     pub key: Digest,
@@ -106,25 +106,25 @@ pub struct Held {
     pub expires: Time,
     /// The number of the authority that signed what it last showed; 0 until it showed something.
     #[wire(4)]
-    pub shown: u64,
+    pub issuer: u64,
     /// The numbers of the authorities that it believes.
     #[wire(5)]
-    pub believes: BTreeSet<u64>,
+    pub trusted_authorities: BTreeSet<u64>,
 }
 
 /// Fifteen minutes are enough to walk to another machine.
 pub const TOKEN_TTL: Millis = Millis::seconds(15 * 60);
 
 /// A token that lives longer than a week is forgotten by people before it is by the cluster.
-pub const LONGEST_TTL: Millis = Millis::seconds(7 * 86_400);
+pub const MAX_TOKEN_TTL: Millis = Millis::seconds(7 * 86_400);
 
-pub const MOST_USES: u32 = 1000;
+pub const MAX_TOKEN_USES: u32 = 1000;
 
 /// Tokens that are listed at once, usable or not.
-pub const MOST_TOKENS: usize = 1000;
+pub const MAX_TOKENS: usize = 1000;
 
 /// How long a token that cannot be used any more is still listed.
-pub const TOKEN_KEPT: Millis = Millis::seconds(86_400);
+pub const TOKEN_RETENTION: Millis = Millis::seconds(86_400);
 
 impl Trust {
     /// The authority that signs now, with its number.
@@ -165,7 +165,7 @@ impl State {
     /// has replaced since do not count.
     #[must_use]
     pub fn may_renew_expired(&self, node: NodeId, key: &Digest) -> bool {
-        let held = self.trust.held.get(&node);
+        let held = self.trust.node_certificates.get(&node);
         held.is_some_and(|held| held.key == *key)
     }
 
@@ -178,15 +178,15 @@ impl State {
         let Some((newest, _)) = self.trust.authorities.get_max() else {
             return Vec::new();
         };
-        let done = |held: &Held| match rotation.stage {
-            Stage::Dual => held.believes.contains(newest),
-            Stage::Reissue => held.shown == *newest,
+        let done = |held: &NodeCertificate| match rotation.stage {
+            Stage::Dual => held.trusted_authorities.contains(newest),
+            Stage::Reissue => held.issuer == *newest,
         };
         self.nodes
             .values()
             .filter(|node| node.lease != Lease::Lost)
             .map(|node| node.id)
-            .filter(|id| !self.trust.held.get(id).is_some_and(done))
+            .filter(|id| !self.trust.node_certificates.get(id).is_some_and(done))
             .collect()
     }
 }

@@ -2,7 +2,7 @@
 
 use fleet_model::{
     Command, Outcome, Rejection, Time,
-    access::{ALLOW_ALL, LARGEST_LIMIT, Limit, MOST_RULES, Rate, RequestLimits},
+    access::{ALLOW_ALL, Limit, MAX_LIMIT, MAX_RULES, Rate, RequestLimits},
     command::{AccessChange as Change, Code, EnvironmentOptions, LimitChange},
     network::Network,
     route,
@@ -24,7 +24,7 @@ pub fn cluster() -> Checked {
     let staging = Command::CreateEnvironment {
         app: app("shop"),
         name: "staging".to_owned(),
-        wishes: EnvironmentOptions::default(),
+        options: EnvironmentOptions::default(),
     };
     let register = Command::RegisterNode(registration(1, Some(1)));
     for command in [register, init, create, staging] {
@@ -54,7 +54,7 @@ fn choose(key: &str, name: &str) -> Change {
 fn admitted(checked: &Checked, key: &str) -> Option<Vec<String>> {
     let routes = route::environment(&checked.state, &environment(key)).unwrap();
     let texts = |networks: Vec<Network>| networks.iter().map(ToString::to_string).collect();
-    routes.admitted.map(texts)
+    routes.allowed_networks.map(texts)
 }
 
 #[test]
@@ -63,7 +63,7 @@ fn an_environment_is_closed_from_its_first_moment_or_not_there() {
     let create = |whitelist: &str| Command::CreateEnvironment {
         app: app("shop"),
         name: "closed".to_owned(),
-        wishes: EnvironmentOptions {
+        options: EnvironmentOptions {
             protected: true,
             whitelist: whitelist.to_owned(),
             ..EnvironmentOptions::default()
@@ -100,7 +100,7 @@ fn a_whitelist_has_fifty_rules_and_names_are_names() {
         change(&mut checked, create).unwrap_err().code,
         Code::AlreadyExists
     );
-    for number in 0..MOST_RULES {
+    for number in 0..MAX_RULES {
         change(
             &mut checked,
             allow("office", &format!("10.{number}.0.0/16")),
@@ -193,9 +193,9 @@ fn limits_change_one_by_one_and_have_bounds() {
     };
     assert_eq!(of(&checked), expected);
     for bad in [
-        in_flight(LARGEST_LIMIT + 1),
-        rate(LARGEST_LIMIT + 1, 1),
-        rate(1, LARGEST_LIMIT + 1),
+        in_flight(MAX_LIMIT + 1),
+        rate(MAX_LIMIT + 1, 1),
+        rate(1, MAX_LIMIT + 1),
         rate(1, 0),
     ] {
         let refused = change(&mut checked, limit(bad, nothing)).unwrap_err();

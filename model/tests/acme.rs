@@ -10,11 +10,11 @@ use std::collections::BTreeSet;
 
 use fleet_model::{
     Command, Time,
-    acme::{LONGEST_REST, ORDERS_AT_ONCE, PATIENCE, Progress, RESTS},
+    acme::{MAX_CONCURRENT_ORDERS, MAX_RETRY_AFTER, ORDER_TIMEOUT, Progress, RETRY_DELAYS},
     certificate::SELF_SIGNED,
     command::{AcmeChange, CertificateChange, Code, NewManaged},
     ids::NodeId,
-    plan::{Load, plan},
+    plan::{Observations, plan},
     route,
     time::Millis,
 };
@@ -30,34 +30,38 @@ fn the_authority_looks_when_every_live_ingress_has_the_answers() {
     assert_eq!(world.progress("shop"), Progress::Placing);
     world.place("shop");
     let placed = world.order("shop").unwrap().placed.unwrap();
-    assert_eq!(placed.generation, world.checked.state.tls.generation);
-    assert_eq!(world.checked.state.answers().count(), 2);
+    assert_eq!(placed.route_version, world.checked.state.tls.route_version);
+    assert_eq!(world.checked.state.challenge_responses().count(), 2);
     for applied in [
         [0, 0],
-        [placed.generation, placed.generation - 1],
-        [0, placed.generation],
+        [placed.route_version, placed.route_version - 1],
+        [0, placed.route_version],
     ] {
         world.applied = applied;
         world.settle();
-        assert_eq!(world.progress("shop"), Progress::Telling, "{applied:?}");
+        assert_eq!(
+            world.progress("shop"),
+            Progress::PublishingChallenges,
+            "{applied:?}"
+        );
         let early = world.issue("shop", 90).unwrap_err();
         assert_eq!(early.code, Code::Stale);
     }
     // A leader that has just begun has heard of nobody: it waits.
-    let fresh = Load {
+    let fresh = Observations {
         since: world.now,
-        ..Load::default()
+        ..Observations::default()
     };
     let planned = plan(&world.checked.state, &fresh, world.now);
     assert!(planned.commands.is_empty() && planned.next_wake.is_some());
     world.confirm();
-    assert_eq!(world.progress("shop"), Progress::Looked);
+    assert_eq!(world.progress("shop"), Progress::Validating);
     world.issue("shop", 90).unwrap();
     assert_eq!(
         world.last_event(),
         "certificate shop issued: it ends in 90 days"
     );
-    assert_eq!(world.checked.state.answers().count(), 0);
+    assert_eq!(world.checked.state.challenge_responses().count(), 0);
 }
 
 #[test]
@@ -68,17 +72,17 @@ fn a_silent_ingress_is_not_waited_for() {
     world.place("shop");
     let mut load = world.load();
     let silent = load.ingresses.get_mut(&NodeId(1)).unwrap();
-    silent.get_mut(&1).unwrap().applied = world.checked.state.generation;
+    silent.get_mut(&1).unwrap().applied = world.checked.state.route_version;
     load.ingresses.remove(&NodeId(2));
     for facts in load.ingresses.values_mut().flat_map(|all| all.values_mut()) {
-        facts.heard = world.now.plus(Millis::seconds(60));
+        facts.last_seen = world.now.plus(Millis::seconds(60));
     }
     world.now = world.now.plus(Millis::seconds(60));
     load.workers
         .values_mut()
         .for_each(|heard| *heard = world.now);
     world.checked.settle(&load, world.now);
-    assert_eq!(world.progress("shop"), Progress::Looked);
+    assert_eq!(world.progress("shop"), Progress::Validating);
 }
 
 #[test]
@@ -139,7 +143,7 @@ fn failures_are_followed_by_ever_longer_rests() {
         rests.push(world.now.since(begun).0);
     }
     for (at, rest) in rests.iter().enumerate() {
-        let least = RESTS[at.min(RESTS.len() - 1)].0;
+        let least = RETRY_DELAYS[at.min(RETRY_DELAYS.len() - 1)].0;
         assert!((least..=least * 5 / 4).contains(rest), "{rests:?}");
     }
     // A success forgets them.
@@ -186,7 +190,7 @@ fn a_host_that_leads_elsewhere_does_not_take_the_certificate_from_its_neighbours
     let renewed = world.now;
     for _ in 0..2 {
         go_on(&mut world);
-        assert!(world.now.since(renewed) >= RESTS[0]);
+        assert!(world.now.since(renewed) >= RETRY_DELAYS[0]);
         assert_eq!(names(&world), both.map(str::to_owned).into());
         world.refuse("shop", &["www.shop.test"], None);
     }
@@ -228,7 +232,7 @@ fn what_the_authority_asks_for_is_heeded_but_not_for_ever() {
     world.now = asked;
     world.settle();
     world.fail("shop", Some(Time(u64::MAX)));
-    assert_eq!(world.due("shop"), world.now.plus(LONGEST_REST));
+    assert_eq!(world.due("shop"), world.now.plus(MAX_RETRY_AFTER));
 }
 
 #[test]
@@ -317,7 +321,7 @@ fn few_orders_are_under_way_at_once_and_none_twice() {
         let under_way: Vec<_> = orders
             .map(|(c, _, order)| (c.name.clone(), order.id))
             .collect();
-        assert!((1..=ORDERS_AT_ONCE).contains(&under_way.len()));
+        assert!((1..=MAX_CONCURRENT_ORDERS).contains(&under_way.len()));
         let (name, _) = under_way[0].clone();
         let again = world.change(AcmeChange::Begin { name: name.clone() });
         assert_eq!(again.unwrap_err().code, Code::Stale);
@@ -334,10 +338,10 @@ fn an_order_that_does_not_end_is_given_up() {
     world.wish("shop", &["shop.test"]);
     world.settle();
     world.place("shop");
-    let ends = world.now.plus(PATIENCE);
+    let ends = world.now.plus(ORDER_TIMEOUT);
     world.now = Time(ends.0 - 1);
     world.settle();
-    assert_eq!(world.progress("shop"), Progress::Telling);
+    assert_eq!(world.progress("shop"), Progress::PublishingChallenges);
     world.now = ends;
     world.settle();
     assert!(
@@ -345,7 +349,7 @@ fn an_order_that_does_not_end_is_given_up() {
             .last_event()
             .contains("did not end the order in an hour")
     );
-    assert_eq!(world.checked.state.answers().count(), 0);
+    assert_eq!(world.checked.state.challenge_responses().count(), 0);
     assert!(world.due("shop") > ends);
 }
 
@@ -431,7 +435,7 @@ fn a_clock_that_was_ahead_delays_neither_renewal_nor_warnings() {
     let warn = CertificateChange::Warn {
         name: "shop".into(),
         days: 1,
-        assumed: world.checked.state.certificates["shop"].generation,
+        assumed: world.checked.state.certificates["shop"].route_version,
     };
     for command in [
         Command::Certificate(Box::new(warn)),

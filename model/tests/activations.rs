@@ -26,7 +26,7 @@ fn activating() -> (Fleet, Goal) {
 
 fn missed(fleet: &Fleet, goal: &Goal) -> String {
     match goal.progress(&fleet.checked.state, &[]) {
-        Progress::Missed(reason) => reason,
+        Progress::Failed(reason) => reason,
         other => panic!("{other:?}"),
     }
 }

@@ -5,11 +5,11 @@ use fleet_model::{
     Command, Time,
     backup::Schedule,
     build::BuildStatus,
-    command::{BackupResult, Code, Recovered, Report, Restored, SKIPPED},
+    command::{BackupResult, Code, RECOVERY_ID_GAP, Recovered, Report, Restored},
     frontend::Phase,
     ids::{FrontendId, NodeId},
     node::Role,
-    plan::{Load, plan},
+    plan::{Observations, plan},
     state::Origin,
     time::Millis,
 };
@@ -51,14 +51,14 @@ fn cluster() -> Checked {
     ] {
         checked.commit(Time(10), command).unwrap();
     }
-    let load = Load {
+    let load = Observations {
         workers: checked
             .state
             .nodes
             .keys()
             .map(|id| (*id, Time(10)))
             .collect(),
-        ..Load::default()
+        ..Observations::default()
     };
     checked.settle(&load, Time(10));
     checked
@@ -73,13 +73,13 @@ fn status(checked: &Checked, name: &str) -> BuildStatus {
         .clone()
 }
 
-fn restored(generation: u64) -> Command {
+fn restored(log_epoch: u64) -> Command {
     Command::RestoreCluster(Restored {
         id: "c2".to_owned(),
-        generation,
+        log_epoch,
         taken: Time(10),
-        founder: registration(9, Some(11)),
-        held: [digest(1)].into(),
+        first_node: registration(9, Some(11)),
+        artefacts: [digest(1)].into(),
     })
 }
 
@@ -91,7 +91,7 @@ fn a_restored_cluster_has_one_node_and_places_everything_anew() {
     checked.commit(Time(20), restored(1)).unwrap();
     let state = &checked.state;
     assert_eq!(
-        (state.cluster.id.as_str(), state.cluster.generation),
+        (state.cluster.id.as_str(), state.cluster.log_epoch),
         ("c2", 1)
     );
     let origin = state.cluster.origin.clone().unwrap();
@@ -114,9 +114,9 @@ fn a_restored_cluster_has_one_node_and_places_everything_anew() {
         status(&checked, "bbbb222"),
         BuildStatus::Failed { .. }
     ));
-    let load = Load {
+    let load = Observations {
         workers: [(NodeId(11), Time(20))].into(),
-        ..Load::default()
+        ..Observations::default()
     };
     checked.settle(&load, Time(20));
     assert_eq!(checked.state.frontends.len(), frontends);
@@ -137,7 +137,7 @@ fn an_upload_of_the_same_content_brings_a_lost_build_back() {
     let Command::CreateBuild(mut again) = build_of("cccc333", 2) else {
         unreachable!();
     };
-    again.holder = NodeId(11);
+    again.replica = NodeId(11);
     checked
         .commit(Time(21), Command::CreateBuild(again))
         .unwrap();
@@ -162,22 +162,22 @@ fn the_survivor_keeps_what_runs_on_it_and_on_pure_workers() {
         .unwrap()
         .id;
     let recover = Command::RecoverCluster(Recovered {
-        generation: 1,
+        log_epoch: 1,
         survivor,
     });
     checked.commit(Time(20), recover.clone()).unwrap();
     let state = &checked.state;
     assert_eq!(
-        (state.cluster.id.as_str(), state.cluster.generation),
+        (state.cluster.id.as_str(), state.cluster.log_epoch),
         ("c1", 1)
     );
     // Whatever the lost may have given out is not given again.
-    assert!(state.next_frontend > SKIPPED && state.generation > SKIPPED);
+    assert!(state.next_frontend > RECOVERY_ID_GAP && state.route_version > RECOVERY_ID_GAP);
     let slots = state
         .loaded
         .values()
         .flat_map(|loaded| loaded.slots.values());
-    assert!(slots.map(|slot| slot.incarnation).min() > Some(SKIPPED));
+    assert!(slots.map(|slot| slot.incarnation).min() > Some(RECOVERY_ID_GAP));
     let names: Vec<_> = state
         .nodes
         .values()
@@ -199,7 +199,7 @@ fn the_survivor_keeps_what_runs_on_it_and_on_pure_workers() {
         Code::Stale
     );
     let unknown = Command::RecoverCluster(Recovered {
-        generation: 2,
+        log_epoch: 2,
         survivor: NodeId(1),
     });
     assert_eq!(
@@ -222,7 +222,7 @@ fn the_survivor_keeps_what_runs_on_it_and_on_pure_workers() {
     let _ = checked.commit(Time(23), report);
     assert_eq!(checked.state.frontends, before);
     // And nobody of before is asked to vote again.
-    let next = plan(&checked.state, &Load::default(), Time(24));
+    let next = plan(&checked.state, &Observations::default(), Time(24));
     assert!(!format!("{:?}", next.commands).contains("NodeId(1)"));
 }
 

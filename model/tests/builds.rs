@@ -8,7 +8,7 @@ use fleet_model::{
     command::{BuildReport, Built, Code, NewBuild},
     ids::{BuildId, NodeId},
     manifest::{self, Run, Service},
-    plan::{Load, copies},
+    plan::{Observations, copies},
     time::Millis,
 };
 
@@ -30,7 +30,7 @@ pub fn source(name: &str, number: u64) -> Command {
         digest: digest(number),
         size: 10,
         manifest: manifest(&[("job", made.clone()), ("web", made)]),
-        holder: NodeId(1),
+        replica: NodeId(1),
         environment: Some(environment("shop/prod").name),
         description: None,
         images: Vec::new(),
@@ -74,9 +74,9 @@ impl Shop {
             true => (node, Time(1_000)),
             false => (node, self.now),
         });
-        let load = Load {
+        let load = Observations {
             workers: heard.collect(),
-            ..Load::default()
+            ..Observations::default()
         };
         let planned = self.checked.settle(&load, self.now);
         let waits = planned.waiting.iter();
@@ -89,7 +89,7 @@ impl Shop {
     }
 
     fn runs_on(&self, name: &str) -> (Option<NodeId>, u32) {
-        let step = self.build(name).due().unwrap();
+        let step = self.build(name).pending_step().unwrap();
         (step.node, step.attempt)
     }
 
@@ -99,7 +99,7 @@ impl Shop {
             build: self.build(name).id.clone(),
             node: node.unwrap(),
             attempt,
-            holder: NodeId(1),
+            replica: NodeId(1),
             log: Some((digest(70), 7)),
             end,
             images: Vec::new(),
@@ -169,7 +169,7 @@ fn what_a_step_made_is_copied_before_it_is_available() {
     let build = shop.build("aaaa111");
     assert_eq!((build.digest.clone(), build.size), (digest(50), 5));
     assert_eq!(
-        (build.status.clone(), build.due()),
+        (build.status.clone(), build.pending_step()),
         (BuildStatus::Running, None)
     );
     let state = &shop.checked.state;
@@ -188,7 +188,7 @@ fn what_a_step_made_is_copied_before_it_is_available() {
     }
     let build = shop.build("aaaa111");
     assert_eq!(build.status, BuildStatus::Complete);
-    assert_eq!(build.log.as_ref().unwrap().holders.len(), 2);
+    assert_eq!(build.log.as_ref().unwrap().replicas.len(), 2);
 }
 
 #[test]

@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use fleet_model::{
     Command, Outcome, Rejection, Time,
-    certificate::{Issued, LARGEST_CHAIN, SELF_SIGNED, TICKET_PERIOD},
+    certificate::{Issued, MAX_CHAIN_BYTES, SELF_SIGNED, TICKET_PERIOD},
     command::{CertificateChange as Change, Code, NewCertificate},
-    plan::Load,
+    plan::Observations,
     route,
 };
 
@@ -118,7 +118,7 @@ fn names_and_sizes_have_bounds() {
         assert_eq!(refused.code, Code::InvalidName, "{name:?}");
     }
     let mut large = issued(50, 190, None);
-    large.chain.push(Arc::from(vec![0; LARGEST_CHAIN]));
+    large.chain.push(Arc::from(vec![0; MAX_CHAIN_BYTES]));
     let refused = change(&mut checked, 100, Change::Add(new("a", large))).unwrap_err();
     assert_eq!(refused.code, Code::InvalidValue, "{refused}");
     let mut nameless = issued(50, 190, None);
@@ -142,8 +142,8 @@ fn a_certificate_is_replaced_only_when_asked_to() {
         (second.created, second.uploaded),
         (first.created, Time(101 * DAY))
     );
-    assert!(second.generation > first.generation);
-    assert_eq!(checked.state.tls.generation, second.generation);
+    assert!(second.route_version > first.route_version);
+    assert_eq!(checked.state.tls.route_version, second.route_version);
 }
 
 #[test]
@@ -176,7 +176,7 @@ fn environments_show_what_they_are_given_and_redirect_only_then() {
     );
     change(&mut checked, 100, choose(SELF_SIGNED)).unwrap();
     assert_eq!(shown(&checked), (SELF_SIGNED.to_owned(), false));
-    let before = checked.state.tls.generation;
+    let before = checked.state.tls.route_version;
     change(
         &mut checked,
         100,
@@ -185,7 +185,10 @@ fn environments_show_what_they_are_given_and_redirect_only_then() {
         },
     )
     .unwrap();
-    assert!(checked.state.tls.generation > before, "ingresses drop it");
+    assert!(
+        checked.state.tls.route_version > before,
+        "ingresses drop it"
+    );
     for name in [SELF_SIGNED, "shop"] {
         assert!(change(&mut checked, 100, Change::Remove { name: name.into() }).is_err());
     }
@@ -200,7 +203,7 @@ fn ends_are_told_once_each() {
     let mut day = 100;
     while day < 200 {
         let heard = checked.state.next_event;
-        let rest = checked.settle(&Load::default(), Time(day * DAY));
+        let rest = checked.settle(&Observations::default(), Time(day * DAY));
         let said = checked.state.events.range(heard..);
         told.extend(said.map(|(_, event)| (day, event.message.clone())));
         // Nobody has to look each day: the plan says when.
@@ -232,7 +235,7 @@ fn ends_are_told_once_each() {
     let mut again = new("shop", issued(190, 195, None));
     again.replace = true;
     change(&mut checked, 190, Change::Add(again)).unwrap();
-    checked.settle(&Load::default(), Time(190 * DAY));
+    checked.settle(&Observations::default(), Time(190 * DAY));
     assert_eq!(checked.state.certificates["shop"].warned, Some(7));
 }
 
@@ -254,7 +257,7 @@ fn keys_of_tickets_rotate_and_the_oldest_goes() {
     let tickets = &checked.state.tls.tickets;
     let bytes: Vec<u8> = tickets.keys.iter().map(|key| key.sealed[0]).collect();
     assert_eq!(
-        (bytes.as_slice(), tickets.present().unwrap().sealed[0]),
+        (bytes.as_slice(), tickets.current().unwrap().sealed[0]),
         (&[2, 3, 4][..], 3)
     );
     assert_eq!(tickets.due(), Time(100 * DAY).plus(TICKET_PERIOD));
@@ -263,9 +266,9 @@ fn keys_of_tickets_rotate_and_the_oldest_goes() {
 #[test]
 fn the_clusters_own_is_made_for_its_domain_and_made_anew_in_time() {
     let mut checked = cluster();
-    let due = |checked: &Checked, day: u64| checked.state.own_certificate_due(Time(day * DAY));
+    let due = |checked: &Checked, day: u64| checked.state.self_signed_due(Time(day * DAY));
     assert!(due(&checked, 100));
-    let own = |domain: &str, assumed| Change::Own {
+    let own = |domain: &str, assumed| Change::SelfSigned {
         domain: domain.to_owned(),
         issued: Issued {
             names: vec![domain.to_owned(), format!("*.{domain}")],

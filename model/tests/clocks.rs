@@ -51,9 +51,9 @@ fn a_step_does_not_change_the_duration_of_a_promotion() {
             let mut fleet = cluster();
             promote(&mut fleet, "bbbb222");
             fleet.pass(before);
-            assert!(!fleet.phase().over());
+            assert!(!fleet.phase().has_ended());
             step(&mut fleet, seconds);
-            let duration = seconds_until(&mut fleet, |fleet| fleet.phase().over());
+            let duration = seconds_until(&mut fleet, |fleet| fleet.phase().has_ended());
             assert_eq!(fleet.active(), "bbbb222");
             duration
         };

@@ -9,7 +9,7 @@ use fleet_model::{
     ids::{Digest, NodeId},
     node::Lease,
     plan::{
-        copies::{self, Lacking, TURN},
+        copies::{self, FETCH_TIMEOUT, MissingCopies},
         membership::{self, Change, Membership},
     },
     time::Millis,
@@ -102,7 +102,7 @@ fn the_only_voter_hands_its_vote_over_and_leaves() {
 
     (members.voters, members.learners) = (both, BTreeSet::new());
     let due = membership::next(&checked.state, &members);
-    assert_eq!(due, Some(Change::HandOver(second)));
+    assert_eq!(due, Some(Change::TransferLeadership(second)));
 
     members.leader = Some(second);
     let due = membership::next(&checked.state, &members);
@@ -175,20 +175,23 @@ fn others_fetch_what_the_next_in_line_has_not_fetched_in_time() {
         .iter()
         .partition(|node| !copies::to_fetch(state, **node).is_empty());
     assert_eq!((next.len(), other.len()), (1, 1));
-    let mut lacking = Lacking::default();
+    let mut lacking = MissingCopies::default();
     let mut due = |state, now| lacking.due(state, other[0], &[].into(), now);
     assert_eq!(due(state, NOW), [].into());
-    assert_eq!(due(state, NOW.plus(Millis(TURN.0 - 1))), [].into());
-    assert_eq!(due(state, NOW.plus(TURN)), [digest(1)].into());
+    assert_eq!(due(state, NOW.plus(Millis(FETCH_TIMEOUT.0 - 1))), [].into());
+    assert_eq!(due(state, NOW.plus(FETCH_TIMEOUT)), [digest(1)].into());
 
     // Whoever was next has it by now.
     copy(&mut checked, digest(1), next[0]);
-    let later = NOW.plus(TURN);
+    let later = NOW.plus(FETCH_TIMEOUT);
     assert_eq!(
         lacking.due(&checked.state, other[0], &[].into(), later),
         [].into()
     );
     assert!(lacking.is_empty());
-    assert_eq!(copies::held(&checked.state, next[0]), [digest(1)].into());
-    assert_eq!(copies::held(&checked.state, other[0]), [].into());
+    assert_eq!(
+        copies::stored_on(&checked.state, next[0]),
+        [digest(1)].into()
+    );
+    assert_eq!(copies::stored_on(&checked.state, other[0]), [].into());
 }

@@ -40,11 +40,11 @@ fn named<'a>(fleet: &'a mut Fleet, name: &str) -> &'a mut Build {
 }
 
 fn add_layer(build: &mut Build) {
-    let holders = imbl::OrdSet::unit(NodeId(1));
+    let replicas = imbl::OrdSet::unit(NodeId(1));
     build.layers.push(Blob {
         digest: digest(999),
         size: 1,
-        holders,
+        replicas,
     });
 }
 
@@ -143,7 +143,8 @@ fn a_copy_does_not_wait_for_a_full_disk() {
     let mut nodes = [fleet.node(2), fleet.node(3)];
     nodes.sort_by_key(|node| copies::to_fetch(state, *node).is_empty());
     let [next, other] = nodes;
-    let due = |full: BTreeSet<_>| copies::Lacking::default().due(state, other, &full, fleet.now);
+    let due =
+        |full: BTreeSet<_>| copies::MissingCopies::default().due(state, other, &full, fleet.now);
     assert!(due([].into()).is_empty());
     assert_eq!(due([next].into()), [digest(101)].into());
 }

@@ -205,7 +205,7 @@ fn deleting_an_environment_or_app_removes_its_git_state() {
     shop.0.commit(Command::CreateEnvironment {
         app: app("shop"),
         name: "qa".to_owned(),
-        wishes: EnvironmentOptions::default(),
+        options: EnvironmentOptions::default(),
     });
     let environment = environment("shop/qa");
     shop.change(GitChange::Track(

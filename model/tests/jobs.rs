@@ -220,7 +220,7 @@ fn a_recovery_starts_no_job_again() {
     let (kept, removed) = (start(&mut fleet, |_| {}), start(&mut fleet, |_| {}));
     let pending = submit(&mut fleet, "active", |_| {}).unwrap();
     fleet.commit(Command::RecoverCluster(Recovered {
-        generation: 1,
+        log_epoch: 1,
         survivor: fleet.node(1),
     }));
     assert_eq!(
@@ -236,7 +236,7 @@ fn a_job_keeps_its_release_build_and_environment() {
     fleet.commit(Command::CreateEnvironment {
         app: app("shop"),
         name: "qa".into(),
-        wishes: EnvironmentOptions::default(),
+        options: EnvironmentOptions::default(),
     });
     fleet.build("bbbb222", &[("task", count(0, |_| {}))]);
     let reference = || "bbbb222".to_owned();

@@ -143,7 +143,7 @@ fn a_blip_moves_nothing() {
     fleet.pass(5);
     assert_eq!(fleet.lease(2), Lease::Ready);
     assert_eq!(fleet.checked.state.frontends, before);
-    assert_eq!(fleet.checked.state.nodes[&fleet.node(2)].relapses, 0);
+    assert_eq!(fleet.checked.state.nodes[&fleet.node(2)].flap_count, 0);
 }
 
 #[test]
@@ -158,8 +158,8 @@ fn a_node_that_flaps_is_held_back_for_longer_each_time() {
         fleet.pass(1);
         let node = &fleet.checked.state.nodes[&fleet.node(2)];
         assert_eq!(node.lease, Lease::Ready);
-        let until = node.held_back_until();
-        holds.push(until.map_or(0, |until| until.since(node.returned.unwrap()).0 / 1_000));
+        let until = node.quarantined_until();
+        holds.push(until.map_or(0, |until| until.since(node.returned_at.unwrap()).0 / 1_000));
     }
     assert_eq!(holds, [0, 30, 60, 120]);
     // The other one is emptied, and must wait for the hold to end.
@@ -174,13 +174,13 @@ fn a_node_that_flaps_is_held_back_for_longer_each_time() {
     fleet.pass(30);
     assert_eq!(fleet.spread("web"), [0, 1]);
     // After a long time without, it begins anew.
-    fleet.now = fleet.now.plus(fleet_model::node::STEADY_AFTER);
+    fleet.now = fleet.now.plus(fleet_model::node::FLAP_RESET_AFTER);
     fleet.pass(1);
     fleet.silence(2);
     fleet.pass(17);
     fleet.back(2);
     fleet.pass(1);
-    assert_eq!(fleet.checked.state.nodes[&fleet.node(2)].relapses, 1);
+    assert_eq!(fleet.checked.state.nodes[&fleet.node(2)].flap_count, 1);
 }
 
 #[test]
@@ -283,10 +283,10 @@ fn a_zone_that_comes_back_is_used_again_at_the_pace_that_was_set() {
     fleet.pass(20);
     assert_eq!(fleet.spread("web"), [4, 0, 4]);
     fleet.back(2);
-    fleet.commit(Command::SetMoves { per_minute: 0 });
+    fleet.commit(Command::SetRebalanceRate { per_minute: 0 });
     fleet.pass(100);
     assert_eq!(fleet.spread("web"), [4, 0, 4], "switched off");
-    fleet.commit(Command::SetMoves { per_minute: 2 });
+    fleet.commit(Command::SetRebalanceRate { per_minute: 2 });
     fleet.pass(61);
     let moved = fleet.said("to spread web better");
     assert!((2..=3).contains(&moved), "{moved} moves in a minute");

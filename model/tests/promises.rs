@@ -7,18 +7,18 @@ use fleet_model::{
     frontend::Phase,
     ids::{FrontendId, NodeId},
     node::Lease,
-    plan::{IngressFacts, Load, plan},
+    plan::{IngressObservation, Observations, plan},
     rollout,
 };
 
 use crate::common::{Checked, app, build_of, digest, environment, registration, removal};
 
 /// One node, `shop/prod`, and a release whose two frontends are placed.
-fn loaded() -> (Checked, Load) {
+fn loaded() -> (Checked, Observations) {
     let mut checked = Checked::new();
-    let load = Load {
+    let load = Observations {
         workers: [(NodeId(1), Time(10))].into(),
-        ..Load::default()
+        ..Observations::default()
     };
     for command in [
         Command::RegisterNode(registration(1, Some(1))),
@@ -55,7 +55,7 @@ fn mark(checked: &Checked, from: Lease, to: Lease) -> Command {
     checked.mark(NodeId(1), from, to)
 }
 
-fn active() -> (Checked, Load) {
+fn active() -> (Checked, Observations) {
     let (mut checked, load) = loaded();
     for frontend in 1..=2 {
         let healthy = report(frontend, Phase::Healthy, Some("10.0.0.1:20001"));
@@ -143,16 +143,16 @@ fn a_build_is_complete_when_fewer_copies_are_enough() {
 #[test]
 fn a_new_leader_calls_nothing_drained_before_it_has_heard() {
     let (mut checked, mut load) = active();
-    let heard = |busy: bool, generation, now| IngressFacts {
-        heard: now,
+    let heard = |busy: bool, generation, now| IngressObservation {
+        last_seen: now,
         applied: generation,
         outdated: busy
             .then(|| (environment("shop/prod"), generation - 1))
             .into_iter()
             .collect(),
-        ..IngressFacts::default()
+        ..IngressObservation::default()
     };
-    let generation = checked.state.generation;
+    let generation = checked.state.route_version;
     let busy = heard(true, generation, Time(40));
     load.ingresses.insert(NodeId(1), [(1, busy)].into());
     checked.settle(&load, Time(40));
@@ -161,11 +161,16 @@ fn a_new_leader_calls_nothing_drained_before_it_has_heard() {
             .phase
             .clone()
     };
-    assert_eq!(phase(&checked), rollout::Phase::Draining { generation });
+    assert_eq!(
+        phase(&checked),
+        rollout::Phase::Draining {
+            route_version: generation
+        }
+    );
 
-    let mut new = Load {
+    let mut new = Observations {
         since: Time(50),
-        ..Load::default()
+        ..Observations::default()
     };
     let planned = plan(&checked.state, &new, Time(51));
     let advances = |command: &Command| matches!(command, Command::AdvanceRollout { .. });
@@ -178,7 +183,12 @@ fn a_new_leader_calls_nothing_drained_before_it_has_heard() {
     let idle = heard(false, generation, Time(52));
     new.ingresses.insert(NodeId(1), [(1, idle)].into());
     checked.settle(&new, Time(52));
-    assert_eq!(phase(&checked), rollout::Phase::Complete { generation });
+    assert_eq!(
+        phase(&checked),
+        rollout::Phase::Complete {
+            route_version: generation
+        }
+    );
 }
 
 #[test]
@@ -190,8 +200,8 @@ fn only_what_is_loading_ends_loading() {
         (key.clone(), loaded.revision)
     };
     for verdict in [
-        fleet_model::command::Verdict::Running,
-        fleet_model::command::Verdict::Failed {
+        fleet_model::command::LoadResult::Running,
+        fleet_model::command::LoadResult::Failed {
             reason: "late".to_owned(),
         },
     ] {
@@ -220,8 +230,11 @@ fn hosts_move_with_the_domain() {
         checked.commit(Time(1), command).unwrap();
     }
     let key = environment("shop/prod");
-    assert_eq!(checked.state.route_changes[&key], checked.state.generation);
-    assert_eq!(checked.state.generation, 2);
+    assert_eq!(
+        checked.state.route_changes[&key],
+        checked.state.route_version
+    );
+    assert_eq!(checked.state.route_version, 2);
 }
 
 #[test]
@@ -231,7 +244,7 @@ fn an_environment_that_ends_is_nobodys_default() {
     let create = Command::CreateEnvironment {
         app: app("shop"),
         name: "staging".to_owned(),
-        wishes: EnvironmentOptions::default(),
+        options: EnvironmentOptions::default(),
     };
     checked.commit(Time(11), create).unwrap();
     let load = Command::Load {
@@ -253,10 +266,10 @@ fn an_environment_that_ends_is_nobodys_default() {
 #[test]
 fn a_switch_back_of_nothing_has_no_previous() {
     let (mut checked, mut load) = active();
-    let facts = IngressFacts {
-        heard: Time(40),
+    let facts = IngressObservation {
+        last_seen: Time(40),
         applied: u64::MAX,
-        ..IngressFacts::default()
+        ..IngressObservation::default()
     };
     load.ingresses.insert(NodeId(1), [(1, facts)].into());
     let key = environment("shop/prod");

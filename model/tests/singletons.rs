@@ -8,14 +8,14 @@ use fleet_model::{
     ids::{FrontendId, NodeId},
     manifest::Service,
     node::{LOST_AFTER, Lease, SINGLETONS_KILLED_AFTER},
-    plan::{IngressFacts, Load},
+    plan::{IngressObservation, Observations},
     time::Millis,
 };
 
 use crate::common::{Checked, app, digest, drain, environment, manifest, registration, web};
 
 /// Two nodes, and a singleton that is healthy on one of them.
-fn healthy() -> (Checked, Load, Frontend) {
+fn healthy() -> (Checked, Observations, Frontend) {
     let mut checked = Checked::new();
     let singleton = Service {
         singleton: true,
@@ -28,7 +28,7 @@ fn healthy() -> (Checked, Load, Frontend) {
         digest: digest(1),
         size: 10,
         manifest: manifest(&[("clock", singleton)]),
-        holder: NodeId(1),
+        replica: NodeId(1),
         environment: None,
         description: None,
         images: Vec::new(),
@@ -66,20 +66,20 @@ fn healthy() -> (Checked, Load, Frontend) {
     (checked, load, placed)
 }
 
-fn heard(nodes: &[u64], at: Time) -> Load {
-    let facts = IngressFacts {
-        heard: at,
+fn heard(nodes: &[u64], at: Time) -> Observations {
+    let facts = IngressObservation {
+        last_seen: at,
         applied: u64::MAX,
-        ..IngressFacts::default()
+        ..IngressObservation::default()
     };
-    Load {
+    Observations {
         since: Time(0),
         workers: nodes.iter().map(|node| (NodeId(*node), at)).collect(),
         ingresses: nodes
             .iter()
             .map(|node| (NodeId(*node), [(1, facts.clone())].into()))
             .collect(),
-        ..Load::default()
+        ..Observations::default()
     }
 }
 

@@ -5,7 +5,7 @@ use fleet_model::{
     ids::{FrontendId, LoadedKey, NodeId, ReleaseId},
     manifest::Service,
     node::Facts,
-    plan::Answers,
+    plan::ResponseCounts,
     rollout::Phase,
     route,
 };
@@ -59,7 +59,7 @@ fn second(fleet: &mut Fleet, release: &ReleaseId, failed: u64, all: u64) -> bool
         environment: prod(),
         release: release.clone(),
     };
-    let (state, counted) = (&fleet.checked.state, Answers { all, failed });
+    let (state, counted) = (&fleet.checked.state, ResponseCounts { all, failed });
     let wakes = fleet.load.count_responses(state, key, counted, fleet.now);
     assert_eq!(wakes, failed > 0);
     fleet.look();

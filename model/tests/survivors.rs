@@ -9,7 +9,7 @@ use fleet_model::{
     ids::{FrontendId, NodeId},
     manifest::Service,
     node::{Facts, LOST_AFTER, Lease},
-    plan::Load,
+    plan::Observations,
     rollout::{DEADLINE, Phase},
     time::Millis,
 };
@@ -397,9 +397,9 @@ fn agents_have_no_count_to_set() {
 fn a_new_leader_does_not_take_a_frontend_for_idle_that_it_has_not_heard_of() {
     let mut fleet = Fleet::of(2, &[("web", count(1, |_| {}))]);
     let before = fleet.healthy("web")[0].id;
-    fleet.load = Load {
+    fleet.load = Observations {
         since: fleet.now,
-        ..Load::default()
+        ..Observations::default()
     };
     fleet.restart("web");
     fleet.pass(LOST_AFTER.0 / 1_000 - 1);

@@ -256,7 +256,7 @@ fn a_recovery_does_not_repeat_what_the_lost_log_may_have_run() {
     });
     fleet.now = Time(10 * MINUTE + 50_000);
     fleet.commit(Command::RecoverCluster(Recovered {
-        generation: 1,
+        log_epoch: 1,
         survivor: fleet.node(1),
     }));
     fleet.pass(20);

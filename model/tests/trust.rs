@@ -5,12 +5,12 @@ use std::collections::BTreeSet;
 
 use fleet_model::{
     Command, Detail, Outcome, Rejection, Time,
-    command::{Code, NewAuthority, NewToken, Presented, TrustChange},
+    command::{Code, NewAuthority, NewToken, PresentedToken, TrustChange},
     ids::NodeId,
     node::{Lease, Role},
-    plan::{Load, plan},
+    plan::{Observations, plan},
     time::Millis,
-    trust::{Stage, TOKEN_KEPT},
+    trust::{Stage, TOKEN_RETENTION},
 };
 
 use crate::common::{Checked, digest, registration, removal};
@@ -18,7 +18,7 @@ use crate::common::{Checked, digest, registration, removal};
 /// A cluster of one node that has an authority; everything at time 1000.
 fn cluster() -> Checked {
     let mut checked = Checked::new();
-    let found = TrustChange::Found {
+    let found = TrustChange::Init {
         authority: authority(1),
         operator: digest(1),
     };
@@ -53,7 +53,7 @@ fn token(id: &str, roles: &[Role], uses: u32, ttl: u64) -> TrustChange {
 fn join(number: u64, id: &str, secret: u64) -> TrustChange {
     TrustChange::Join {
         registration: registration(number, None),
-        token: Presented {
+        token: PresentedToken {
             id: id.into(),
             digest: digest(secret),
         },
@@ -75,7 +75,7 @@ fn a_token_lets_in_as_often_as_it_says() {
         panic!("{joined:?}");
     };
     assert_eq!(node, NodeId(joined.index), "ids come from the log");
-    assert_eq!(checked.state.trust.held[&node].key, digest(2));
+    assert_eq!(checked.state.trust.node_certificates[&node].key, digest(2));
     change(&mut checked, 1100, join(3, "a", 7)).unwrap();
     let used_up = change(&mut checked, 1100, join(4, "a", 7));
     assert_eq!(code(used_up), Some(Code::TokenRefused));
@@ -136,7 +136,7 @@ fn a_repeated_request_joins_once_and_keeps_the_first_key() {
     let again = Command::Trust(Box::new(other));
     let repeated = checked.ask(Time(1000), Some("join-1"), again).unwrap();
     assert_eq!(answer, repeated);
-    let held: Vec<_> = checked.state.trust.held.values().collect();
+    let held: Vec<_> = checked.state.trust.node_certificates.values().collect();
     assert!(held.iter().any(|held| held.key == digest(2)));
     assert!(!held.iter().any(|held| held.key == digest(66)));
 }
@@ -159,7 +159,7 @@ fn tokens_that_make_no_sense_are_refused_and_old_ones_forgotten() {
     change(&mut checked, 1000, token("a", &Role::ALL, 1, 500)).unwrap();
     let twin = change(&mut checked, 1000, token("a", &Role::ALL, 1, 500));
     assert_eq!(code(twin), Some(Code::AlreadyExists));
-    let later = 1501 + TOKEN_KEPT.0;
+    let later = 1501 + TOKEN_RETENTION.0;
     change(&mut checked, later, token("b", &Role::ALL, 1, 500)).unwrap();
     let listed: Vec<_> = checked.state.trust.tokens.keys().map(|id| &**id).collect();
     assert_eq!(listed, ["b"]);
@@ -180,7 +180,7 @@ fn a_removed_node_may_not_call_and_one_that_is_not_known_yet_may() {
     assert!(checked.state.may_call(node));
     checked.commit(Time(1000), removal(node)).unwrap();
     assert!(!checked.state.may_call(node));
-    assert!(!checked.state.trust.held.contains_key(&node));
+    assert!(!checked.state.trust.node_certificates.contains_key(&node));
     assert!(checked.state.may_call(NodeId(checked.state.index + 1)));
 }
 
@@ -207,8 +207,8 @@ fn three() -> (Checked, Vec<NodeId>) {
 fn confirm(checked: &mut Checked, node: NodeId, shown: u64, believes: &[u64]) {
     let confirm = TrustChange::Confirm {
         node,
-        shown,
-        believes: believes.iter().copied().collect(),
+        issuer: shown,
+        trusted_authorities: believes.iter().copied().collect(),
     };
     change(checked, 1000, confirm).unwrap();
 }
@@ -216,9 +216,9 @@ fn confirm(checked: &mut Checked, node: NodeId, shown: u64, believes: &[u64]) {
 /// What the planner makes of it, workers being heard all the time.
 fn settle(checked: &mut Checked) -> Option<Stage> {
     let nodes = checked.state.nodes.keys();
-    let load = Load {
+    let load = Observations {
         workers: nodes.map(|id| (*id, Time(1000))).collect(),
-        ..Load::default()
+        ..Observations::default()
     };
     checked.settle(&load, Time(1000));
     assert_eq!(plan(&checked.state, &load, Time(1000)).commands, []);

@@ -53,7 +53,7 @@ pub struct Caller {
     /// `None` for an operator, or a machine that is not a node yet.
     pub peer: Option<Arc<Peer>>,
     /// Limits this connection's calls that are read before the caller is authenticated.
-    pub places: Arc<Semaphore>,
+    pub anonymous_calls: Arc<Semaphore>,
 }
 
 /// A node that is authenticated by its certificate.
@@ -167,7 +167,7 @@ async fn handshake(
     let caller = Caller {
         address,
         peer,
-        places: Arc::new(Semaphore::new(MAX_ANONYMOUS_CALLS)),
+        anonymous_calls: Arc::new(Semaphore::new(MAX_ANONYMOUS_CALLS)),
     };
     Ok(TlsIo {
         stream,
@@ -313,7 +313,7 @@ mod tests {
     /// credentials.
     async fn listen(limits: Limits) -> (SocketAddr, Incoming, Arc<Credentials>) {
         let (authority, key) = (
-            Authority::found("c1", SystemTime::now()).unwrap(),
+            Authority::generate("c1", SystemTime::now()).unwrap(),
             NodeKey::generate().unwrap(),
         );
         let signed = authority.sign(1, ["control"], &key.public(), SystemTime::now());

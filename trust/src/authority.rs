@@ -29,7 +29,7 @@ pub struct Authority {
 
 /// A certificate for a node.
 #[derive(Clone, Debug)]
-pub struct Signed {
+pub struct SignedCertificate {
     pub certificate: CertificateDer<'static>,
     /// Start of the lifetime by which renewal is scheduled. The certificate is also valid before.
     pub begins: SystemTime,
@@ -51,7 +51,7 @@ impl Authority {
     ///
     /// # Errors
     /// If the system has no randomness, or the clock is before 1970.
-    pub fn found(cluster: &str, now: SystemTime) -> Result<Self, AuthorityError> {
+    pub fn generate(cluster: &str, now: SystemTime) -> Result<Self, AuthorityError> {
         let key = NodeKey::generate()?;
         let mut params = issuer(cluster);
         set_validity(&mut params, now - BACKDATED, now + AUTHORITY_LIFETIME)?;
@@ -102,7 +102,7 @@ impl Authority {
         roles: impl IntoIterator<Item = impl Into<String>>,
         key: &PublicKey,
         now: SystemTime,
-    ) -> Result<Signed, AuthorityError> {
+    ) -> Result<SignedCertificate, AuthorityError> {
         let name = NodeName {
             cluster: self.cluster.clone(),
             node: id,
@@ -128,7 +128,7 @@ impl Authority {
         params.use_authority_key_identifier_extension = true;
         let issuer = issuer(&self.cluster);
         let issuer = Issuer::from_params(&issuer, self.key.pair());
-        Ok(Signed {
+        Ok(SignedCertificate {
             certificate: params.signed_by(key, &issuer)?.der().clone(),
             begins,
             expires,

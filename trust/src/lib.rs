@@ -20,7 +20,7 @@ mod token;
 mod web;
 
 pub use accept::{Caller, Incoming, Peer, TlsIo};
-pub use authority::{Authority, AuthorityError, LIFETIME, Signed};
+pub use authority::{Authority, AuthorityError, LIFETIME, SignedCertificate};
 pub use credentials::{Credentials, CredentialsError};
 pub use dial::{Connector, ExpectedPeer, connector};
 pub use fingerprint::Fingerprint;
@@ -30,12 +30,12 @@ pub use pem::{certificates_from_pem, certificates_to_pem, key_from_pem, key_to_p
 pub use pinned::pinned;
 pub use rustls::ClientConfig;
 pub use rustls::pki_types::CertificateDer;
-pub use seal::{Seal, SealError};
+pub use seal::{ClusterKey, SealError};
 pub use token::{JoinToken, TokenError};
 pub use web::{
-    Believing, Block, Blocks, Fault, Faulty, Identity, IdentityError, OwnIssuer, Shows, TicketKeys,
-    WebAcceptor, WebCertificate, WebStream, authority_key_and_serial, issuer_of, ordered_chain,
-    parted_lines,
+    Block, Blocks, CertResolver, Fault, Identity, IdentityError, InvalidCertificate,
+    SelfSignedIssuer, TicketKeys, WebAcceptor, WebCertificate, WebConnector, WebStream,
+    authority_key_and_serial, issuer_of, ordered_chain, separate_pem_sections,
 };
 
 /// The ALPN id of HTTP/2, which gRPC requires.

@@ -11,7 +11,7 @@ const VERSION: u8 = 1;
 
 /// The 32-byte cluster key.
 #[derive(Clone)]
-pub struct Seal([u8; 32]);
+pub struct ClusterKey([u8; 32]);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SealError {
@@ -21,7 +21,7 @@ pub enum SealError {
     Closed,
 }
 
-impl Seal {
+impl ClusterKey {
     #[must_use]
     pub fn generate() -> Self {
         Self(rand::random())
@@ -95,7 +95,7 @@ impl Seal {
     }
 }
 
-impl fmt::Debug for Seal {
+impl fmt::Debug for ClusterKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Seal(…)")
     }
@@ -107,19 +107,22 @@ mod tests {
 
     #[test]
     fn only_the_same_key_and_purpose_open() {
-        let seal = Seal::generate();
+        let seal = ClusterKey::generate();
         let sealed = seal.seal("a", b"plain");
         assert!(!sealed.windows(5).any(|window| window == b"plain"));
         assert_eq!(seal.open("a", &sealed).as_deref(), Ok(&b"plain"[..]));
         assert_eq!(seal.open("b", &sealed), Err(SealError::Closed));
-        assert_eq!(Seal::generate().open("a", &sealed), Err(SealError::Closed));
+        assert_eq!(
+            ClusterKey::generate().open("a", &sealed),
+            Err(SealError::Closed)
+        );
         for at in 0..sealed.len() {
             let mut other = sealed.clone();
             other[at] ^= 1;
             assert_eq!(seal.open("a", &other), Err(SealError::Closed));
             assert!(seal.open("a", &sealed[..at]).is_err());
         }
-        let again = Seal::parse(&seal.reveal());
+        let again = ClusterKey::parse(&seal.reveal());
         assert_eq!(
             again.map(|seal| seal.open("a", &sealed)),
             Ok(Ok(b"plain".to_vec()))
@@ -130,7 +133,7 @@ mod tests {
     #[test]
     fn derived_secrets_are_stable() {
         assert_eq!(
-            Seal(Seal([1; 32]).derive("a")).reveal(),
+            ClusterKey(ClusterKey([1; 32]).derive("a")).reveal(),
             "8fed454e4af2e38d7a0c4f0345a12d8ca418554236df19d57b6a239c212bd8ea"
         );
     }
@@ -138,7 +141,7 @@ mod tests {
     #[test]
     fn invalid_text_is_refused() {
         for text in ["", "00", &"g".repeat(64), &"é".repeat(32)] {
-            assert_eq!(Seal::parse(text).err(), Some(SealError::Form));
+            assert_eq!(ClusterKey::parse(text).err(), Some(SealError::Form));
         }
     }
 }

@@ -15,13 +15,13 @@ mod order;
 mod self_signed;
 mod tickets;
 
-pub use accept::{Shows, WebAcceptor, WebStream};
-pub use acme::Believing;
-pub use blocks::{Blocks, parted_lines};
+pub use accept::{CertResolver, WebAcceptor, WebStream};
+pub use acme::WebConnector;
+pub use blocks::{Blocks, separate_pem_sections};
 pub use content::{WebCertificate, issuer_of};
 pub use der::authority_key_and_serial;
-pub use faults::{Block, Fault, Faulty};
+pub use faults::{Block, Fault, InvalidCertificate};
 pub use identity::{Identity, IdentityError};
 pub use order::ordered_chain;
-pub use self_signed::OwnIssuer;
+pub use self_signed::SelfSignedIssuer;
 pub use tickets::TicketKeys;

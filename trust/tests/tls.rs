@@ -16,7 +16,7 @@ use tonic::transport::server::Connected as _;
 use tower::Service as _;
 
 fn new_authority() -> Authority {
-    Authority::found("c1", SystemTime::now()).unwrap()
+    Authority::generate("c1", SystemTime::now()).unwrap()
 }
 
 /// Returns the credentials of the node `id`, signed at `now`, which trust all of `trusted`.

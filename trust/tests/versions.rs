@@ -42,7 +42,7 @@ fn host() -> ServerName<'static> {
 
 #[tokio::test]
 async fn a_node_accepts_only_tls_1_3() {
-    let authority = Authority::found("c1", SystemTime::now()).unwrap();
+    let authority = Authority::generate("c1", SystemTime::now()).unwrap();
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     let credentials = Arc::new(node(&authority));
@@ -64,7 +64,7 @@ async fn a_node_accepts_only_tls_1_3() {
 
 #[tokio::test]
 async fn clients_of_a_node_use_only_tls_1_3() {
-    let authority = Authority::found("c1", SystemTime::now()).unwrap();
+    let authority = Authority::generate("c1", SystemTime::now()).unwrap();
     let credentials = node(&authority);
     // A server with a valid certificate that supports only TLS 1.2.
     let certified = WithKey::of(&authority);

@@ -2,7 +2,8 @@
 #![allow(clippy::unwrap_used)]
 
 use fleet_trust::{
-    Block, Blocks, Fault, NodeKey, OwnIssuer, WebCertificate, certificates_to_pem, key_to_pem,
+    Block, Blocks, Fault, NodeKey, SelfSignedIssuer, WebCertificate, certificates_to_pem,
+    key_to_pem,
 };
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
@@ -345,9 +346,9 @@ fn a_misordered_or_invalid_chain_is_refused() {
 #[test]
 fn the_self_signed_issuer_signs_for_hosts() {
     let now = std::time::SystemTime::now();
-    let own = OwnIssuer::found("shop.test", now).unwrap();
+    let own = SelfSignedIssuer::generate("shop.test", now).unwrap();
     assert_eq!(own.names, ["shop.test", "*.shop.test"]);
-    let issuer = OwnIssuer::restore("shop.test", &own.chain[0], &own.key).unwrap();
+    let issuer = SelfSignedIssuer::restore("shop.test", &own.chain[0], &own.key).unwrap();
     for host in [None, Some("www.prod.shop.shop.test")] {
         issuer.identity(host, now).unwrap();
     }

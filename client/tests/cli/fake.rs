@@ -189,7 +189,7 @@ pub(crate) fn status(
 
 /// The TLS credentials of all fake nodes.
 static CREDENTIALS: LazyLock<Arc<Credentials>> = LazyLock::new(|| {
-    let authority = Authority::found("c1", SystemTime::now()).unwrap();
+    let authority = Authority::generate("c1", SystemTime::now()).unwrap();
     let key = NodeKey::generate().unwrap();
     let signed = authority.sign(1, ["control"], &key.public(), SystemTime::now());
     let authorities = vec![authority.certificate().clone()];

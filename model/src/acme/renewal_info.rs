@@ -59,7 +59,7 @@ impl Certificate {
     #[must_use]
     pub fn issued_by_acme(&self) -> Option<&Issued> {
         let managed = self.managed.as_deref()?;
-        self.issued.as_deref().filter(|_| !managed.anew)
+        self.issued.as_deref().filter(|_| !managed.needs_reissue)
     }
 }
 

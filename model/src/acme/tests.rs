@@ -55,10 +55,10 @@ fn what_came_late_in_its_life_is_kept_for_half_of_what_was_left() {
 
 #[test]
 fn rests_grow_and_end_at_the_longest() {
-    let rest = |failures| Managed::rest("shop", failures, Time(0)).0;
+    let rest = |failures| Managed::retry_at("shop", failures, Time(0)).0;
     let rests: Vec<u64> = (1..=8).map(rest).collect();
     assert!(rests.is_sorted(), "{rests:?}");
-    for (rest, expected) in rests.iter().zip(RESTS) {
+    for (rest, expected) in rests.iter().zip(RETRY_DELAYS) {
         assert!(
             (expected.0..=expected.0 * 5 / 4).contains(rest),
             "{rests:?}"
@@ -67,13 +67,15 @@ fn rests_grow_and_end_at_the_longest() {
     assert_eq!(rests[5], rests[7]);
     assert_eq!(rest(u32::MAX), rests[7]);
     // Fewer than five in the first hour, which is what a public authority bears.
-    assert!(rests[0] + rests[1] + rests[2] >= RESTS[0].0 + RESTS[1].0 + RESTS[2].0);
+    assert!(
+        rests[0] + rests[1] + rests[2] >= RETRY_DELAYS[0].0 + RETRY_DELAYS[1].0 + RETRY_DELAYS[2].0
+    );
     assert!(rests[..3].iter().sum::<u64>() + rests[3] > 3_600_000);
 }
 
 #[test]
 fn no_newcomer_takes_the_place_of_a_host_that_has_a_certificate() {
-    let names: BTreeSet<String> = (0..MOST_NAMES).map(|n| format!("m{n}.test")).collect();
+    let names: BTreeSet<String> = (0..MAX_NAMES).map(|n| format!("m{n}.test")).collect();
     let issued = Issued {
         names: names.iter().cloned().collect(),
         ..issued(0, 90)
@@ -82,5 +84,5 @@ fn no_newcomer_takes_the_place_of_a_host_that_has_a_certificate() {
     let all = || names.iter().chain(&newcomers).collect();
     assert_eq!(fitting(all(), Some(&issued)), names);
     let first = fitting(all(), None);
-    assert!(first.len() == MOST_NAMES && first.contains("a.test"));
+    assert!(first.len() == MAX_NAMES && first.contains("a.test"));
 }

@@ -7,7 +7,7 @@ use fleet_wire::{Wire, with};
 use super::{Code, Detail, Rejection, settings};
 use crate::{
     State,
-    access::{LARGEST_LIMIT, Limit, MOST_RULES, MOST_WHITELISTS, Rate, Whitelist},
+    access::{Limit, MAX_LIMIT, MAX_RULES, MAX_WHITELISTS, Rate, Whitelist},
     event::Kind,
     ids::EnvironmentKey,
     network::Network,
@@ -98,10 +98,10 @@ fn create(state: &mut State, name: &Arc<str>, actor: &Arc<str>) -> Result<Detail
             format!("there is a whitelist {name}"),
         ));
     }
-    if state.whitelists.len() >= MOST_WHITELISTS {
+    if state.whitelists.len() >= MAX_WHITELISTS {
         return Err(Rejection::new(
             Code::LimitReached,
-            format!("there are {MOST_WHITELISTS} whitelists"),
+            format!("there are {MAX_WHITELISTS} whitelists"),
         )
         .hint("destroy some: fleet whitelist list, fleet whitelist destroy NAME"));
     }
@@ -119,8 +119,11 @@ fn create(state: &mut State, name: &Arc<str>, actor: &Arc<str>) -> Result<Detail
 
 fn destroy(state: &mut State, name: &str, actor: &Arc<str>) -> Result<Detail, Rejection> {
     changeable(state, name)?;
-    let users: Vec<String> = state.admitted_by(name).map(ToString::to_string).collect();
-    if let Some(first) = state.admitted_by(name).next() {
+    let users: Vec<String> = state
+        .environments_with_whitelist(name)
+        .map(ToString::to_string)
+        .collect();
+    if let Some(first) = state.environments_with_whitelist(name).next() {
         let hint = format!(
             "give it another: fleet env whitelist {} WHITELIST -a {}",
             first.name, first.app
@@ -147,10 +150,10 @@ fn allow(
             format!("whitelist {name} allows {network} already"),
         ));
     }
-    if whitelist.rules.len() >= MOST_RULES {
+    if whitelist.rules.len() >= MAX_RULES {
         return Err(Rejection::new(
             Code::LimitReached,
-            format!("whitelist {name} has {MOST_RULES} rules"),
+            format!("whitelist {name} has {MAX_RULES} rules"),
         )
         .hint(format!(
             "revoke some, or join them to larger networks: fleet whitelist describe {name}"
@@ -221,7 +224,7 @@ fn known(state: &State, name: &str) -> Result<(), Rejection> {
 
 /// Every ingress hears what a whitelist says now.
 fn changed(state: &mut State, name: &str, sentence: String, actor: &Arc<str>) {
-    let users: Vec<EnvironmentKey> = state.admitted_by(name).cloned().collect();
+    let users: Vec<EnvironmentKey> = state.environments_with_whitelist(name).cloned().collect();
     for key in &users {
         state.reroute(key);
     }
@@ -273,10 +276,10 @@ fn limited(before: Limit, change: LimitChange) -> Result<Limit, Rejection> {
         rate.map(|rate| rate.per_second),
         rate.map(|rate| rate.burst),
     ];
-    if let Some(number) = numbers.into_iter().flatten().find(|n| *n > LARGEST_LIMIT) {
+    if let Some(number) = numbers.into_iter().flatten().find(|n| *n > MAX_LIMIT) {
         return Err(Rejection::new(
             Code::InvalidValue,
-            format!("a limit of {number} is larger than {LARGEST_LIMIT}"),
+            format!("a limit of {number} is larger than {MAX_LIMIT}"),
         ));
     }
     if rate.is_some_and(|rate| rate.per_second > 0 && rate.burst == 0) {

@@ -7,12 +7,12 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use fleet_wire::{Wire, with};
 
-use super::{Code, Detail, Rejection, certificate, itself};
+use super::{Code, Detail, Rejection, certificate, system_actor};
 use crate::{
     State, Time,
     acme::{
-        Answer, LARGEST_ROOTS, LONGEST_REST, MOST_NAMES, Managed, Method, ORDERS_AT_ONCE, Order,
-        Placed, WINDOW, renewal_info::RenewalWindow,
+        AcceptedOrder, ChallengeResponse, MAX_CONCURRENT_ORDERS, MAX_NAMES, MAX_RETRY_AFTER,
+        MAX_ROOTS_BYTES, Managed, Method, Order, WINDOW, renewal_info::RenewalWindow,
     },
     certificate::{Certificate, Issued, SELF_SIGNED},
     event::Kind,
@@ -52,7 +52,7 @@ pub enum Change {
     },
     /// From the planner: all ingresses have the answers, the authority may look.
     #[wire(5)]
-    Open {
+    MarkReady {
         #[wire(1)]
         name: Arc<str>,
         #[wire(2)]
@@ -78,7 +78,7 @@ pub enum Change {
         name: Arc<str>,
         /// That of the certificate that was queried.
         #[wire(2)]
-        generation: u64,
+        route_version: u64,
         #[wire(3)]
         window: RenewalWindow,
         /// The server's `explanationURL`, or empty.
@@ -118,7 +118,7 @@ pub struct NewPlaced {
     #[wire(4)]
     pub sealed_key: Arc<[u8]>,
     #[wire(5)]
-    pub answers: Vec<Answer>,
+    pub challenges: Vec<ChallengeResponse>,
 }
 
 /// An order that came to nothing.
@@ -136,7 +136,7 @@ pub struct Failed {
     pub not_before: Option<Time>,
     /// It does not know the account: another is made for the next order.
     #[wire(5)]
-    pub stranger: bool,
+    pub unknown_account: bool,
     /// Hosts of the order that it does not believe to be ours.
     #[wire(6)]
     pub refused: BTreeSet<String>,
@@ -166,7 +166,7 @@ pub(super) fn change(
             order,
             placed,
         } => place(state, &name, order, placed),
-        Change::Open { name, order } => open(state, &name, order),
+        Change::MarkReady { name, order } => open(state, &name, order),
         Change::Issue {
             name,
             order,
@@ -175,10 +175,10 @@ pub(super) fn change(
         Change::Fail(failed) => fail(state, failed),
         Change::SetRenewalWindow {
             name,
-            generation,
+            route_version,
             window,
             explanation,
-        } => set_renewal_window(state, &name, generation, window, &explanation),
+        } => set_renewal_window(state, &name, route_version, window, &explanation),
     }
 }
 
@@ -191,11 +191,11 @@ fn manage(state: &mut State, new: NewManaged, actor: &Arc<str>) -> Result<Detail
     certificate::check_place(state, &new.name, new.replace, "--acme --replace")?;
     let before = state.certificates.get(&new.name).cloned();
     let elsewhere = |before: &Certificate| match before.managed.as_deref() {
-        Some(managed) => managed.anew || managed.directory != new.directory,
+        Some(managed) => managed.needs_reissue || managed.directory != new.directory,
         None => true,
     };
     let managed = Managed {
-        anew: before
+        needs_reissue: before
             .as_ref()
             .is_some_and(|before| before.issued.is_some() && elsewhere(before)),
         directory: new.directory.clone(),
@@ -218,7 +218,7 @@ fn manage(state: &mut State, new: NewManaged, actor: &Arc<str>) -> Result<Detail
             name: new.name.clone(),
             created: state.now,
             uploaded: state.now,
-            generation: certificate::changed(state),
+            route_version: certificate::changed(state),
             issued: None,
             warned: None,
             managed: None,
@@ -254,16 +254,16 @@ fn check_wish(new: &NewManaged) -> Result<(), Rejection> {
             return invalid(format!("{email:?} is no address of a mailbox"));
         }
     }
-    if new.domains.len() > MOST_NAMES {
-        return invalid(format!("a certificate is for at most {MOST_NAMES} hosts"));
+    if new.domains.len() > MAX_NAMES {
+        return invalid(format!("a certificate is for at most {MAX_NAMES} hosts"));
     }
     for domain in &new.domains {
         check_domain(domain)?;
     }
     let size: usize = new.roots.iter().flatten().map(|root| root.len()).sum();
-    if size > LARGEST_ROOTS {
+    if size > MAX_ROOTS_BYTES {
         return invalid(format!(
-            "the directory's authorities have {size} bytes, allowed are {LARGEST_ROOTS}"
+            "the directory's authorities have {size} bytes, allowed are {MAX_ROOTS_BYTES}"
         ));
     }
     Ok(())
@@ -286,7 +286,7 @@ fn begin(state: &mut State, name: &Arc<str>) -> Result<Detail, Rejection> {
         .certificates
         .get(name)
         .and_then(|certificate| state.order_due(certificate));
-    if due.is_none_or(|due| due > state.now) || state.orders().count() >= ORDERS_AT_ONCE {
+    if due.is_none_or(|due| due > state.now) || state.orders().count() >= MAX_CONCURRENT_ORDERS {
         return Err(stale(name));
     }
     let (now, id) = (state.now, state.index);
@@ -296,9 +296,9 @@ fn begin(state: &mut State, name: &Arc<str>) -> Result<Detail, Rejection> {
     if let Some(account) = state.accounts.get_mut(&directory) {
         if now >= account.window.plus(WINDOW) {
             account.window = now;
-            account.begun = 0;
+            account.orders_in_window = 0;
         }
-        account.begun += 1;
+        account.orders_in_window += 1;
     }
     managed(state, name)?.order = Some(Order {
         id,
@@ -330,29 +330,31 @@ fn place(state: &mut State, name: &str, id: u64, new: NewPlaced) -> Result<Detai
     let NewPlaced {
         url,
         sealed_key,
-        answers,
+        challenges,
     } = new;
-    let generation = state.generation + 1;
+    let route_version = state.route_version + 1;
     let order = order(state, name, id)?;
     if order.placed.is_some() {
         return Err(stale(name));
     }
-    let long = |answer: &Answer| answer.token.len() + answer.proof.len() > LONGEST_WORD;
-    let odd = answers
+    let long = |answer: &ChallengeResponse| {
+        answer.token.len() + answer.key_authorization.len() > LONGEST_WORD
+    };
+    let odd = challenges
         .iter()
         .any(|answer| !order.names.contains(&answer.host) || long(answer));
-    if odd || answers.len() > MOST_NAMES || url.len() > LONGEST_WORD {
+    if odd || challenges.len() > MAX_NAMES || url.len() > LONGEST_WORD {
         return Err(Rejection::new(
             Code::InvalidValue,
             "the authority asks for what was not ordered",
         ));
     }
-    order.placed = Some(Placed {
+    order.placed = Some(AcceptedOrder {
         url,
         sealed_key,
-        answers,
-        generation,
-        open: false,
+        challenges,
+        route_version,
+        ready: false,
     });
     certificate::changed(state);
     Ok(Detail::Done)
@@ -361,16 +363,16 @@ fn place(state: &mut State, name: &str, id: u64, new: NewPlaced) -> Result<Detai
 fn open(state: &mut State, name: &str, id: u64) -> Result<Detail, Rejection> {
     let placed = order(state, name, id)?.placed.as_mut();
     let placed = placed
-        .filter(|placed| !placed.open)
+        .filter(|placed| !placed.ready)
         .ok_or_else(|| stale(name))?;
-    placed.open = true;
+    placed.ready = true;
     Ok(Detail::Done)
 }
 
 fn issue(state: &mut State, name: &Arc<str>, id: u64, issued: Issued) -> Result<Detail, Rejection> {
     certificate::check_content(state, &issued, false)?;
     let order = order(state, name, id)?;
-    if order.placed.as_ref().is_none_or(|placed| !placed.open) {
+    if order.placed.as_ref().is_none_or(|placed| !placed.ready) {
         return Err(stale(name));
     }
     if let Some(missing) = order.names.iter().find(|host| !issued.covers(host)) {
@@ -382,7 +384,7 @@ fn issue(state: &mut State, name: &Arc<str>, id: u64, issued: Issued) -> Result<
     let now = state.now;
     let mut ended = managed(state, name)?.clone();
     ended.order = None;
-    ended.anew = false;
+    ended.needs_reissue = false;
     ended.renewal_window = None;
     let certificate = state.certificates.get(name).ok_or_else(|| stale(name))?;
     let wanted = state.wanted_names(certificate, state.served_by(name));
@@ -390,7 +392,7 @@ fn issue(state: &mut State, name: &Arc<str>, id: u64, issued: Issued) -> Result<
     let without = refused.iter().find(|host| !issued.covers(host));
     match without {
         // All are asked for again, as rarely as if this order had failed too.
-        Some(_) => ended.not_before = Managed::rest(name, ended.failures, now),
+        Some(_) => ended.not_before = Managed::retry_at(name, ended.failures, now),
         None => {
             ended.failures = 0;
             ended.refused = BTreeSet::new();
@@ -409,7 +411,7 @@ fn issue(state: &mut State, name: &Arc<str>, id: u64, issued: Issued) -> Result<
     if first {
         certificate::shown_at_last(state, name);
     }
-    state.record(Kind::Certificate, &itself(), None, &**name, sentence);
+    state.record(Kind::Certificate, &system_actor(), None, &**name, sentence);
     Ok(Detail::Done)
 }
 
@@ -429,7 +431,7 @@ fn fail(state: &mut State, failed: Failed) -> Result<Detail, Rejection> {
         order: id,
         problem,
         not_before,
-        stranger,
+        unknown_account,
         refused,
     } = failed;
     let now = state.now;
@@ -441,8 +443,8 @@ fn fail(state: &mut State, failed: Failed) -> Result<Detail, Rejection> {
     }
     managed.failures = managed.failures.saturating_add(1);
     managed.problem = shortened(&problem);
-    let asked = not_before.map_or(now, |at| at.min(now.plus(LONGEST_REST)));
-    managed.not_before = Managed::rest(&name, managed.failures, now).max(asked);
+    let asked = not_before.map_or(now, |at| at.min(now.plus(MAX_RETRY_AFTER)));
+    managed.not_before = Managed::retry_at(&name, managed.failures, now).max(asked);
     let rest = spoken(managed.not_before.since(now));
     let sentence = format!(
         "certificate {name} was not issued: {}; the next attempt is in {rest}",
@@ -452,10 +454,10 @@ fn fail(state: &mut State, failed: Failed) -> Result<Detail, Rejection> {
     if placed.is_some() {
         certificate::changed(state);
     }
-    if stranger {
+    if unknown_account {
         account::let_go(state, &directory);
     }
-    state.record(Kind::Certificate, &itself(), None, &*name, sentence);
+    state.record(Kind::Certificate, &system_actor(), None, &*name, sentence);
     Ok(Detail::Done)
 }
 
@@ -473,7 +475,7 @@ fn set_renewal_window(
         ));
     }
     let certificate = state.certificates.get(name);
-    if certificate.is_none_or(|certificate| certificate.generation != generation) {
+    if certificate.is_none_or(|certificate| certificate.route_version != generation) {
         return Err(Rejection::stale(format_args!("certificate {name}")));
     }
     managed(state, name)?.renewal_window = Some(window);
@@ -481,7 +483,7 @@ fn set_renewal_window(
         let url = shortened(explanation);
         let message =
             format!("the ACME server changed the renewal time of certificate {name}: {url}");
-        state.record(Kind::Certificate, &itself(), None, name, message);
+        state.record(Kind::Certificate, &system_actor(), None, name, message);
     }
     Ok(Detail::Done)
 }

@@ -8,7 +8,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use fleet_wire::Wire;
 
-use super::{Code, Detail, Registration, Rejection, build, certificate, itself, node};
+use super::{Code, Detail, Registration, Rejection, build, certificate, node, system_actor};
 use crate::{
     State,
     build::{BuildStatus, LOST_ARTEFACT},
@@ -27,16 +27,16 @@ pub struct Restored {
     #[wire(1)]
     pub id: String,
     #[wire(2)]
-    pub generation: u64,
+    pub log_epoch: u64,
     /// Time of the last command in the backup.
     #[wire(3)]
     pub taken: crate::Time,
     /// The one node there is.
     #[wire(4)]
-    pub founder: Registration,
+    pub first_node: Registration,
     /// Artefacts that came with the backup.
     #[wire(5, with = binary_digests)]
-    pub held: BTreeSet<Digest>,
+    pub artefacts: BTreeSet<Digest>,
 }
 
 /// Encodes digests as 32 bytes instead of 64 digits, because one command contains thousands.
@@ -69,7 +69,7 @@ mod binary_digests {
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct Recovered {
     #[wire(1)]
-    pub generation: u64,
+    pub log_epoch: u64,
     /// Whose log is the cluster's from now on.
     #[wire(2)]
     pub survivor: NodeId,
@@ -79,27 +79,27 @@ pub struct Recovered {
 /// which ids of nodes, builds and releases are made), frontends, incarnations, generations of the route
 /// table, events. A worker that is still there must never meet one of them with another meaning, so a
 /// recovered cluster goes on far above: a hundred commands a second for nearly three hours.
-pub const SKIPPED: u64 = 1_000_000;
+pub const RECOVERY_ID_GAP: u64 = 1_000_000;
 
 pub(super) fn restore(state: &mut State, restored: Restored) -> Result<Detail, Rejection> {
     let Restored {
         id,
-        generation,
+        log_epoch,
         taken,
-        founder,
-        held,
+        first_node,
+        artefacts,
     } = restored;
-    refuse_if_begun(state, generation)?;
+    refuse_if_begun(state, log_epoch)?;
     let origin = Origin {
         cluster: std::mem::replace(&mut state.cluster.id, id),
         index: state.index,
         taken,
     };
-    state.cluster.generation = generation;
+    state.cluster.log_epoch = log_epoch;
     super::timer::skip_to_now(state);
     state.record(
         Kind::Cluster,
-        &itself(),
+        &system_actor(),
         None,
         state.cluster.id.clone(),
         format!(
@@ -117,15 +117,15 @@ pub(super) fn restore(state: &mut State, restored: Restored) -> Result<Detail, R
     let everybody: BTreeSet<NodeId> = state.nodes.keys().copied().collect();
     super::job::cancel_pending(state);
     node::forget(state, &everybody);
-    let Detail::Node(founder) = node::register(state, founder, &itself())? else {
+    let Detail::Node(first_node) = node::register(state, first_node, &system_actor())? else {
         return Err(Rejection::stale("the cluster"));
     };
-    for digest in &held {
-        build::record_copy(state, digest, founder)?;
+    for digest in &artefacts {
+        build::record_copy(state, digest, first_node)?;
     }
     lose_artefacts(state);
     build::complete_all(state);
-    Ok(Detail::Node(founder))
+    Ok(Detail::Node(first_node))
 }
 
 pub(super) fn recover(
@@ -134,10 +134,10 @@ pub(super) fn recover(
     actor: &Arc<str>,
 ) -> Result<Detail, Rejection> {
     let Recovered {
-        generation,
+        log_epoch,
         survivor,
     } = *recovered;
-    refuse_if_begun(state, generation)?;
+    refuse_if_begun(state, log_epoch)?;
     let Some(node) = state.nodes.get(&survivor) else {
         return Err(build::unknown_node(survivor));
     };
@@ -152,7 +152,7 @@ pub(super) fn recover(
         .filter_map(|id| state.nodes.get(id))
         .map(|node| node.name.clone())
         .collect();
-    state.cluster.generation = generation;
+    state.cluster.log_epoch = log_epoch;
     super::timer::skip_to_now(state);
     skip_numbers(state);
     state.record(
@@ -178,14 +178,14 @@ pub(super) fn recover(
 
 /// Log entries are skipped where the log begins.
 fn skip_numbers(state: &mut State) {
-    state.generation += SKIPPED;
-    state.next_frontend += SKIPPED;
-    state.next_event += SKIPPED;
+    state.route_version += RECOVERY_ID_GAP;
+    state.next_frontend += RECOVERY_ID_GAP;
+    state.next_event += RECOVERY_ID_GAP;
     let loaded: Vec<_> = state.loaded.keys().cloned().collect();
     for key in &loaded {
         if let Some(loaded) = state.loaded.get_mut(key) {
             let slots = loaded.slots.iter().map(|(place, slot)| {
-                let incarnation = slot.incarnation + SKIPPED;
+                let incarnation = slot.incarnation + RECOVERY_ID_GAP;
                 let slot = slot.clone();
                 (
                     place.clone(),
@@ -208,7 +208,7 @@ fn refuse_if_begun(state: &State, generation: u64) -> Result<(), Rejection> {
             "there is no cluster in this log".to_owned(),
         ));
     }
-    if generation <= state.cluster.generation {
+    if generation <= state.cluster.log_epoch {
         return Err(Rejection::stale("the generation of the log"));
     }
     Ok(())
@@ -237,6 +237,6 @@ fn lose_artefacts(state: &mut State) {
     }
     if !lost.is_empty() {
         let sentence = format!("no copy is left of the artefacts of {} builds", lost.len());
-        state.record(Kind::Build, &itself(), None, "artefacts", sentence);
+        state.record(Kind::Build, &system_actor(), None, "artefacts", sentence);
     }
 }

@@ -103,8 +103,8 @@ impl State {
             Command::DestroyBuild { app, reference } => {
                 build::destroy(self, &app, &reference, actor)
             }
-            Command::CreateEnvironment { app, name, wishes } => {
-                environment::create(self, &app, &name, &wishes, actor)
+            Command::CreateEnvironment { app, name, options } => {
+                environment::create(self, &app, &name, &options, actor)
             }
             Command::DestroyEnvironment { environment } => {
                 environment::destroy(self, &environment, actor)
@@ -205,7 +205,7 @@ impl State {
             Command::Place(placements) => frontend::place(self, placements),
             Command::Move { frontend, assumed } => frontend::relocate(self, frontend, assumed),
             Command::SetClock { to } => Ok(clock::set(self, to)),
-            Command::SetMoves { per_minute } => cluster::set_moves(self, per_minute, actor),
+            Command::SetRebalanceRate { per_minute } => cluster::set_moves(self, per_minute, actor),
             Command::Step(steps) => frontend::step(self, steps),
             Command::Observe { node, reports } => frontend::observe(self, node, reports),
         }

@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use fleet_wire::Wire;
 
-use super::{Code, Detail, Rejection, itself};
+use super::{Code, Detail, Rejection, system_actor};
 use crate::{
     State, Time,
-    backup::{Attempt, LONGEST, MOST_KEPT, SHORTEST, Schedule, Taken},
+    backup::{Attempt, BackupFile, MAX_INTERVAL, MAX_KEPT, MIN_INTERVAL, Schedule},
     event::Kind,
     format::FormatLevel,
     ids::NodeId,
@@ -62,11 +62,11 @@ fn check(schedule: &Schedule) -> Result<(), Rejection> {
     let invalid = |message: String, hint: &str| {
         Err(Rejection::new(Code::InvalidValue, message).hint(hint.to_owned()))
     };
-    if !(SHORTEST..=LONGEST).contains(&schedule.every) {
+    if !(MIN_INTERVAL..=MAX_INTERVAL).contains(&schedule.every) {
         let text = format!("a backup every {} is out of bounds", schedule.every);
         return invalid(text, "between 60s and 8784h");
     }
-    if !(1..=MOST_KEPT).contains(&schedule.keep) {
+    if !(1..=MAX_KEPT).contains(&schedule.keep) {
         let text = format!("{} backups cannot be kept", schedule.keep);
         return invalid(text, "--keep 1 to 1000");
     }
@@ -110,7 +110,7 @@ pub(super) fn record(
             hash,
         } => {
             let sentence = format!("backup of index {index} taken on node {name}: {path}");
-            state.backups.taken.push(Taken {
+            state.backups.taken.push(BackupFile {
                 index,
                 at,
                 node,
@@ -127,7 +127,7 @@ pub(super) fn record(
     };
     state.backups.last = Some(Attempt { at, node, failure });
     trim(state);
-    state.record(Kind::Cluster, &itself(), None, "backup", sentence);
+    state.record(Kind::Cluster, &system_actor(), None, "backup", sentence);
     Ok(Detail::Done)
 }
 
@@ -137,14 +137,14 @@ fn trim(state: &mut State) {
         .backups
         .schedule
         .as_ref()
-        .map_or(MOST_KEPT, |schedule| schedule.keep);
+        .map_or(MAX_KEPT, |schedule| schedule.keep);
     let taken = &mut state.backups.taken;
     let mut newer = std::collections::BTreeMap::<NodeId, u32>::new();
-    let mut kept: Vec<Taken> = Vec::new();
+    let mut kept: Vec<BackupFile> = Vec::new();
     for backup in taken.drain(..).rev() {
         let count = newer.entry(backup.node).or_default();
         *count += 1;
-        if *count <= keep && kept.len() < MOST_KEPT as usize {
+        if *count <= keep && kept.len() < MAX_KEPT as usize {
             kept.push(backup);
         }
     }

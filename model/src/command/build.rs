@@ -3,12 +3,12 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use super::{
-    Code, Detail, NewBuild, Rejection, environment::refuse_if_destroying, itself, release,
+    Code, Detail, NewBuild, Rejection, environment::refuse_if_destroying, release, system_actor,
 };
 use crate::{
     State,
     build::{Blob, Build, BuildStatus, BuildStep, LOST_ARTEFACT},
-    environment::{LoadedStatus, MOST_FRONTENDS},
+    environment::{LoadedStatus, MAX_FRONTENDS},
     event::Kind,
     ids::{AppName, BuildId, Digest, EnvironmentKey, NodeId},
     image::BuildImage,
@@ -27,8 +27,8 @@ pub(super) fn create(
     }
     check_name(&new.name)?;
     check_counts(&new.manifest)?;
-    if !state.nodes.contains_key(&new.holder) {
-        return Err(unknown_node(new.holder));
+    if !state.nodes.contains_key(&new.replica) {
+        return Err(unknown_node(new.replica));
     }
     let environment = match new.environment {
         None => None,
@@ -45,7 +45,7 @@ pub(super) fn create(
     let described = describe(&new.name, &new.message);
     let step = !new.manifest.source_steps().is_empty()
         || new.images.iter().any(|image| image.image.is_none());
-    let layers = layers_of(state, &new.images, &new.layers, new.holder)?;
+    let layers = layers_of(state, &new.images, &new.layers, new.replica)?;
     let build = Build {
         id: id.clone(),
         app: new.app,
@@ -57,7 +57,7 @@ pub(super) fn create(
         status: BuildStatus::Running,
         step: step.then(BuildStep::default),
         log: None,
-        holders: imbl::OrdSet::unit(new.holder),
+        replicas: imbl::OrdSet::unit(new.replica),
         images: new.images,
         layers,
         builder: None,
@@ -70,9 +70,9 @@ pub(super) fn create(
     let digest = build.digest.clone();
     state.builds.insert(id.clone(), build);
     complete(state, &id);
-    revive(state, &digest, new.holder);
+    revive(state, &digest, new.replica);
     for (layer, _) in &new.layers {
-        add_copy(state, layer, new.holder);
+        add_copy(state, layer, new.replica);
     }
     let release = environment.map(|key| {
         let variables = state
@@ -114,7 +114,7 @@ pub(super) fn layers_of(
             (None, Some((_, size))) => Blob {
                 digest: digest.clone(),
                 size: *size,
-                holders: imbl::OrdSet::unit(holder),
+                replicas: imbl::OrdSet::unit(holder),
             },
             (None, None) => {
                 let message = format!("layer {digest} is no longer in the cluster; build again");
@@ -158,7 +158,7 @@ pub(super) fn complete(state: &mut State, id: &BuildId) {
         let (app, name) = (build.app.clone(), build.name.clone());
         state.record_for_app(
             Kind::Build,
-            &itself(),
+            &system_actor(),
             &app,
             name.clone(),
             format!("release {name} is available"),
@@ -210,7 +210,7 @@ pub(super) fn add_copy(state: &mut State, digest: &Digest, node: NodeId) -> u32 
     let ids: Vec<_> = state
         .builds
         .values()
-        .filter(|build| build.kept().any(|(kept, ..)| kept == digest))
+        .filter(|build| build.blobs().any(|(kept, ..)| kept == digest))
         .map(|build| build.id.clone())
         .collect();
     revive(state, digest, node);
@@ -313,13 +313,13 @@ fn check_counts(manifest: &Manifest) -> Result<(), Rejection> {
         let Some(Scale { count, min, max }) = service.scale else {
             continue;
         };
-        if min > count || count > max || max > MOST_FRONTENDS {
+        if min > count || count > max || max > MAX_FRONTENDS {
             return Err(Rejection::new(
                 Code::InvalidValue,
                 format!("service {name} is scaled to {count} within {min} to {max}"),
             )
             .hint(format!(
-                "min <= count <= max <= {MOST_FRONTENDS} in the manifest's services.{name}.scale"
+                "min <= count <= max <= {MAX_FRONTENDS} in the manifest's services.{name}.scale"
             )));
         }
     }

@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use fleet_wire::Wire;
 
-use super::{AcmeChange, Code, Detail, Rejection, acme, itself, settings};
+use super::{AcmeChange, Code, Detail, Rejection, acme, settings, system_actor};
 use crate::{
     State, Time,
     certificate::{
-        Certificate, Issued, LARGEST_CHAIN, MOST_CERTIFICATES, SELF_SIGNED, TICKET_KEYS, TicketKey,
-        days_until,
+        Certificate, Issued, MAX_CERTIFICATES, MAX_CHAIN_BYTES, SELF_SIGNED, TICKET_KEYS,
+        TicketKey, days_until,
     },
     event::Kind,
     ids::EnvironmentKey,
@@ -41,7 +41,7 @@ pub enum Change {
     },
     /// From the leader: the cluster's own, for `domain`.
     #[wire(3)]
-    Own {
+    SelfSigned {
         #[wire(1)]
         domain: String,
         #[wire(2)]
@@ -100,7 +100,7 @@ pub(super) fn change(
         Change::Remove { name } => remove(state, &name, actor),
         Change::Choose { environment, name } => choose(state, &environment, &name, actor),
         Change::Redirect { environment, on } => redirect(state, &environment, on, actor),
-        Change::Own {
+        Change::SelfSigned {
             domain,
             issued,
             assumed,
@@ -155,10 +155,10 @@ pub(super) fn check_place(
             "put this one in its place: fleet cert add {name} {flags}"
         )));
     }
-    if !there && state.certificates.len() >= MOST_CERTIFICATES {
+    if !there && state.certificates.len() >= MAX_CERTIFICATES {
         return Err(Rejection::new(
             Code::LimitReached,
-            format!("there are {MOST_CERTIFICATES} certificates"),
+            format!("there are {MAX_CERTIFICATES} certificates"),
         )
         .hint("remove some: fleet cert list, fleet cert remove NAME"));
     }
@@ -202,8 +202,8 @@ pub(super) fn check_name(kind: &str, name: &str) -> Result<(), Rejection> {
 
 pub(super) fn check_content(state: &State, issued: &Issued, force: bool) -> Result<(), Rejection> {
     let invalid = |what: String| Rejection::new(Code::InvalidValue, what);
-    if issued.size() > LARGEST_CHAIN {
-        let (size, most) = (issued.size(), LARGEST_CHAIN);
+    if issued.size() > MAX_CHAIN_BYTES {
+        let (size, most) = (issued.size(), MAX_CHAIN_BYTES);
         return Err(invalid(format!(
             "the certificate and its chain have {size} bytes, allowed are {most}"
         )));
@@ -269,7 +269,7 @@ pub(super) fn put(state: &mut State, name: &Arc<str>, issued: Issued) {
         name: name.clone(),
         created: created.unwrap_or(state.now),
         uploaded: state.now,
-        generation: changed(state),
+        route_version: changed(state),
         issued: Some(Arc::new(issued)),
         warned: None,
         managed: None,
@@ -279,9 +279,9 @@ pub(super) fn put(state: &mut State, name: &Arc<str>, issued: Issued) {
 
 /// A new generation of the route table, for what ingresses need for TLS.
 pub(super) fn changed(state: &mut State) -> u64 {
-    state.generation += 1;
-    state.tls.generation = state.generation;
-    state.generation
+    state.route_version += 1;
+    state.tls.route_version = state.route_version;
+    state.route_version
 }
 
 fn remove(state: &mut State, name: &str, actor: &Arc<str>) -> Result<Detail, Rejection> {
@@ -331,7 +331,7 @@ pub(super) fn own_is_not_yours(what: &str) -> Rejection {
 
 fn own(state: &mut State, domain: &str, issued: Issued, assumed: u64) -> Result<Detail, Rejection> {
     let before = state.certificates.get(SELF_SIGNED);
-    let generation = before.map_or(0, |before| before.generation);
+    let generation = before.map_or(0, |before| before.route_version);
     if generation != assumed || state.cluster.domain != domain {
         return Err(Rejection::stale("the cluster's own certificate"));
     }
@@ -347,7 +347,7 @@ fn ticket(state: &mut State, sealed: Arc<[u8]>, assumed: u64) -> Result<Detail, 
     let key = TicketKey {
         id: state.index,
         sealed,
-        made: state.now,
+        created: state.now,
     };
     let keys = &mut state.tls.tickets.keys;
     keys.push(key);
@@ -364,7 +364,7 @@ fn warn(state: &mut State, name: &str, days: u32, assumed: u64) -> Result<Detail
     let Some(issued) = certificate.issued.clone() else {
         return Err(stale());
     };
-    if certificate.generation != assumed || said {
+    if certificate.route_version != assumed || said {
         return Err(stale());
     }
     certificate.warned = Some(days);
@@ -374,7 +374,7 @@ fn warn(state: &mut State, name: &str, days: u32, assumed: u64) -> Result<Detail
         true => format!("certificate {name}: {left}; it serves no environment"),
         false => format!("certificate {name}: {left}; it serves {}", users.join(", ")),
     };
-    state.record(Kind::Certificate, &itself(), None, name, sentence);
+    state.record(Kind::Certificate, &system_actor(), None, name, sentence);
     Ok(Detail::Done)
 }
 
@@ -386,7 +386,7 @@ pub(super) fn begin_anew(state: &mut State) {
     let generation = changed(state);
     if let Some(own) = state.certificates.get_mut(SELF_SIGNED) {
         own.issued = None;
-        own.generation = generation;
+        own.route_version = generation;
     }
 }
 

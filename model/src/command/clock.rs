@@ -9,7 +9,7 @@ use std::{
 
 use imbl::OrdMap;
 
-use super::{Detail, itself};
+use super::{Detail, system_actor};
 use crate::{State, Time, environment::Loaded, event::Kind, rollout::Phase, time::Millis};
 
 pub(super) fn set(state: &mut State, to: Time) -> Detail {
@@ -27,7 +27,7 @@ pub(super) fn set(state: &mut State, to: Time) -> Detail {
     };
     let size = rounded(from.distance(to));
     let message = format!("cluster time set {direction} by {size} to match the leader's clock");
-    state.record(Kind::Cluster, &itself(), None, "clock", message);
+    state.record(Kind::Cluster, &system_actor(), None, "clock", message);
     Detail::Done
 }
 
@@ -53,8 +53,8 @@ fn shift_timers(state: &mut State, shift: Shift) {
     update(&mut state.nodes, |node| {
         shift.apply([&mut node.lease_since]);
         shift.apply(&mut node.drain_until);
-        shift.apply(&mut node.mute);
-        shift.apply(&mut node.returned);
+        shift.apply(&mut node.unreachable_since);
+        shift.apply(&mut node.returned_at);
     });
     update(&mut state.frontends, |frontend| {
         shift.apply([&mut frontend.placed, &mut frontend.desired_since]);
@@ -104,7 +104,7 @@ fn shift_loaded(loaded: &mut Loaded, shift: Shift) {
 /// The deadline of a running build counts from its creation.
 fn shift_build_deadlines(state: &mut State, shift: Shift) {
     update(&mut state.builds, |build| {
-        if build.due().is_some() {
+        if build.pending_step().is_some() {
             shift.apply([&mut build.created, &mut build.updated]);
         }
     });
@@ -114,9 +114,16 @@ fn shift_build_deadlines(state: &mut State, shift: Shift) {
 /// machine was suspended, and must not extend the life of a token or a key.
 fn shift_schedules(state: &mut State, shift: Shift) {
     update(&mut state.trust.tokens, |token| {
-        shift.apply([&mut token.made, &mut token.expires]);
+        shift.apply([&mut token.created, &mut token.expires]);
     });
-    shift.apply(state.tls.tickets.keys.iter_mut().map(|key| &mut key.made));
+    shift.apply(
+        state
+            .tls
+            .tickets
+            .keys
+            .iter_mut()
+            .map(|key| &mut key.created),
+    );
     shift.apply(state.backups.last.as_mut().map(|last| &mut last.at));
     update(&mut state.environments, |environment| {
         // A deletion must not hide lines that are written later.

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use super::{Code, Detail, Rejection, itself};
+use super::{Code, Detail, Rejection, system_actor};
 use crate::{State, event::Kind, format::FormatLevel, ids::NodeId, node::Role, state::Cluster};
 
 pub(super) fn init(
@@ -19,7 +19,7 @@ pub(super) fn init(
     }
     state.record(
         Kind::Cluster,
-        &itself(),
+        &system_actor(),
         None,
         name.clone(),
         format!("cluster {name} made"),

@@ -27,7 +27,7 @@ pub(super) fn refuse_if_taken(
             return Err(Rejection::new(Code::InvalidValue, sentence)
                 .hint("give it to one of them in the manifest"));
         }
-        if state.is_ours(domain) {
+        if state.is_under_cluster_domain(domain) {
             let ours = &state.cluster.domain;
             let sentence = format!(
                 "domain {domain} of service {service} is {ours} or lies below it, where fleet \
@@ -67,7 +67,9 @@ fn holder<'a>(state: &'a State, key: &EnvironmentKey, domain: &str) -> Option<&'
     others
         .filter(|other| {
             let rollout = state.rollouts.get(&other.key);
-            let rolling = rollout.into_iter().filter(|rollout| !rollout.phase.over());
+            let rolling = rollout
+                .into_iter()
+                .filter(|rollout| !rollout.phase.has_ended());
             let standing: Vec<&ReleaseId> = rolling
                 .flat_map(|rollout| rollout.incoming.iter().chain(&rollout.outgoing))
                 .chain(&other.active)
@@ -92,7 +94,7 @@ fn domains(manifest: &Manifest) -> impl Iterator<Item = (&ServiceName, &String)>
 impl State {
     /// Whether a host is the cluster's domain or below it, where fleet gives the names.
     #[must_use]
-    pub fn is_ours(&self, domain: &str) -> bool {
+    pub fn is_under_cluster_domain(&self, domain: &str) -> bool {
         let name = domain.strip_prefix("*.").unwrap_or(domain);
         let below = name.strip_suffix(self.cluster.domain.as_str());
         below.is_some_and(|rest| rest.is_empty() || rest.ends_with('.'))

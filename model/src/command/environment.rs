@@ -7,7 +7,7 @@ use fleet_wire::Wire;
 use super::{
     Code, Detail, Rejection, access,
     app::{self, invalid},
-    certificate, itself, settings,
+    certificate, settings, system_actor,
 };
 use crate::{
     State,
@@ -148,7 +148,7 @@ pub(super) fn remove(
         return Err(Rejection::stale(format_args!("environment {key}")));
     }
     if state.is_deleting(&key.app) {
-        app::remove(state, &key.app, &itself());
+        app::remove(state, &key.app, &system_actor());
         return Ok(Detail::Done);
     }
     forget(state, key);
@@ -156,7 +156,7 @@ pub(super) fn remove(
         state,
         key,
         format!("environment {} is gone", key.name),
-        &itself(),
+        &system_actor(),
     );
     Ok(Detail::Done)
 }
@@ -212,7 +212,7 @@ pub(super) fn refuse_if_rolling(state: &State, key: &EnvironmentKey) -> Result<(
     let Some(rollout) = state
         .rollouts
         .get(key)
-        .filter(|rollout| !rollout.phase.over())
+        .filter(|rollout| !rollout.phase.has_ended())
     else {
         return Ok(());
     };

@@ -4,13 +4,13 @@ use std::collections::BTreeSet;
 
 use fleet_wire::Wire;
 
-use super::{Code, Detail, Rejection, itself, job};
+use super::{Code, Detail, Rejection, job, system_actor};
 use crate::{
     State,
     environment::{Failure, Loaded},
     event::Kind,
     frontend::{Desired, Exit, Frontend, Observed, Phase},
-    health::PROVEN_AFTER,
+    health::STABLE_AFTER,
     ids::{EnvironmentKey, FrontendId, LoadedKey, NodeId, ServiceName},
     plan::placement,
     rollout,
@@ -78,7 +78,7 @@ impl Report {
     /// Whether applying it to `state` would change anything; a report that would not need not be
     /// committed.
     #[must_use]
-    pub fn is_news(&self, state: &State, node: NodeId) -> bool {
+    pub fn changes_state(&self, state: &State, node: NodeId) -> bool {
         let frontend = state.frontends.get(&self.frontend);
         frontend.is_some_and(|frontend| {
             frontend.node == node && observed(state, frontend, self.clone()).is_some()
@@ -110,7 +110,7 @@ pub(super) fn place(state: &mut State, placements: Vec<Placement>) -> Result<Det
             let environment = frontend.loaded.environment.clone();
             state.record(
                 Kind::Frontend,
-                &itself(),
+                &system_actor(),
                 Some(&environment),
                 frontend.name(),
                 sentence,
@@ -146,7 +146,7 @@ fn fits(state: &State, placement: &Placement) -> Option<Frontend> {
         .filter_map(|id| state.frontends.get(&id))
         .any(|frontend| frontend.holds_slot() && !going(frontend));
     let alone =
-        placement::one_is_there(state, &placement.loaded, &placement.service, placement.slot);
+        placement::singleton_is_live(state, &placement.loaded, &placement.service, placement.slot);
     if !fresh || !in_range || held || alone || !admits {
         return None;
     }
@@ -242,7 +242,7 @@ pub(super) fn step(state: &mut State, steps: Vec<Step>) -> Result<Detail, Reject
                 set_desired(state, frontend, Desired::Stop);
                 true
             }
-            Action::Forget if current.observed.phase.over() => {
+            Action::Forget if current.observed.phase.has_ended() => {
                 state.remove_frontend(frontend);
                 say_if_drained(state, current.node);
                 true
@@ -256,9 +256,15 @@ pub(super) fn step(state: &mut State, steps: Vec<Step>) -> Result<Detail, Reject
     for environment in &rerouted {
         state.reroute(environment);
     }
-    let generation = state.generation;
+    let generation = state.route_version;
     for frontend in withdrawn {
-        set_desired(state, frontend, Desired::Withdrawn { generation });
+        set_desired(
+            state,
+            frontend,
+            Desired::Withdrawn {
+                route_version: generation,
+            },
+        );
     }
     if applied == 0 {
         return Err(Rejection::stale("every frontend that was to move"));
@@ -273,7 +279,7 @@ pub(super) fn say_if_drained(state: &mut State, node: NodeId) {
     };
     if state.frontends_on(node).next().is_none() && state.jobs.active_on(node).next().is_none() {
         let sentence = format!("node {name} is drained: nothing is left on it");
-        state.record(Kind::Node, &itself(), None, name, sentence);
+        state.record(Kind::Node, &system_actor(), None, name, sentence);
     }
 }
 
@@ -293,7 +299,7 @@ fn say(state: &mut State, frontend: &Frontend, sentence: String) {
     let environment = frontend.loaded.environment.clone();
     state.record(
         Kind::Frontend,
-        &itself(),
+        &system_actor(),
         Some(&environment),
         frontend.name(),
         sentence,
@@ -428,7 +434,7 @@ fn on_trial(state: &State, frontend: &Frontend) -> bool {
 fn remember_failure(state: &mut State, before: &Frontend, after: &Frontend) {
     let now = state.now;
     let proven =
-        before.observed.phase == Phase::Healthy && now.since(before.observed.since) >= PROVEN_AFTER;
+        before.observed.phase == Phase::Healthy && now.since(before.observed.since) >= STABLE_AFTER;
     let Some(loaded) = state.loaded.get_mut(&after.loaded) else {
         return;
     };
@@ -465,7 +471,7 @@ pub(super) fn lose(state: &mut State, id: FrontendId, node: &str) {
     let Some(frontend) = state
         .frontends
         .get(&id)
-        .filter(|f| !f.observed.phase.over())
+        .filter(|f| !f.observed.phase.has_ended())
         .cloned()
     else {
         return;

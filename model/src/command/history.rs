@@ -9,10 +9,10 @@ use crate::{
     command::{Code, Outcome, Rejection},
     event::{Event, KEPT, Kind},
     ids::{AppName, EnvironmentKey, RequestId},
-    state::{Answered, REMEMBERED_REQUESTS, RequestFingerprint},
+    state::{CachedResponse, MAX_CACHED_RESPONSES, RequestFingerprint},
 };
 
-impl Answered {
+impl CachedResponse {
     /// The answer to a later request with the same id. Without both fingerprints, it counts as a retry.
     pub(super) fn repeat(
         &self,
@@ -27,7 +27,7 @@ impl Answered {
                 Err(Rejection::new(Code::RequestIdReused, message)
                     .hint("use a new id for each request, and the same id only for its retries"))
             }
-            _ => self.answer.clone(),
+            _ => self.result.clone(),
         }
     }
 }
@@ -39,14 +39,14 @@ impl State {
         fingerprint: Option<RequestFingerprint>,
         answer: &Result<Outcome, Rejection>,
     ) {
-        let answered = Answered {
+        let answered = CachedResponse {
             index: self.index,
-            answer: answer.clone(),
+            result: answer.clone(),
             fingerprint: fingerprint.filter(|_| self.is_v2()),
         };
         self.requests.insert(request.clone(), answered.into());
         self.request_order.insert(self.index, request);
-        while self.request_order.len() > REMEMBERED_REQUESTS {
+        while self.request_order.len() > MAX_CACHED_RESPONSES {
             let Some((oldest, request)) = self.request_order.get_min().cloned() else {
                 break;
             };
@@ -119,9 +119,9 @@ impl State {
 
     /// Notes that the routes of an environment changed: a new generation of the route table.
     pub(crate) fn reroute(&mut self, environment: &EnvironmentKey) -> u64 {
-        self.generation += 1;
+        self.route_version += 1;
         self.route_changes
-            .insert(environment.clone(), self.generation);
-        self.generation
+            .insert(environment.clone(), self.route_version);
+        self.route_version
     }
 }

@@ -8,7 +8,7 @@ use fleet_wire::Wire;
 
 use super::{
     Action, Code, Detail, Rejection, Report, Step, environment::refuse_if_destroying, frontend,
-    itself, load,
+    load, system_actor,
 };
 use crate::{
     State,
@@ -241,7 +241,7 @@ pub(super) fn refuse_if_any<'a>(
 /// The job that `report` changes, if any.
 pub(super) fn changed_by<'a>(state: &'a State, node: NodeId, report: &Report) -> Option<&'a Job> {
     let job = state.jobs.get(report.frontend)?;
-    let changes = report.phase.over()
+    let changes = report.phase.has_ended()
         || match job.started {
             None => report.phase == Phase::Starting,
             Some(_) => job.pid.is_none() && report.pid.is_some(),
@@ -250,7 +250,7 @@ pub(super) fn changed_by<'a>(state: &'a State, node: NodeId, report: &Report) ->
 }
 
 pub(super) fn observe(state: &mut State, mut job: Job, report: Report) {
-    if !report.phase.over() {
+    if !report.phase.has_ended() {
         job.started.get_or_insert(state.now);
         job.pid = report.pid;
         return update(state, job);
@@ -288,7 +288,7 @@ fn end(state: &mut State, mut job: Job, exit: Option<Exit>, reason: String) {
     let end = End { at, exit, reason };
     // Routine runs of timers would displace all other events.
     if job.timer().is_none() || !end.is_success() {
-        record(state, &job, &itself(), &end.to_string());
+        record(state, &job, &system_actor(), &end.to_string());
     }
     job.end = Some(end);
     job.revision = state.index;

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use super::{
-    Code, Detail, Rejection, Verdict, base,
+    Code, Detail, LoadResult, Rejection, base,
     environment::{refuse_if_destroying, refuse_if_protected, refuse_if_rolling},
-    itself, release, rollout,
+    release, rollout, system_actor,
 };
 use crate::{
     State,
@@ -291,7 +291,7 @@ pub(super) fn recount(
     let sentence = format!("{service} runs on {count} nodes, {before} before");
     state.record(
         Kind::Scaling,
-        &itself(),
+        &system_actor(),
         Some(&key.environment),
         service.as_str(),
         sentence,
@@ -361,7 +361,7 @@ pub(super) fn settle(
     state: &mut State,
     key: &LoadedKey,
     assumed: u64,
-    verdict: Verdict,
+    verdict: LoadResult,
 ) -> Result<Detail, Rejection> {
     let loaded = state
         .loaded
@@ -371,8 +371,8 @@ pub(super) fn settle(
     let (name, from) = (loaded.name.clone(), loaded.status.clone());
     let environment = &key.environment;
     let due = match verdict {
-        Verdict::Running | Verdict::Failed { .. } => from == LoadedStatus::Loading,
-        Verdict::Gone => {
+        LoadResult::Running | LoadResult::Failed { .. } => from == LoadedStatus::Loading,
+        LoadResult::Gone => {
             from == LoadedStatus::Unloading && state.frontends_of(key).next().is_none()
         }
     };
@@ -381,17 +381,17 @@ pub(super) fn settle(
     }
     let label = state.stored_label(&key.release, &name);
     let sentence = match verdict {
-        Verdict::Gone => {
+        LoadResult::Gone => {
             state.loaded.remove(key);
             state.reroute(environment);
             format!("release {label} is unloaded from {}", environment.name)
         }
-        Verdict::Running => {
+        LoadResult::Running => {
             change_status(state, key, LoadedStatus::Running)?;
             base::clear_failure(state, &key.release);
             format!("release {label} is RUNNING in {}", environment.name)
         }
-        Verdict::Failed { reason } => {
+        LoadResult::Failed { reason } => {
             let sentence = format!(
                 "release {label} FAILED to load into {}: {reason}",
                 environment.name
@@ -402,7 +402,13 @@ pub(super) fn settle(
         }
     };
     touch(state, environment);
-    state.record(Kind::Release, &itself(), Some(environment), name, sentence);
+    state.record(
+        Kind::Release,
+        &system_actor(),
+        Some(environment),
+        name,
+        sentence,
+    );
     rollout::loading_ended(state, key)?;
     Ok(Detail::Done)
 }

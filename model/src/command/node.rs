@@ -8,13 +8,13 @@ use std::sync::Arc;
 pub use self::change::NodeChange;
 pub(super) use self::{change::change, forget::forget};
 
-use super::{Code, Detail, Registration, Rejection, itself};
+use super::{Code, Detail, Registration, Rejection, system_actor};
 use crate::{
     State, Time,
     event::Kind,
     ids::NodeId,
-    node::{Facts, Lease, Node, STEADY_AFTER, Vote},
-    plan::storm::Storm,
+    node::{FLAP_RESET_AFTER, Facts, Lease, Node, Vote},
+    plan::mass_failure::MassFailure,
 };
 
 pub(super) fn register(
@@ -72,9 +72,9 @@ pub(super) fn register(
         drain_until: None,
         leaving: false,
         vote: Vote::Automatic,
-        mute: None,
-        relapses: 0,
-        returned: None,
+        unreachable_since: None,
+        flap_count: 0,
+        returned_at: None,
         facts: None,
         revision: state.index,
     };
@@ -117,7 +117,7 @@ pub(super) fn mark(
         )));
     }
     let name = node.name.clone();
-    let storm = Storm::of(state, now);
+    let storm = MassFailure::of(state, now);
     if let Some(node) = state.nodes.get_mut(&id) {
         node.lease = to;
         node.lease_since = now;
@@ -133,7 +133,7 @@ pub(super) fn mark(
             super::frontend::lose(state, frontend, &name);
         }
     }
-    let held = state.nodes.get(&id).and_then(Node::held_back_until);
+    let held = state.nodes.get(&id).and_then(Node::quarantined_until);
     let sentence = match (to, held.filter(|until| *until > now)) {
         (Lease::New, _) => format!("node {name} is new"),
         (Lease::Ready, Some(until)) if from == Lease::Lost => format!(
@@ -144,9 +144,15 @@ pub(super) fn mark(
         (Lease::Suspect, _) => format!("node {name} is silent; nothing moves yet"),
         (Lease::Lost, _) => format!("node {name} is lost; its frontends are replaced elsewhere"),
     };
-    state.record(Kind::Node, &itself(), None, name, sentence);
-    if let (None, Some(storm)) = (storm, Storm::of(state, now)) {
-        state.record(Kind::Cluster, &itself(), None, "workers", storm.to_string());
+    state.record(Kind::Node, &system_actor(), None, name, sentence);
+    if let (None, Some(storm)) = (storm, MassFailure::of(state, now)) {
+        state.record(
+            Kind::Cluster,
+            &system_actor(),
+            None,
+            "workers",
+            storm.to_string(),
+        );
     }
     Ok(Detail::Done)
 }
@@ -155,13 +161,13 @@ pub(super) fn mark(
 fn count_relapse(node: &mut Node, from: Lease, now: Time) {
     match (from, node.lease) {
         (Lease::Lost, Lease::Ready) => {
-            node.relapses = node.relapses.saturating_add(1);
-            node.returned = Some(now);
+            node.flap_count = node.flap_count.saturating_add(1);
+            node.returned_at = Some(now);
         }
         (_, Lease::Lost) => {
-            let steady = |back: Time| now.since(back) >= STEADY_AFTER;
-            if node.returned.is_some_and(steady) {
-                node.relapses = 0;
+            let steady = |back: Time| now.since(back) >= FLAP_RESET_AFTER;
+            if node.returned_at.is_some_and(steady) {
+                node.flap_count = 0;
             }
         }
         _ => {}

@@ -15,11 +15,10 @@ use super::{
     Code, Detail, Rejection,
     domain::refuse_if_taken,
     environment::{refuse_if_destroying, refuse_if_rolling},
-    itself,
     load::{first_counts, first_time, forgiven, release_of, touch},
     release,
     rollout::begin,
-    variables,
+    system_actor, variables,
 };
 use crate::{
     State,
@@ -31,8 +30,8 @@ use crate::{
         standby,
     },
     reference::{self, Loadable},
-    rollout::{Grown, Phase, Roll, Strategy},
-    scaling::Past,
+    rollout::{AutoscaledCounts, Phase, Roll, Strategy},
+    scaling::ScalingHistory,
     time::Millis,
 };
 
@@ -106,7 +105,7 @@ fn pending(state: &mut State, environment: &Environment, actor: &Arc<str>) -> Op
 fn under_way(state: &State, environment: &Environment, release: &ReleaseId) -> Option<Detail> {
     let rollout = state.rollouts.get(&environment.key)?;
     let ahead = matches!(rollout.phase, Phase::Rolling | Phase::Guarding { .. });
-    let same = rollout.answers(release, environment.active.as_ref());
+    let same = rollout.is_promotion_of(release, environment.active.as_ref());
     let loaded = state.loaded.get(&rollout.incoming_key()?)?;
     (ahead && same).then(|| Detail::Rollout {
         id: rollout.id,
@@ -178,14 +177,14 @@ fn start(
         outgoing: outgoing.map(|o| o.desired.clone()).unwrap_or_default(),
         incoming: stood.clone(),
         previous: environment.previous.clone(),
-        tolerated: outgoing.map_or(0, |o| recent_failures(state, o, environment)),
+        tolerated_failures: outgoing.map_or(0, |o| recent_failures(state, o, environment)),
         standby: outgoing
             .filter(|_| state.is_v2())
             .map(|outgoing| standby::services(outgoing, &targets))
             .unwrap_or_default(),
-        proven: is_proven(state, release),
+        known_good: is_proven(state, release),
         targets,
-        grown: Grown::default(),
+        autoscaled: AutoscaledCounts::default(),
     };
     let services: Vec<ServiceName> = roll.targets.keys().cloned().collect();
     let nothing = || {
@@ -242,7 +241,7 @@ fn is_proven(state: &State, release: &ReleaseId) -> bool {
 
 /// When counts last changed is of the service, whichever release it is of: a promotion is no way
 /// around the grace period.
-fn carried(loaded: &Loaded, outgoing: Option<&Loaded>) -> OrdMap<ServiceName, Past> {
+fn carried(loaded: &Loaded, outgoing: Option<&Loaded>) -> OrdMap<ServiceName, ScalingHistory> {
     let mut scaling = loaded.scaling.clone();
     for (service, past) in outgoing.into_iter().flat_map(|outgoing| &outgoing.scaling) {
         if loaded.manifest.services.contains_key(service) {
@@ -282,7 +281,7 @@ fn refuse_if_stuck(
         let count = targets.get(name).copied().unwrap_or(0);
         let deployment = service.deployment;
         let bounds = bounds(deployment, count);
-        if bounds.leave_room() {
+        if bounds.allow_replacement() {
             continue;
         }
         return Err(Rejection::new(
@@ -314,7 +313,7 @@ fn longest_end(
         let deployment = incoming.manifest.services.get(name)?.deployment;
         let drain = old.drain.unwrap_or(settings.drain);
         let each = drain.0.saturating_add(old.termination_grace.0);
-        let ends = bounds(deployment, *count).ends_awaited();
+        let ends = bounds(deployment, *count).stop_rounds();
         Some(Millis(each.saturating_mul(u64::from(ends))))
     };
     targets.iter().filter_map(of).max().unwrap_or_default()
@@ -333,5 +332,5 @@ fn recent_failures(state: &State, loaded: &Loaded, environment: &Environment) ->
 /// The line Convox prints of an app's status (surface.md B.2).
 fn status(state: &mut State, key: &EnvironmentKey, from: &str, to: &str) {
     let sentence = format!("Status: {from} => {to}");
-    state.record(Kind::Rollout, &itself(), Some(key), "app", sentence);
+    state.record(Kind::Rollout, &system_actor(), Some(key), "app", sentence);
 }

@@ -8,7 +8,7 @@ use super::{Code, Detail, Rejection};
 use crate::{
     State,
     event::Kind,
-    registry::{self, LONGEST_LOGIN, Login, MOST_MIRRORS, MOST_REGISTRIES, Registry},
+    registry::{self, Login, MAX_LOGIN_BYTES, MAX_MIRRORS, MAX_REGISTRIES, Registry},
 };
 
 /// Settings that are absent or empty stay as they are.
@@ -32,17 +32,15 @@ pub(super) fn set(
     let server = registry::server(&change.server)?;
     let existing = state.registries.get(&server).cloned();
     let limit = |message: String| Err(Rejection::new(Code::LimitReached, message));
-    if existing.is_none() && state.registries.len() >= MOST_REGISTRIES {
-        return limit(format!(
-            "a cluster has at most {MOST_REGISTRIES} registries"
-        ));
+    if existing.is_none() && state.registries.len() >= MAX_REGISTRIES {
+        return limit(format!("a cluster has at most {MAX_REGISTRIES} registries"));
     }
-    if change.mirrors.len() > MOST_MIRRORS {
-        return limit(format!("a registry has at most {MOST_MIRRORS} mirrors"));
+    if change.mirrors.len() > MAX_MIRRORS {
+        return limit(format!("a registry has at most {MAX_MIRRORS} mirrors"));
     }
     let length = |login: &Login| login.username.len() + login.sealed_password.len();
-    if change.login.as_ref().map_or(0, length) > LONGEST_LOGIN {
-        return limit(format!("a login has at most {LONGEST_LOGIN} bytes"));
+    if change.login.as_ref().map_or(0, length) > MAX_LOGIN_BYTES {
+        return limit(format!("a login has at most {MAX_LOGIN_BYTES} bytes"));
     }
     let mirrors = change.mirrors.iter().map(|mirror| registry::server(mirror));
     let mirrors = mirrors.collect::<Result<Vec<_>, _>>()?;

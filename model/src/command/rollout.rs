@@ -6,16 +6,15 @@ use super::{
     Advance, Code, Detail, Rejection, base,
     domain::refuse_if_taken,
     environment::{refuse_if_destroying, refuse_if_protected, refuse_if_rolling},
-    itself,
     load::{change_status, set_status, touch},
-    promotion, release,
+    promotion, release, system_actor,
 };
 use crate::{
     State,
     environment::{Loaded, LoadedStatus, Previous},
     event::Kind,
     ids::{EnvironmentKey, LoadedKey, ReleaseId, RolloutId},
-    plan::warmth,
+    plan::warm_up,
     reference,
     release::Outcome,
     rollout::{DEADLINE, Phase, Rollout, Strategy},
@@ -61,7 +60,7 @@ pub(super) fn activate(
     state.record(Kind::Rollout, actor, Some(key), name.clone(), sentence);
     // A warm release needs nothing but the pointer: the switch is this very entry. One that is loading
     // continues in `loading_ended`.
-    if !loading && (now || warmth::of(state, &incoming).is_warm()) {
+    if !loading && (now || warm_up::of(state, &incoming).is_warm()) {
         switch(state, key)?;
     } else if !loading {
         change_status(state, &incoming, LoadedStatus::Activating)?;
@@ -82,7 +81,7 @@ fn join_or_replace(
 ) -> Result<Option<Detail>, Rejection> {
     let (key, release) = (&incoming.environment, incoming.release.clone());
     let earlier = state.rollouts.get(key).filter(|_| state.is_v2());
-    let earlier = earlier.filter(|rollout| rollout.roll().is_none() && !rollout.phase.over());
+    let earlier = earlier.filter(|rollout| rollout.roll().is_none() && !rollout.phase.has_ended());
     let (Some(earlier), Some(loaded)) = (earlier.cloned(), state.loaded.get(incoming)) else {
         return Ok(None);
     };
@@ -97,9 +96,15 @@ fn join_or_replace(
     if earlier.outgoing.as_ref() != Some(&release) {
         return Ok(None);
     }
-    match earlier.phase.generation() {
+    match earlier.phase.route_version() {
         Some(generation) => {
-            set_phase(state, key, Phase::Complete { generation })?;
+            set_phase(
+                state,
+                key,
+                Phase::Complete {
+                    route_version: generation,
+                },
+            )?;
             complete(state, key, &earlier);
         }
         None => {
@@ -168,7 +173,7 @@ fn refuse_unless_ready(
 }
 
 fn warm_up(state: &mut State, incoming: &LoadedKey, outgoing: Option<&ReleaseId>) {
-    let counts = warmth::counts(state, incoming, outgoing);
+    let counts = warm_up::counts(state, incoming, outgoing);
     let index = state.index;
     if let Some(loaded) = state.loaded.get_mut(incoming)
         && loaded.desired != counts
@@ -252,14 +257,20 @@ fn switch(state: &mut State, key: &EnvironmentKey) -> Result<(), Rejection> {
     move_pointer(state, key, &rollout)?;
     touch(state, key);
     let generation = state.reroute(key);
-    set_phase(state, key, Phase::Switching { generation })?;
+    set_phase(
+        state,
+        key,
+        Phase::Switching {
+            route_version: generation,
+        },
+    )?;
     let sentence = format!(
         "traffic of {} switches with route table {generation}",
         key.name
     );
     state.record(
         Kind::Rollout,
-        &itself(),
+        &system_actor(),
         Some(key),
         rollout.id.to_string(),
         sentence,
@@ -311,19 +322,31 @@ pub(super) fn advance(
         .filter(|rollout| rollout.id == id && rollout.revision == assumed)
         .cloned()
         .ok_or_else(|| Rejection::stale(format_args!("the rollout of {key}")))?;
-    let generation = rollout.phase.generation().unwrap_or_default();
+    let generation = rollout.phase.route_version().unwrap_or_default();
     match step {
         _ if rollout.roll().is_some() => promotion::advance(state, key, &rollout, step)?,
         Advance::Switch => {
             let incoming = rollout.incoming_key();
-            if !incoming.is_some_and(|incoming| warmth::of(state, &incoming).is_warm()) {
+            if !incoming.is_some_and(|incoming| warm_up::of(state, &incoming).is_warm()) {
                 return Err(Rejection::stale("the warmth of the release"));
             }
             switch(state, key)?;
         }
-        Advance::Confirmed => set_phase(state, key, Phase::Draining { generation })?,
+        Advance::Confirmed => set_phase(
+            state,
+            key,
+            Phase::Draining {
+                route_version: generation,
+            },
+        )?,
         Advance::Drained => {
-            set_phase(state, key, Phase::Complete { generation })?;
+            set_phase(
+                state,
+                key,
+                Phase::Complete {
+                    route_version: generation,
+                },
+            )?;
             complete(state, key, &rollout);
         }
         Advance::Fail { reason } => fail(state, key, &rollout, &reason, Outcome::Failed)?,
@@ -355,7 +378,7 @@ fn complete(state: &mut State, key: &EnvironmentKey, rollout: &Rollout) {
     touch(state, key);
     state.record(
         Kind::Rollout,
-        &itself(),
+        &system_actor(),
         Some(key),
         rollout.id.to_string(),
         sentence,
@@ -394,7 +417,7 @@ pub(super) fn fail(
     let sentence = format!("activation in {} failed: {reason}", key.name);
     state.record(
         Kind::Rollout,
-        &itself(),
+        &system_actor(),
         Some(key),
         rollout.id.to_string(),
         sentence,

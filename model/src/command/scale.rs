@@ -10,7 +10,7 @@ use super::{
 };
 use crate::{
     State,
-    environment::{Limits, Loaded, MOST_FRONTENDS, Scaling},
+    environment::{Limits, Loaded, MAX_FRONTENDS, Scaling},
     event::Kind,
     ids::{EnvironmentKey, LoadedKey, ServiceName},
     reference,
@@ -140,10 +140,10 @@ fn wish(scale: &Scale, before: Scaling, bounds: Limits) -> Result<Scaling, Rejec
         max: wish.max.unwrap_or(bounds.max),
     };
     let service = &scale.service;
-    if limits.min > limits.max || limits.max > MOST_FRONTENDS {
+    if limits.min > limits.max || limits.max > MAX_FRONTENDS {
         return refuse(
             format!(
-                "{} to {} frontends of {service} are not a range within 0 to {MOST_FRONTENDS}",
+                "{} to {} frontends of {service} are not a range within 0 to {MAX_FRONTENDS}",
                 limits.min, limits.max
             ),
             "give both: fleet scale SERVICE --min N --max N",

@@ -4,16 +4,14 @@ use std::sync::Arc;
 
 use fleet_wire::{Wire, with};
 
-use super::{Code, Detail, Rejection, itself, settings::change};
+use super::{Code, Detail, Rejection, settings::change, system_actor};
 use crate::{
     State,
     environment::Settings,
     event::Kind,
     ids::{EnvironmentKey, LoadedKey, ServiceName},
     rollout::{Phase, Strategy},
-    scaling::{
-        Autoscaling, Decision, LEAST_GRACE, LONGEST_COOLDOWN, PolicyKind, Step, Target, aims,
-    },
+    scaling::{Autoscaling, Decision, MAX_COOLDOWN, MIN_GRACE, PolicyKind, Step, Target, aims},
     time::Millis,
 };
 
@@ -164,10 +162,10 @@ fn apply(
             )
         }
         AutoscalingChange::GracePeriod(grace) => {
-            if !(LEAST_GRACE..=LONGEST_COOLDOWN).contains(&grace) {
+            if !(MIN_GRACE..=MAX_COOLDOWN).contains(&grace) {
                 return refuse(
                     format!(
-                        "a grace period of {grace} is not within {LEAST_GRACE} to {LONGEST_COOLDOWN}"
+                        "a grace period of {grace} is not within {MIN_GRACE} to {MAX_COOLDOWN}"
                     ),
                     "grace-period ENV SECONDS",
                 );
@@ -181,9 +179,9 @@ fn apply(
         }
         AutoscalingChange::Targets(changes) => retarget(target, changes, &verb)?,
         AutoscalingChange::Cooldown(cooldown) => {
-            if cooldown > LONGEST_COOLDOWN {
+            if cooldown > MAX_COOLDOWN {
                 return refuse(
-                    format!("a cooldown of {cooldown} is longer than {LONGEST_COOLDOWN}"),
+                    format!("a cooldown of {cooldown} is longer than {MAX_COOLDOWN}"),
                     "cooldown ENV SECONDS",
                 );
             }
@@ -285,10 +283,10 @@ fn rescale_one(state: &mut State, item: Rescale) -> Option<()> {
     let environment = state.environments.get(&key.environment)?;
     let bounds = loaded.bounds(&service, &environment.settings);
     let rollout = state.rollouts.get(&key.environment);
-    let rollout = rollout.filter(|rollout| !rollout.phase.over());
+    let rollout = rollout.filter(|rollout| !rollout.phase.has_ended());
     let promotion = rollout.filter(|rollout| rollout.concerns(&key.release));
     let count = match promotion {
-        Some(promotion) if promotion.giving_way() == Some(&key.release) => return None,
+        Some(promotion) if promotion.shrinking_release() == Some(&key.release) => return None,
         Some(promotion) => aims(promotion)?.get(&service),
         None => loaded.desired.get(&service),
     };
@@ -310,7 +308,13 @@ fn rescale_one(state: &mut State, item: Rescale) -> Option<()> {
     let past = state.loaded.get_mut(&key)?.scaling.entry(service);
     past.or_default().record(decision);
     let environment = key.environment;
-    state.record(Kind::Scaling, &itself(), Some(&environment), name, sentence);
+    state.record(
+        Kind::Scaling,
+        &system_actor(),
+        Some(&environment),
+        name,
+        sentence,
+    );
     Some(())
 }
 
@@ -333,8 +337,8 @@ fn grow_promotion(state: &mut State, key: &LoadedKey, service: &ServiceName, mor
         return;
     };
     let sides = [
-        (&mut roll.targets, &mut roll.grown.targets, incoming),
-        (&mut roll.outgoing, &mut roll.grown.outgoing, outgoing),
+        (&mut roll.targets, &mut roll.autoscaled.targets, incoming),
+        (&mut roll.outgoing, &mut roll.autoscaled.outgoing, outgoing),
     ];
     for (counts, grown, most) in sides {
         let Some(count) = counts.get_mut(service) else {

@@ -10,7 +10,7 @@ use super::{
 };
 use crate::{
     State,
-    environment::{Limits, Loaded, MOST_FRONTENDS, Settings},
+    environment::{Limits, Loaded, MAX_FRONTENDS, Settings},
     event::Kind,
     ids::{EnvironmentKey, LoadedKey, ServiceName},
     reference,
@@ -30,10 +30,10 @@ pub(super) fn limits(
             "scaling to zero needs requests to be held until a frontend runs, which comes later",
         ));
     }
-    if min > max || max > MOST_FRONTENDS {
+    if min > max || max > MAX_FRONTENDS {
         return Err(Rejection::new(
             Code::InvalidValue,
-            format!("limits {min} to {max} are not a range within 1 to {MOST_FRONTENDS}"),
+            format!("limits {min} to {max} are not a range within 1 to {MAX_FRONTENDS}"),
         )
         .hint(format!("fleet env autoscaling limits {} MIN MAX", key.name)));
     }
@@ -81,7 +81,7 @@ fn clamp_targets(state: &mut State, key: &EnvironmentKey) {
     let Some(rollout) = state
         .rollouts
         .get(key)
-        .filter(|r| r.phase.shared())
+        .filter(|r| r.phase.shares_traffic())
         .cloned()
     else {
         return;
@@ -92,7 +92,7 @@ fn clamp_targets(state: &mut State, key: &EnvironmentKey) {
     let of = |key: Option<LoadedKey>| key.and_then(|key| state.loaded.get(&key));
     if let Some(incoming) = of(rollout.incoming_key()) {
         let targets = clamped(incoming, &settings, &roll.targets);
-        roll.grown.targets = rest_of(&roll.grown.targets, &roll.targets, &targets);
+        roll.autoscaled.targets = rest_of(&roll.autoscaled.targets, &roll.targets, &targets);
         roll.targets = targets;
         roll.incoming = roll
             .incoming
@@ -100,7 +100,7 @@ fn clamp_targets(state: &mut State, key: &EnvironmentKey) {
     }
     if let Some(outgoing) = of(rollout.outgoing_key()) {
         let counts = clamped(outgoing, &settings, &roll.outgoing);
-        roll.grown.outgoing = rest_of(&roll.grown.outgoing, &roll.outgoing, &counts);
+        roll.autoscaled.outgoing = rest_of(&roll.autoscaled.outgoing, &roll.outgoing, &counts);
         roll.outgoing = counts;
     }
     let index = state.index;
@@ -201,7 +201,7 @@ pub(super) fn desired(
 /// The counts of a promotion under way are its own.
 fn refuse_if_promoting(state: &State, key: &EnvironmentKey) -> Result<(), Rejection> {
     match state.rollouts.get(key) {
-        Some(rollout) if rollout.phase.shared() => refuse_if_rolling(state, key),
+        Some(rollout) if rollout.phase.shares_traffic() => refuse_if_rolling(state, key),
         _ => Ok(()),
     }
 }

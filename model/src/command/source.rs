@@ -2,7 +2,7 @@
 
 use fleet_wire::Wire;
 
-use super::{Detail, Rejection, build as library, itself};
+use super::{Detail, Rejection, build as library, system_actor};
 use crate::{
     State,
     build::{Blob, Build, BuildStatus, BuildStep, STEP_ATTEMPTS, STEPS_PER_NODE},
@@ -24,7 +24,7 @@ pub struct BuildReport {
     pub attempt: u32,
     /// The control node that holds what is named here.
     #[wire(4)]
-    pub holder: NodeId,
+    pub replica: NodeId,
     /// Digest and bytes of what the step said; `None` if that is lost.
     #[wire(5)]
     pub log: Option<(Digest, u64)>,
@@ -76,7 +76,7 @@ pub(super) fn assign(
         .nodes
         .get(&node)
         .filter(|node| node.has(Role::Worker) && node.lease == Lease::Ready && !node.draining);
-    let steps = state.builds.values().filter_map(Build::due);
+    let steps = state.builds.values().filter_map(Build::pending_step);
     let busy = steps.filter(|step| step.node == Some(node)).count() >= STEPS_PER_NODE;
     let Some(fit) = fit.filter(|_| !busy) else {
         return Err(Rejection::stale(format_args!("node {node}")));
@@ -120,7 +120,7 @@ pub(super) fn report(state: &mut State, report: BuildReport) -> Result<Detail, R
         build: id,
         node,
         attempt,
-        holder,
+        replica,
         log,
         mut end,
         images,
@@ -130,12 +130,12 @@ pub(super) fn report(state: &mut State, report: BuildReport) -> Result<Detail, R
     if (step.node, step.attempt) != (Some(node), attempt) {
         return Err(stale(build));
     }
-    if !state.nodes.contains_key(&holder) {
-        return Err(library::unknown_node(holder));
+    if !state.nodes.contains_key(&replica) {
+        return Err(library::unknown_node(replica));
     }
     let mut made = None;
     if !matches!(end, Built::Failed { .. }) {
-        match with_images(state, build, images, &layers, holder) {
+        match with_images(state, build, images, &layers, replica) {
             Ok(complete) => made = Some(complete),
             Err(reason) => {
                 let output = Vec::new();
@@ -166,7 +166,7 @@ pub(super) fn report(state: &mut State, report: BuildReport) -> Result<Detail, R
         build.log = log.map(|(digest, size)| Blob {
             digest,
             size,
-            holders: imbl::OrdSet::unit(holder),
+            replicas: imbl::OrdSet::unit(replica),
         });
         if let Some(made) = made {
             (build.images, build.layers) = made;
@@ -177,13 +177,13 @@ pub(super) fn report(state: &mut State, report: BuildReport) -> Result<Detail, R
                 build.step = None;
                 build.digest = digest;
                 build.size = size;
-                build.holders = imbl::OrdSet::unit(holder);
+                build.replicas = imbl::OrdSet::unit(replica);
             }
             Built::Failed { reason, output } => give_up(build, &with_output(reason, &output)),
         }
     });
     for (layer, _) in &layers {
-        library::add_copy(state, layer, holder);
+        library::add_copy(state, layer, replica);
     }
     library::complete(state, &id);
     Ok(Detail::Done)
@@ -230,7 +230,7 @@ fn with_output(mut reason: String, output: &[String]) -> String {
 fn due<'a>(state: &'a State, id: &BuildId) -> Result<(&'a Build, BuildStep), Rejection> {
     let build = state.builds.get(id);
     build
-        .and_then(|build| Some((build, *build.due()?)))
+        .and_then(|build| Some((build, *build.pending_step()?)))
         .ok_or_else(|| Rejection::stale(format_args!("build {id}")))
 }
 
@@ -248,7 +248,7 @@ fn change(
     build.updated = now;
     build.revision = index;
     let (app, name) = (build.app.clone(), build.name.clone());
-    state.record_for_app(Kind::Build, &itself(), &app, name, sentence);
+    state.record_for_app(Kind::Build, &system_actor(), &app, name, sentence);
 }
 
 fn stale(build: &Build) -> Rejection {

@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use fleet_wire::{Field, Fields, Wire, Writer};
 
-use super::{Code, Detail, Rejection, clock::update, itself, job};
+use super::{Code, Detail, Rejection, clock::update, job, system_actor};
 use crate::{
     State, Time,
     event::Kind,
@@ -99,14 +99,14 @@ fn fire(
     if first < last {
         let span = super::clock::rounded(last.since(first));
         let reason = format!("missed its runs for {span} (outage or clock step)");
-        record(state, key, name, &reason, &itself());
+        record(state, key, name, &reason, &system_actor());
         timer.skipped.push(Skipped {
             scheduled: first,
             reason,
         });
     }
     if !has_run(state, key, name, last)
-        && let Err(rejection) = start(state, key, name, Some(last), &itself())
+        && let Err(rejection) = start(state, key, name, Some(last), &system_actor())
     {
         let reason = rejection.message;
         // Skipping is routine with Forbid, and would displace other events.
@@ -116,7 +116,7 @@ fn fire(
                 key,
                 name,
                 &format!("did not run: {reason}"),
-                &itself(),
+                &system_actor(),
             );
         }
         timer.skipped.push(Skipped {
@@ -215,7 +215,7 @@ fn nodes(
     let nodes: BTreeSet<NodeId> = state
         .loaded_in(key)
         .flat_map(|(loaded, _)| state.frontends_of(loaded))
-        .filter(|frontend| frontend.service == *service && frontend.is_there())
+        .filter(|frontend| frontend.service == *service && frontend.is_live())
         .map(|frontend| frontend.node)
         .collect();
     if nodes.is_empty() {

@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, sync::Arc};
 use fleet_wire::Wire;
 use imbl::OrdMap;
 
-use super::{Code, Detail, Registration, Rejection, itself, node};
+use super::{Code, Detail, Registration, Rejection, node, system_actor};
 use crate::{
     State, Time,
     event::Kind,
@@ -13,7 +13,8 @@ use crate::{
     node::Role,
     time::Millis,
     trust::{
-        Authority, Held, LONGEST_TTL, MOST_TOKENS, MOST_USES, Rotation, Stage, TOKEN_KEPT, Token,
+        Authority, MAX_TOKEN_TTL, MAX_TOKEN_USES, MAX_TOKENS, NodeCertificate, Rotation, Stage,
+        TOKEN_RETENTION, Token,
     },
 };
 
@@ -22,7 +23,7 @@ use crate::{
 pub enum Change {
     /// Once, by the node that makes the cluster.
     #[wire(1)]
-    Found {
+    Init {
         #[wire(1)]
         authority: NewAuthority,
         /// The sha256 of the operator's token.
@@ -42,7 +43,7 @@ pub enum Change {
         #[wire(1)]
         registration: Registration,
         #[wire(flatten)]
-        token: Presented,
+        token: PresentedToken,
         /// Of the key it wants a certificate for. A repeated request gets one for this key only.
         #[wire(4)]
         key: Digest,
@@ -65,9 +66,9 @@ pub enum Change {
         #[wire(1)]
         node: NodeId,
         #[wire(2)]
-        shown: u64,
+        issuer: u64,
         #[wire(3)]
-        believes: BTreeSet<u64>,
+        trusted_authorities: BTreeSet<u64>,
     },
     /// Begins to replace the authority.
     #[wire(7)]
@@ -106,7 +107,7 @@ pub struct NewToken {
 
 /// A token as somebody showed it.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
-pub struct Presented {
+pub struct PresentedToken {
     #[wire(2)]
     pub id: Arc<str>,
     /// Of the secret that came with it.
@@ -114,7 +115,7 @@ pub struct Presented {
     pub digest: Digest,
 }
 
-impl Presented {
+impl PresentedToken {
     /// One answer for wrong, unknown, expired and used up: it tells nobody which tokens there are.
     #[must_use]
     pub fn refused() -> Rejection {
@@ -129,7 +130,7 @@ impl Presented {
 impl Token {
     /// Whether this is what was shown. Compares all digits, wherever the first difference is.
     #[must_use]
-    pub fn is(&self, presented: &Presented) -> bool {
+    pub fn matches(&self, presented: &PresentedToken) -> bool {
         let (ours, theirs) = (self.digest.as_str(), presented.digest.as_str());
         let pairs = ours.bytes().zip(theirs.bytes());
         pairs.fold(0, |seen, (a, b)| seen | (a ^ b)) == 0
@@ -142,7 +143,7 @@ pub(super) fn change(
     actor: &Arc<str>,
 ) -> Result<Detail, Rejection> {
     match change {
-        Change::Found {
+        Change::Init {
             authority,
             operator,
         } => found(state, authority, operator),
@@ -157,9 +158,9 @@ pub(super) fn change(
         Change::Issue { node, key, expires } => issue(state, node, key, expires),
         Change::Confirm {
             node,
-            shown,
-            believes,
-        } => confirm(state, node, shown, believes),
+            issuer,
+            trusted_authorities,
+        } => confirm(state, node, issuer, trusted_authorities),
         Change::Rotate { authority } => rotate(state, authority, actor),
         Change::Advance { from } => advance(state, from),
     }
@@ -189,7 +190,7 @@ fn add_authority(state: &mut State, asked: NewAuthority) {
     let authority = Authority {
         certificate,
         sealed_key,
-        made: state.now,
+        created: state.now,
     };
     state.trust.authorities.insert(state.index, authority);
 }
@@ -199,17 +200,17 @@ fn create_token(state: &mut State, asked: NewToken, actor: &Arc<str>) -> Result<
     if asked.roles.is_empty() {
         return invalid("a join token needs at least one role".to_owned());
     }
-    if !(1..=MOST_USES).contains(&asked.uses) {
-        return invalid(format!("a join token has 1 to {MOST_USES} uses"));
+    if !(1..=MAX_TOKEN_USES).contains(&asked.uses) {
+        return invalid(format!("a join token has 1 to {MAX_TOKEN_USES} uses"));
     }
-    if asked.ttl.0 == 0 || asked.ttl > LONGEST_TTL {
+    if asked.ttl.0 == 0 || asked.ttl > MAX_TOKEN_TTL {
         return invalid("a join token lives at most 168h".to_owned());
     }
     forget_old_tokens(state);
-    if state.trust.tokens.len() >= MOST_TOKENS {
+    if state.trust.tokens.len() >= MAX_TOKENS {
         return Err(Rejection::new(
             Code::LimitReached,
-            format!("there are {MOST_TOKENS} join tokens"),
+            format!("there are {MAX_TOKENS} join tokens"),
         )
         .hint("revoke some: fleet node token list, fleet node token revoke ID"));
     }
@@ -227,7 +228,7 @@ fn create_token(state: &mut State, asked: NewToken, actor: &Arc<str>) -> Result<
         roles: asked.roles,
         uses: asked.uses,
         expires: state.now.plus(asked.ttl),
-        made: state.now,
+        created: state.now,
     };
     state.trust.tokens.insert(asked.id, token);
     Ok(Detail::Done)
@@ -239,7 +240,7 @@ fn forget_old_tokens(state: &mut State) {
         .trust
         .tokens
         .iter()
-        .filter(|(_, token)| token.expires.plus(TOKEN_KEPT) < now)
+        .filter(|(_, token)| token.expires.plus(TOKEN_RETENTION) < now)
         .map(|(id, _)| id.clone())
         .collect();
     for id in old {
@@ -265,7 +266,7 @@ fn revoke_token(state: &mut State, id: &str, actor: &Arc<str>) -> Result<Detail,
 fn join(
     state: &mut State,
     registration: Registration,
-    presented: &Presented,
+    presented: &PresentedToken,
     key: Digest,
     expires: Time,
     actor: &Arc<str>,
@@ -285,7 +286,7 @@ fn join(
 
 fn spend(
     state: &mut State,
-    presented: &Presented,
+    presented: &PresentedToken,
     roles: &BTreeSet<Role>,
 ) -> Result<(), Rejection> {
     let now = state.now;
@@ -293,9 +294,9 @@ fn spend(
         .trust
         .tokens
         .get_mut(&presented.id)
-        .filter(|token| token.is(presented))
+        .filter(|token| token.matches(presented))
         .filter(|token| token.uses > 0 && now < token.expires)
-        .ok_or_else(Presented::refused)?;
+        .ok_or_else(PresentedToken::refused)?;
     if let Some(role) = roles.iter().find(|role| !token.roles.contains(role)) {
         let allowed: Vec<_> = token.roles.iter().map(|role| role.as_str()).collect();
         return Err(Rejection::new(
@@ -317,14 +318,16 @@ fn spend(
 
 fn issue(state: &mut State, node: NodeId, key: Digest, expires: Time) -> Result<Detail, Rejection> {
     known(state, node)?;
-    let held = state.trust.held.get(&node);
-    let held = Held {
+    let held = state.trust.node_certificates.get(&node);
+    let held = NodeCertificate {
         key,
         expires,
-        shown: held.map_or(0, |held| held.shown),
-        believes: held.map(|held| held.believes.clone()).unwrap_or_default(),
+        issuer: held.map_or(0, |held| held.issuer),
+        trusted_authorities: held
+            .map(|held| held.trusted_authorities.clone())
+            .unwrap_or_default(),
     };
-    state.trust.held.insert(node, held);
+    state.trust.node_certificates.insert(node, held);
     Ok(Detail::Done)
 }
 
@@ -335,9 +338,9 @@ fn confirm(
     believes: BTreeSet<u64>,
 ) -> Result<Detail, Rejection> {
     known(state, node)?;
-    if let Some(held) = state.trust.held.get_mut(&node) {
-        held.shown = shown;
-        held.believes = believes;
+    if let Some(held) = state.trust.node_certificates.get_mut(&node) {
+        held.issuer = shown;
+        held.trusted_authorities = believes;
     }
     Ok(Detail::Done)
 }
@@ -402,6 +405,6 @@ fn advance(state: &mut State, from: Stage) -> Result<Detail, Rejection> {
             "the authority is replaced: the old one is believed no more"
         }
     };
-    state.record(Kind::Cluster, &itself(), None, "authority", sentence);
+    state.record(Kind::Cluster, &system_actor(), None, "authority", sentence);
     Ok(Detail::Done)
 }

@@ -12,9 +12,9 @@ use crate::{
 };
 
 /// surface.md B.3: at most 500 keys.
-pub const MOST_VARIABLES: usize = 500;
+pub const MAX_VARIABLES: usize = 500;
 /// A value larger than this belongs into a file of the artefact; the kernel refuses 128 KiB.
-pub const LONGEST_VALUE: usize = 64 * 1024;
+pub const MAX_VALUE_BYTES: usize = 64 * 1024;
 /// Names and values of one release together. They fit into one log entry (512 KiB), so one call can
 /// copy them, and are far below the limits of `execve` (2 MiB) and of gRPC clients (4 MiB).
 const MAX_TOTAL_BYTES: usize = 500 * 1024;
@@ -113,10 +113,10 @@ impl Fork {
             set.iter()
                 .map(|(name, value)| (name.clone(), value.clone())),
         );
-        if after.len() > MOST_VARIABLES {
+        if after.len() > MAX_VARIABLES {
             return Err(Rejection::new(
                 Code::LimitReached,
-                format!("{} variables are more than {MOST_VARIABLES}", after.len()),
+                format!("{} variables are more than {MAX_VARIABLES}", after.len()),
             ));
         }
         Ok(Self {
@@ -237,11 +237,11 @@ fn check(change: &VariableChange) -> Result<(), Rejection> {
                 format!("the value of {name} holds a NUL byte, which no process can be given"),
             ));
         }
-        if value.len() > LONGEST_VALUE {
+        if value.len() > MAX_VALUE_BYTES {
             return Err(Rejection::new(
                 Code::InvalidValue,
                 format!(
-                    "the value of {name} has {} bytes, {LONGEST_VALUE} at most",
+                    "the value of {name} has {} bytes, {MAX_VALUE_BYTES} at most",
                     value.len()
                 ),
             ));
@@ -272,7 +272,7 @@ fn name_problem(name: &str) -> Option<&'static str> {
     } else if name.starts_with("LD_") {
         // The loader obeys these before the app has a say.
         Some("belongs to the dynamic loader")
-    } else if SYSTEM.contains(&name) {
+    } else if SYSTEM_VARIABLES.contains(&name) {
         Some("is given by fleet itself")
     } else {
         None
@@ -280,7 +280,7 @@ fn name_problem(name: &str) -> Option<&'static str> {
 }
 
 /// surface.md B.5, the system variables.
-pub const SYSTEM: [&str; 7] = [
+pub const SYSTEM_VARIABLES: [&str; 7] = [
     "APP",
     "BUILD",
     "BUILD_DESCRIPTION",

@@ -4,14 +4,14 @@
 use crate::network::{Network, NetworkError};
 
 /// Where a text is of no use; `must begin with one /`, ready to stand behind its name.
-pub type Doubt = &'static str;
+pub type Requirement = &'static str;
 
 /// A path on the frontend itself: nothing that a client could read as another host, and nothing
 /// that ends the request line.
 ///
 /// # Errors
 /// What it must be instead.
-pub fn health_path(path: &str) -> Result<(), Doubt> {
+pub fn health_path(path: &str) -> Result<(), Requirement> {
     let plain = path
         .bytes()
         .all(|byte| byte.is_ascii_graphic() && byte != b'#' && byte != b'\\');
@@ -26,7 +26,7 @@ pub fn health_path(path: &str) -> Result<(), Doubt> {
 ///
 /// # Errors
 /// What it must be instead.
-pub fn domain(name: &str) -> Result<(), Doubt> {
+pub fn domain(name: &str) -> Result<(), Requirement> {
     // RFC 1035, section 2.3.4: 253 characters as written, 63 of a label.
     let label = |label: &str| {
         (1..=63).contains(&label.len())
@@ -50,7 +50,7 @@ pub fn domain(name: &str) -> Result<(), Doubt> {
 ///
 /// # Errors
 /// What it must be instead.
-pub fn cluster_domain(typed: &str) -> Result<String, Doubt> {
+pub fn cluster_domain(typed: &str) -> Result<String, Requirement> {
     let domain = typed.strip_suffix('.').unwrap_or(typed);
     let domain = domain.to_ascii_lowercase();
     match self::domain(&format!("app.{domain}")) {
@@ -63,7 +63,7 @@ pub fn cluster_domain(typed: &str) -> Result<String, Doubt> {
 ///
 /// # Errors
 /// What it must be instead.
-pub fn network(text: &str) -> Result<(), Doubt> {
+pub fn network(text: &str) -> Result<(), Requirement> {
     match text.parse::<Network>() {
         Ok(_) => Ok(()),
         Err(NetworkError::Form(_)) => {

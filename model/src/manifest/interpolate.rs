@@ -5,7 +5,7 @@
 //! shell finds them for a line and the worker for a list of words. That is why a variable named in
 //! a command reaches the service as if it were declared.
 
-use super::{Declared, Doubt, Lifecycle, Manifest, Run, Service, check};
+use super::{Declared, Lifecycle, Manifest, Requirement, Run, Service, check};
 use crate::{release::Variables, timer::Schedule};
 
 impl Manifest {
@@ -174,7 +174,7 @@ fn list(
     key: &str,
     items: &mut Vec<String>,
     variables: &Variables,
-    check: fn(&str) -> Result<(), Doubt>,
+    check: fn(&str) -> Result<(), Requirement>,
 ) -> Result<(), String> {
     let mut result = Vec::with_capacity(items.len());
     for written in &*items {
@@ -192,7 +192,7 @@ fn list(
     Ok(())
 }
 
-fn of_no_use(key: &str, written: &str, doubt: Doubt) -> String {
+fn of_no_use(key: &str, written: &str, doubt: Requirement) -> String {
     format!("with the variables of this release, {key} {written:?} is of no use: it {doubt}")
 }
 

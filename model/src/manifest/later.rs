@@ -81,7 +81,7 @@ fn unsupported(name: &ServiceName, service: &Service) -> Vec<String> {
             "service {name:?} has no port that its {check} could ask"
         ));
     }
-    all.extend(service.later.iter().map(|key| {
+    all.extend(service.unsupported_keys.iter().map(|key| {
         format!("service {name:?} cannot have {key} yet: that comes with a later version")
     }));
     all
@@ -154,7 +154,7 @@ mod tests {
                 r#"service "web" cannot have a port of secure-grpc yet: TLS to frontends comes with a later version"#,
             ),
             (
-                manifest(|service| service.later = ["volumes".to_owned()].into()),
+                manifest(|service| service.unsupported_keys = ["volumes".to_owned()].into()),
                 r#"service "web" cannot have volumes yet: that comes with a later version"#,
             ),
         ];

@@ -103,7 +103,7 @@ pub struct Service {
     /// Keys that ask for what does not exist yet, as `volumes`; see
     /// [`super::Manifest::unsupported`].
     #[wire(32)]
-    pub later: BTreeSet<String>,
+    pub unsupported_keys: BTreeSet<String>,
 }
 
 /// The command of a service is a `oneof` with the numbers 2 and 3, unlike every other [`Run`].
@@ -348,7 +348,7 @@ impl Service {
 
     /// Whether its frontends are spoken to in HTTP/2 from the first byte.
     #[must_use]
-    pub fn speaks_http2(&self) -> bool {
+    pub fn uses_http2(&self) -> bool {
         let scheme = self.port.as_ref().map(|port| port.scheme);
         scheme == Some(Scheme::Grpc)
     }
@@ -393,7 +393,7 @@ impl Default for Service {
             resources: Vec::new(),
             node_selector: BTreeMap::new(),
             node_affinity: Vec::new(),
-            later: BTreeSet::new(),
+            unsupported_keys: BTreeSet::new(),
         }
     }
 }

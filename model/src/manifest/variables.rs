@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use fleet_wire::Wire;
 
 use super::{Manifest, Service};
-use crate::{command::SYSTEM, ids::ServiceName, release::Variables};
+use crate::{command::SYSTEM_VARIABLES, ids::ServiceName, release::Variables};
 
 /// An `environment` section.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Wire)]
@@ -53,7 +53,7 @@ impl Manifest {
                 .filter_map(|(name, default)| default.is_none().then_some(name))
         });
         let missing: BTreeSet<&str> = required
-            .filter(|name| !variables.contains_key(*name) && !SYSTEM.contains(name))
+            .filter(|name| !variables.contains_key(*name) && !SYSTEM_VARIABLES.contains(name))
             .collect();
         missing.into_iter().collect()
     }
@@ -83,7 +83,7 @@ impl Manifest {
             everything || declared.contains_key(&***name) || named.contains(&***name)
         });
         given.extend(reaching.map(|(name, value)| (name.to_string(), value.to_string())));
-        given.retain(|name, _| !SYSTEM.contains(&name.as_str()));
+        given.retain(|name, _| !SYSTEM_VARIABLES.contains(&name.as_str()));
         given
     }
 

@@ -85,7 +85,7 @@ impl Subject {
         let frontends = state
             .frontends
             .values()
-            .filter(|f| (f.is_there() && !f.healthy()) || *self == Self::Named(f.name()))
+            .filter(|f| (f.is_live() && !f.healthy()) || *self == Self::Named(f.name()))
             .map(|f| {
                 (
                     f.observed.since,

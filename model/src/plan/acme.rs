@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::{Draft, ingress::Ingresses};
 use crate::{
     State, Time,
-    acme::{Managed, ORDERS_AT_ONCE, Order, PATIENCE},
+    acme::{MAX_CONCURRENT_ORDERS, Managed, ORDER_TIMEOUT, Order},
     certificate::{Certificate, SELF_SIGNED},
     command::{AcmeChange, AcmeFailed, CertificateChange, Command},
     environment::Environment,
@@ -35,7 +35,7 @@ pub(super) fn plan(state: &State, ingresses: &Ingresses<'_>, draft: &mut Draft) 
         }
     }
     due.sort_by_key(|(at, certificate)| (*at, certificate.name.clone()));
-    let (now, room) = (draft.now, ORDERS_AT_ONCE.saturating_sub(under_way));
+    let (now, room) = (draft.now, MAX_CONCURRENT_ORDERS.saturating_sub(under_way));
     let ripe = due.iter().take_while(|(at, _)| *at <= now).take(room);
     draft.commands.extend(ripe.map(|(_, certificate)| {
         command(AcmeChange::Begin {
@@ -68,7 +68,7 @@ fn go_on(
     draft: &mut Draft,
 ) {
     let name = certificate.name.clone();
-    let ends = order.began.plus(PATIENCE);
+    let ends = order.began.plus(ORDER_TIMEOUT);
     if draft.now >= ends {
         let problem = format!("{} did not end the order in an hour", managed.directory);
         draft.commands.push(command(AcmeChange::Fail(AcmeFailed {
@@ -76,20 +76,20 @@ fn go_on(
             order: order.id,
             problem,
             not_before: None,
-            stranger: false,
+            unknown_account: false,
             refused: BTreeSet::new(),
         })));
         return;
     }
     draft.wake(ends);
-    let Some(placed) = order.placed.as_ref().filter(|placed| !placed.open) else {
+    let Some(placed) = order.placed.as_ref().filter(|placed| !placed.ready) else {
         return;
     };
-    if ingresses.unconfirmed(placed.generation).is_empty() {
+    if ingresses.unconfirmed(placed.route_version).is_empty() {
         let order = order.id;
         draft
             .commands
-            .push(command(AcmeChange::Open { name, order }));
+            .push(command(AcmeChange::MarkReady { name, order }));
     } else if let Some(at) = ingresses.next_change() {
         draft.wake(at);
     }

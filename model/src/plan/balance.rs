@@ -24,7 +24,11 @@ pub(super) fn plan(state: &State, draft: &mut Draft) {
         return;
     }
     // Looking for a better place costs a walk over everything, and a rollout must not pay for it.
-    if state.rollouts.values().any(|rollout| !rollout.phase.over()) {
+    if state
+        .rollouts
+        .values()
+        .any(|rollout| !rollout.phase.has_ended())
+    {
         return;
     }
     let busy = !draft.commands.is_empty() || !draft.steps.is_empty();
@@ -76,7 +80,7 @@ fn settled(state: &State, key: &LoadedKey, service: &ServiceName) -> bool {
         .copied()
         .unwrap_or(0);
     state.group(key, service).is_some_and(|group| {
-        (group.there(), group.kept(), group.healthy()) == (wanted, wanted, wanted)
+        (group.live(), group.kept(), group.healthy()) == (wanted, wanted, wanted)
     })
 }
 

@@ -17,7 +17,7 @@ pub(super) fn plan(state: &State, full_disks: &BTreeSet<NodeId>, draft: &mut Dra
     let mut due: Vec<(&Build, &BuildStep)> = state
         .builds
         .values()
-        .filter_map(|build| Some((build, build.due()?)))
+        .filter_map(|build| Some((build, build.pending_step()?)))
         .collect();
     // Whoever came first is first.
     due.sort_by_key(|(build, _)| (build.created, &build.id));

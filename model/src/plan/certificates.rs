@@ -20,7 +20,7 @@ pub(super) fn plan(state: &State, draft: &mut Draft) {
             let warn = CertificateChange::Warn {
                 name: certificate.name.clone(),
                 days,
-                assumed: certificate.generation,
+                assumed: certificate.route_version,
             };
             draft.commands.push(Command::Certificate(Box::new(warn)));
         }

@@ -3,7 +3,7 @@
 //! Cluster time is what entries are stamped with and plans are made at. It advances with the
 //! monotonic clock, and is stepped only as decided here.
 
-use super::Load;
+use super::Observations;
 use crate::{
     State, Time, environment::LoadedStatus::Loading, format::FormatLevel, frontend::Desired,
     scaling::Signals, time::Millis,
@@ -48,9 +48,12 @@ pub fn needs_level_2(state: &State, now: Time, wall: Time) -> bool {
 fn has_deadline(state: &State) -> bool {
     let mut leaving = state.leaving();
     leaving.any(|frontend| frontend.desired != Desired::Stop)
-        || state.rollouts.values().any(|rollout| !rollout.phase.over())
+        || state
+            .rollouts
+            .values()
+            .any(|rollout| !rollout.phase.has_ended())
         || state.loaded.values().any(|loaded| loaded.status == Loading)
-        || state.builds.values().any(|b| b.due().is_some())
+        || state.builds.values().any(|b| b.pending_step().is_some())
 }
 
 /// The cluster time of a follower that has just applied an entry with the time `stamp`. A wall clock
@@ -61,7 +64,7 @@ pub fn follow(stamp: Time, wall: Option<Time>) -> Time {
     wall.filter(agrees).unwrap_or(stamp)
 }
 
-impl Load {
+impl Observations {
     /// Restarts leases and measurement windows, as after an election: times from before an
     /// adjustment cannot be compared with later ones.
     pub fn restart(&mut self, now: Time) {
@@ -69,7 +72,7 @@ impl Load {
         self.workers.clear();
         self.signals = Signals::new(now);
         for facts in self.ingresses.values_mut().flat_map(|all| all.values_mut()) {
-            facts.heard = now;
+            facts.last_seen = now;
         }
     }
 }

@@ -16,7 +16,7 @@ use crate::{
 
 /// How long those next in line may take to fetch a copy before all others do, too: a disk may be full,
 /// and a control process may hang without anybody knowing.
-pub const TURN: Millis = Millis::seconds(30);
+pub const FETCH_TIMEOUT: Millis = Millis::seconds(30);
 
 pub(super) fn plan(state: &State, draft: &mut Draft) {
     for build in state
@@ -59,10 +59,10 @@ pub fn to_fetch(state: &State, node: NodeId) -> BTreeSet<Digest> {
 
 /// What a control node could fetch because there are too few copies, and since when it knows that.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Lacking(BTreeMap<Digest, Time>);
+pub struct MissingCopies(BTreeMap<Digest, Time>);
 
-impl Lacking {
-    /// What `node` should fetch at `now`: [`to_fetch`], and what others have had their [`TURN`] for.
+impl MissingCopies {
+    /// What `node` should fetch at `now`: [`to_fetch`], and what others have had their [`FETCH_TIMEOUT`] for.
     /// Nodes with full disks get no turn.
     pub fn due(
         &mut self,
@@ -79,7 +79,7 @@ impl Lacking {
         let before = std::mem::take(&mut self.0);
         for (digest, _) in lacking(state, node) {
             let since = before.get(digest).map_or(now, |since| now.min(*since));
-            if now.since(since) >= TURN || skipped.contains(digest) {
+            if now.since(since) >= FETCH_TIMEOUT || skipped.contains(digest) {
                 due.insert(digest.clone());
             }
             self.0.insert(digest.clone(), since);
@@ -96,7 +96,7 @@ impl Lacking {
 
 /// What `node` holds, as far as the state knows: a disk may have lost it since.
 #[must_use]
-pub fn held(state: &State, node: NodeId) -> BTreeSet<Digest> {
+pub fn stored_on(state: &State, node: NodeId) -> BTreeSet<Digest> {
     let held = of_use(state).filter(|(_, holders)| holders.contains(&node));
     held.map(|(digest, _)| digest.clone()).collect()
 }
@@ -106,7 +106,7 @@ pub fn only_on(state: &State, node: NodeId) -> impl Iterator<Item = &Build> {
     let failed = |build: &Build| matches!(build.status, BuildStatus::Failed { .. });
     let only = OrdSet::unit(node);
     let builds = state.builds.values().filter(move |build| !failed(build));
-    builds.filter(move |build| build.kept().any(|(.., holders)| *holders == only))
+    builds.filter(move |build| build.blobs().any(|(.., holders)| *holders == only))
 }
 
 /// What has too few copies, and none on `node`, with who holds it.
@@ -121,7 +121,7 @@ fn of_use(state: &State) -> impl Iterator<Item = (&Digest, &OrdSet<NodeId>)> {
         let failed = matches!(build.status, BuildStatus::Failed { .. });
         // Of a build that failed, what its step said.
         let kept = build
-            .kept()
+            .blobs()
             .skip(if failed { build.content().count() } else { 0 });
         kept.map(|(digest, _, holders)| (digest, holders))
     })
@@ -130,7 +130,7 @@ fn of_use(state: &State) -> impl Iterator<Item = (&Digest, &OrdSet<NodeId>)> {
 /// How large a kept object is and who holds it, if any build keeps it.
 #[must_use]
 pub fn known<'a>(state: &'a State, digest: &Digest) -> Option<(u64, &'a OrdSet<NodeId>)> {
-    let kept = state.builds.values().flat_map(Build::kept);
+    let kept = state.builds.values().flat_map(Build::blobs);
     kept.filter(|(kept, ..)| *kept == digest)
         .map(|(_, size, holders)| (size, holders))
         .next()
@@ -140,7 +140,7 @@ pub fn known<'a>(state: &'a State, digest: &Digest) -> Option<(u64, &'a OrdSet<N
 #[must_use]
 pub fn layers(state: &State) -> BTreeMap<&Digest, &Blob> {
     let all = state.builds.values().flat_map(|build| &build.layers);
-    let held = all.filter(|layer| !layer.holders.is_empty());
+    let held = all.filter(|layer| !layer.replicas.is_empty());
     held.map(|layer| (&layer.digest, layer)).collect()
 }
 
@@ -153,11 +153,11 @@ pub fn available_layers(
 ) -> BTreeSet<&Digest> {
     let reachable = |holder: &Node| {
         holder.id != node
-            && holder.mute.is_none()
+            && holder.unreachable_since.is_none()
             && !matches!(holder.lease, Lease::Suspect | Lease::Lost)
     };
     let available = layers(state).into_iter().filter(|(digest, layer)| {
-        let mut holders = layer.holders.iter().filter_map(|id| state.nodes.get(id));
+        let mut holders = layer.replicas.iter().filter_map(|id| state.nodes.get(id));
         holders.any(reachable) || on_disk(digest)
     });
     available.map(|(digest, _)| digest).collect()
@@ -166,7 +166,7 @@ pub fn available_layers(
 /// Every object that a build refers to.
 #[must_use]
 pub fn referenced(state: &State) -> BTreeSet<Digest> {
-    let kept = state.builds.values().flat_map(Build::kept);
+    let kept = state.builds.values().flat_map(Build::blobs);
     kept.map(|(digest, ..)| digest.clone()).collect()
 }
 
@@ -180,7 +180,9 @@ fn next_in_line<'a>(
     let (before, after) = nodes.split_at(start);
     let mut line: Vec<&Node> = after.iter().chain(before).copied().collect();
     // Whoever is gone, or about to go, comes last.
-    line.sort_by_key(|node| node.leaving || node.mute.is_some() || node.lease == Lease::Lost);
+    line.sort_by_key(|node| {
+        node.leaving || node.unreachable_since.is_some() || node.lease == Lease::Lost
+    });
     let line = line.into_iter().map(|node| node.id);
     line.filter(|node| !holders.contains(node))
 }

@@ -18,17 +18,17 @@ use crate::{
 
 /// A frontend or job that is still there.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Left {
+pub struct Remaining {
     pub frontend: FrontendId,
     /// As `ps` names it.
     pub name: String,
     pub environment: EnvironmentKey,
-    pub reason: Stay,
+    pub reason: WaitReason,
 }
 
 /// Why it is still there.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Stay {
+pub enum WaitReason {
     /// Out of routing, or never in it; its requests and then its process end.
     Ending,
     /// Its worker is not heard: nobody knows whether it runs, and nobody waits for it.
@@ -51,16 +51,20 @@ pub enum Stay {
 
 /// Frontends and jobs on a node, oldest first, each with what it waits for.
 #[must_use]
-pub fn left(state: &State, node: NodeId) -> Vec<Left> {
+pub fn remaining(state: &State, node: NodeId) -> Vec<Remaining> {
     let there = state
         .frontends_on(node)
-        .filter(|f| !f.observed.phase.over());
+        .filter(|f| !f.observed.phase.has_ended());
     let lost = state.nodes.get(&node).map(|node| node.lease) == Some(Lease::Lost);
-    let jobs = state.jobs.active_on(node).map(|job| Left {
+    let jobs = state.jobs.active_on(node).map(|job| Remaining {
         frontend: job.id,
         name: job.name(),
         environment: job.spec.environment.clone(),
-        reason: if lost { Stay::Lost } else { Stay::Job },
+        reason: if lost {
+            WaitReason::Lost
+        } else {
+            WaitReason::Job
+        },
     });
     there
         .map(|frontend| of(state, frontend))
@@ -69,8 +73,8 @@ pub fn left(state: &State, node: NodeId) -> Vec<Left> {
 }
 
 /// What one frontend of a node that is drained waits for.
-pub(super) fn of(state: &State, frontend: &Frontend) -> Left {
-    Left {
+pub(super) fn of(state: &State, frontend: &Frontend) -> Remaining {
+    Remaining {
         frontend: frontend.id,
         name: frontend.name(),
         environment: frontend.loaded.environment.clone(),
@@ -78,16 +82,16 @@ pub(super) fn of(state: &State, frontend: &Frontend) -> Left {
     }
 }
 
-fn stay(state: &State, frontend: &Frontend) -> Stay {
+fn stay(state: &State, frontend: &Frontend) -> WaitReason {
     if frontend.observed.phase == Phase::Lost {
-        return Stay::Lost;
+        return WaitReason::Lost;
     }
     if frontend.desired != Desired::Run {
-        return Stay::Ending;
+        return WaitReason::Ending;
     }
     let service = service(state, frontend);
     if service.is_some_and(|service| service.agent) {
-        return Stay::Agent;
+        return WaitReason::Agent;
     }
     let going = |node: NodeId| state.nodes.get(&node).is_none_or(|node| node.draining);
     let group = state.group(&frontend.loaded, &frontend.service);
@@ -97,16 +101,16 @@ fn stay(state: &State, frontend: &Frontend) -> Stay {
         .find(|other| other.id != frontend.id && other.holds_slot() && !going(other.node));
     if let Some(successor) = successor {
         let on = state.nodes.get(&successor.node);
-        return Stay::Replacing {
+        return WaitReason::Replacing {
             by: successor.name(),
             on: on.map(|node| node.name.clone()).unwrap_or_default(),
         };
     }
     let refusals = placement::refusals(state, &frontend.loaded, &frontend.service);
     if refusals.is_empty() {
-        return Stay::Waiting;
+        return WaitReason::Waiting;
     }
-    Stay::Stuck {
+    WaitReason::Stuck {
         singleton: service.is_some_and(|service| service.singleton),
         refusals,
         unblock: unblock(state, frontend, service),
@@ -135,13 +139,13 @@ fn unblock(state: &State, frontend: &Frontend, service: Option<&Service>) -> Str
     }
 }
 
-impl fmt::Display for Left {
+impl fmt::Display for Remaining {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} of {} {}", self.name, self.environment, self.reason)
     }
 }
 
-impl fmt::Display for Stay {
+impl fmt::Display for WaitReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Ending => f.write_str("is ending"),

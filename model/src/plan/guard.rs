@@ -4,7 +4,7 @@
 //! the same time, or if its share of failed responses is clearly higher. Responses that this leader
 //! has not counted are no evidence.
 
-use super::{Load, loading};
+use super::{Observations, loading};
 use crate::{
     State, Time,
     environment::{Loaded, Slot},
@@ -28,7 +28,7 @@ const WINDOW_TOLERANCE: u64 = 25;
 
 /// A count of responses.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Answers {
+pub struct ResponseCounts {
     pub all: u64,
     /// Of these, with a status from 500 to 599, or cut off before there was one.
     pub failed: u64,
@@ -37,18 +37,18 @@ pub struct Answers {
 /// The responses of the frontends of one loaded release.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Responses {
-    total: Answers,
+    total: ResponseCounts,
     /// The reports of the last [`WINDOW`] in which it had traffic. Kept only during a promotion.
-    recent: Vec<(Time, Answers)>,
+    recent: Vec<(Time, ResponseCounts)>,
 }
 
-impl Load {
+impl Observations {
     /// Adds what an ingress counted for a release. Returns whether the guard must check it now.
     pub fn count_responses(
         &mut self,
         state: &State,
         key: LoadedKey,
-        counted: Answers,
+        counted: ResponseCounts,
         now: Time,
     ) -> bool {
         let rollout = state.rollouts.get(&key.environment);
@@ -69,7 +69,7 @@ impl Load {
     }
 }
 
-impl Answers {
+impl ResponseCounts {
     fn plus(self, other: Self) -> Self {
         Self {
             all: self.all.saturating_add(other.all),
@@ -86,14 +86,16 @@ impl Answers {
 }
 
 impl Responses {
-    fn since(&self, start: Time) -> Answers {
+    fn since(&self, start: Time) -> ResponseCounts {
         let reports = self.recent.iter().filter(|(at, _)| *at >= start);
-        reports.fold(Answers::default(), |sum, (_, counted)| sum.plus(*counted))
+        reports.fold(ResponseCounts::default(), |sum, (_, counted)| {
+            sum.plus(*counted)
+        })
     }
 
     /// What a successor is compared with. If this release was failing when it was replaced, the cause
     /// is probably not in the code, and going back would not help.
-    fn baseline(&self, start: Time) -> Answers {
+    fn baseline(&self, start: Time) -> ResponseCounts {
         let last = self.since(start);
         match last.failed >= WINDOW_FAILURES && last.exceeds(self.total, 0) {
             true => last,
@@ -103,9 +105,9 @@ impl Responses {
 }
 
 /// Why the release must be rolled back during the guard period, if it must.
-pub(super) fn breach(state: &State, load: &Load, rollout: &Rollout) -> Option<String> {
+pub(super) fn breach(state: &State, load: &Observations, rollout: &Rollout) -> Option<String> {
     let loaded = state.loaded.get(&rollout.incoming_key()?)?;
-    let tolerated = rollout.roll()?.tolerated as usize;
+    let tolerated = rollout.roll()?.tolerated_failures as usize;
     let mut failed = failed_since(loaded, rollout);
     failed.sort_by_key(|(_, slot)| slot.last_failure.as_ref().map(|failure| failure.at));
     if failed.len() > tolerated {
@@ -121,21 +123,24 @@ pub(super) fn breach(state: &State, load: &Load, rollout: &Rollout) -> Option<St
 }
 
 /// Detects a release that fails a large share of its requests, however long it ran well before.
-pub(super) fn sudden_errors(load: &Load, rollout: &Rollout) -> Option<String> {
+pub(super) fn sudden_errors(load: &Observations, rollout: &Rollout) -> Option<String> {
     let (new, old) = responses(load, rollout)?;
     let new = new.since(rollout.started);
     (new.failed >= WINDOW_FAILURES && new.exceeds(old, WINDOW_TOLERANCE))
         .then(|| describe(new, old))
 }
 
-fn responses<'a>(load: &'a Load, rollout: &Rollout) -> Option<(&'a Responses, Answers)> {
+fn responses<'a>(
+    load: &'a Observations,
+    rollout: &Rollout,
+) -> Option<(&'a Responses, ResponseCounts)> {
     let new = load.responses.get(&rollout.incoming_key()?)?;
     let old = load.responses.get(&rollout.outgoing_key()?);
     let old = old.map(|old| old.baseline(rollout.started));
     Some((new, old.unwrap_or_default()))
 }
 
-fn describe(new: Answers, old: Answers) -> String {
+fn describe(new: ResponseCounts, old: ResponseCounts) -> String {
     format!(
         "{} of {} responses were server errors (previous release: {} of {})",
         new.failed, new.all, old.failed, old.all

@@ -3,7 +3,7 @@
 //! A live ingress is waited for. A silent one keeps serving its last table, so it cannot confirm
 //! anything: a switch does not wait for it, but frontends it may still send to stay up for a while.
 
-use super::{IngressFacts, Load};
+use super::{IngressObservation, Observations};
 use crate::{
     State, Time,
     ids::{EnvironmentKey, FrontendId, NodeId},
@@ -25,14 +25,14 @@ pub struct Ingresses<'a> {
 struct Ingress<'a> {
     id: NodeId,
     name: &'a str,
-    facts: Option<&'a IngressFacts>,
+    facts: Option<&'a IngressObservation>,
     /// When it was last heard, or could first have been.
     heard: Time,
 }
 
 impl<'a> Ingresses<'a> {
     #[must_use]
-    pub fn of(state: &'a State, load: &'a Load, now: Time) -> Self {
+    pub fn of(state: &'a State, load: &'a Observations, now: Time) -> Self {
         let (mut live, mut silent) = (Vec::new(), Vec::new());
         for node in state.nodes_with(Role::Ingress) {
             // A process nobody has heard of yet is one that confirmed nothing.
@@ -42,7 +42,7 @@ impl<'a> Ingresses<'a> {
                 processes.push(None);
             }
             for facts in processes {
-                let heard = facts.map_or(load.since, |facts| facts.heard.max(load.since));
+                let heard = facts.map_or(load.since, |facts| facts.last_seen.max(load.since));
                 let ingress = Ingress {
                     id: node.id,
                     name: &node.name,
@@ -113,7 +113,7 @@ impl<'a> Ingresses<'a> {
 
     /// Silent ingresses that have not confirmed `generation` and may still serve an older table.
     #[must_use]
-    pub fn holding(&self, generation: u64) -> Vec<NodeName> {
+    pub fn silent_unconfirmed(&self, generation: u64) -> Vec<NodeName> {
         let holds = |ingress: &&Ingress| {
             ingress.applied() < generation && self.now.since(ingress.heard) < SILENT_INGRESS_HOLD
         };

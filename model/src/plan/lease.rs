@@ -1,6 +1,6 @@
 //! Workers' leases: who is ready, silent, lost.
 
-use super::{Draft, Load};
+use super::{Draft, Observations};
 use crate::{
     State,
     command::Command,
@@ -8,7 +8,7 @@ use crate::{
     time::Millis,
 };
 
-pub(super) fn plan(state: &State, load: &Load, draft: &mut Draft) {
+pub(super) fn plan(state: &State, load: &Observations, draft: &mut Draft) {
     for node in state.nodes_with(Role::Worker) {
         let heard = load.workers.get(&node.id).copied();
         // A new leader gives everybody the whole lease again before it calls anybody lost.
@@ -21,7 +21,7 @@ pub(super) fn plan(state: &State, load: &Load, draft: &mut Draft) {
                 assumed: node.revision,
             });
         }
-        if let Some(until) = node.held_back_until().filter(|until| *until > draft.now) {
+        if let Some(until) = node.quarantined_until().filter(|until| *until > draft.now) {
             draft.wake(until);
         }
         if let Some(next) = next_verdict(node.lease, silence) {

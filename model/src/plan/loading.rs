@@ -1,9 +1,9 @@
 //! Which releases finished loading, failed to, or are unloaded.
 
-use super::{Draft, warmth};
+use super::{Draft, warm_up};
 use crate::{
     State, Time,
-    command::{Command, Verdict},
+    command::{Command, LoadResult},
     environment::{Loaded, LoadedStatus, Slot},
     health::{LOAD_DEADLINE, START_ATTEMPTS},
     ids::{LoadedKey, ServiceName},
@@ -15,7 +15,7 @@ pub(super) fn plan(state: &State, draft: &mut Draft) {
         let verdict = match loaded.status {
             LoadedStatus::Loading => loading(state, key, loaded, draft),
             LoadedStatus::Unloading if state.frontends_of(key).next().is_none() => {
-                Some(Verdict::Gone)
+                Some(LoadResult::Gone)
             }
             _ => None,
         };
@@ -37,23 +37,28 @@ pub(super) fn plan(state: &State, draft: &mut Draft) {
     }
 }
 
-fn loading(state: &State, key: &LoadedKey, loaded: &Loaded, draft: &mut Draft) -> Option<Verdict> {
-    if warmth::of(state, key).is_warm() {
-        return Some(Verdict::Running);
+fn loading(
+    state: &State,
+    key: &LoadedKey,
+    loaded: &Loaded,
+    draft: &mut Draft,
+) -> Option<LoadResult> {
+    if warm_up::of(state, key).is_warm() {
+        return Some(LoadResult::Running);
     }
     if let Some((service, slot)) = given_up(loaded) {
-        return Some(Verdict::Failed {
+        return Some(LoadResult::Failed {
             reason: failure(service, slot),
         });
     }
     let deadline = loaded.since.plus(LOAD_DEADLINE);
     if deadline <= draft.now {
-        return Some(Verdict::Failed {
+        return Some(LoadResult::Failed {
             reason: overdue(state, key, loaded, draft.now),
         });
     }
     draft.wake(deadline);
-    warmth::report(state, key, loaded, draft);
+    warm_up::report(state, key, loaded, draft);
     None
 }
 
@@ -91,7 +96,7 @@ pub(super) fn with_cause(what: String, slot: &Slot) -> String {
 }
 
 fn overdue(state: &State, key: &LoadedKey, loaded: &Loaded, now: Time) -> String {
-    let warmth = warmth::of(state, key);
+    let warmth = warm_up::of(state, key);
     let failed = loaded
         .slots
         .iter()

@@ -11,7 +11,7 @@ use crate::{
     State,
     command::{Command, NodeChange},
     ids::NodeId,
-    node::{MUTE_AFTER, Node, Role, Vote},
+    node::{Node, Role, UNREACHABLE_AFTER, Vote},
     time::Millis,
 };
 
@@ -41,7 +41,7 @@ pub enum Change {
     /// Also finishes a change that was left half done.
     SetVoters(BTreeSet<NodeId>),
     /// The leader is to leave, or to be emptied: another leads first.
-    HandOver(NodeId),
+    TransferLeadership(NodeId),
     /// Of a node that left the cluster.
     Remove(NodeId),
 }
@@ -50,7 +50,7 @@ pub enum Change {
 pub const CAUGHT_UP: u64 = 100;
 
 /// A member that did not answer for this long is not chosen for anything new.
-pub const UNHEARD: Millis = Millis::seconds(5);
+pub const RESPONSE_TIMEOUT: Millis = Millis::seconds(5);
 
 /// The next change, if one is due.
 #[must_use]
@@ -64,7 +64,7 @@ pub fn next(state: &State, membership: &Membership) -> Option<Change> {
     }
     let mut wanted = voters(state, membership);
     if let Some(successor) = successor(state, membership, &wanted) {
-        return Some(Change::HandOver(successor));
+        return Some(Change::TransferLeadership(successor));
     }
     let leader = membership.leader.as_ref();
     if leader.is_some_and(|id| membership.voters.contains(id) && !wanted.contains(id)) {
@@ -95,22 +95,23 @@ pub fn next(state: &State, membership: &Membership) -> Option<Change> {
 }
 
 /// Commands that commit what the leader has found out of the control processes: that one has been
-/// silent for [`MUTE_AFTER`], or is heard again.
+/// silent for [`UNREACHABLE_AFTER`], or is heard again.
 #[must_use]
-pub fn news(state: &State, membership: &Membership) -> Vec<Command> {
+pub fn reachability_changes(state: &State, membership: &Membership) -> Vec<Command> {
     let verdict = |node: &Node| {
         let silence = membership.silent.get(&node.id)?;
-        let mute = if node.mute.is_some() {
-            *silence >= UNHEARD
+        let mute = if node.unreachable_since.is_some() {
+            *silence >= RESPONSE_TIMEOUT
         } else {
-            *silence >= MUTE_AFTER
+            *silence >= UNREACHABLE_AFTER
         };
-        (mute != node.mute.is_some()).then_some(Command::ChangeNode {
+        (mute != node.unreachable_since.is_some()).then_some(Command::ChangeNode {
             node: node.id,
-            change: NodeChange::Mute(mute),
+            change: NodeChange::Unreachable(mute),
         })
     };
-    let voting = |node: &&Node| membership.voters.contains(&node.id) || node.mute.is_some();
+    let voting =
+        |node: &&Node| membership.voters.contains(&node.id) || node.unreachable_since.is_some();
     members(state).filter(voting).filter_map(verdict).collect()
 }
 
@@ -144,7 +145,7 @@ impl Membership {
     fn heard(&self, id: NodeId) -> bool {
         self.silent
             .get(&id)
-            .is_none_or(|silence| *silence < UNHEARD)
+            .is_none_or(|silence| *silence < RESPONSE_TIMEOUT)
     }
 
     fn caught_up(&self, id: NodeId) -> bool {
@@ -195,7 +196,7 @@ fn choose(candidates: &[&Node], count: usize, membership: &Membership) -> BTreeS
             let same = |other: &&&Node| node.zone().is_some() && other.zone() == node.zone();
             (
                 node.vote != Vote::Always,
-                node.mute.is_some(),
+                node.unreachable_since.is_some(),
                 chosen.iter().filter(same).count(),
                 !membership.voters.contains(&node.id),
                 node.id,
@@ -217,17 +218,17 @@ fn successor(state: &State, membership: &Membership, wanted: &BTreeSet<NodeId>) 
     if !goes {
         return None;
     }
-    heir(state, membership, |id| wanted.contains(&id))
+    best_successor(state, membership, |id| wanted.contains(&id))
 }
 
 /// Who would lead best instead of the leader: a voter that has everything, is heard and stays.
 #[must_use]
-pub fn heir(
+pub fn best_successor(
     state: &State,
     membership: &Membership,
     admits: impl Fn(NodeId) -> bool,
 ) -> Option<NodeId> {
-    let stays = |node: &Node| !node.draining && !node.leaving && node.mute.is_none();
+    let stays = |node: &Node| !node.draining && !node.leaving && node.unreachable_since.is_none();
     let fit = |id: &NodeId| {
         Some(*id) != membership.leader
             && admits(*id)

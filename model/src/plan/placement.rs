@@ -80,7 +80,11 @@ const FILTERS: [Filter; 12] = [
     (|c| c.node.lease == Lease::Ready, "are silent"),
     (|c| !c.node.draining, "are being drained"),
     (
-        |c| c.node.held_back_until().is_none_or(|until| until <= c.now),
+        |c| {
+            c.node
+                .quarantined_until()
+                .is_none_or(|until| until <= c.now)
+        },
         "were lost again and again and are held back",
     ),
     (
@@ -134,7 +138,7 @@ pub(crate) fn awaited(state: &State, loaded: &Loaded, service: &ServiceName, wan
     }
     let there = homes(state, loaded, service).filter(|node| {
         let held_back = node
-            .held_back_until()
+            .quarantined_until()
             .is_some_and(|until| until > state.now);
         matches!(node.lease, Lease::Ready | Lease::Suspect) && !held_back
     });
@@ -170,7 +174,7 @@ pub fn admits(state: &State, loaded: &LoadedKey, service: &ServiceName, node: No
     };
     let entry = entry(state, loaded, service);
     let there =
-        |f: &Frontend| f.service == *service && f.node == node.id && !f.observed.phase.over();
+        |f: &Frontend| f.service == *service && f.node == node.id && !f.observed.phase.has_ended();
     let candidate = Candidate {
         node,
         now: state.now,
@@ -188,11 +192,16 @@ pub fn admits(state: &State, loaded: &LoadedKey, service: &ServiceName, node: No
 /// Whether a slot of a singleton still has a frontend that runs or may run, whatever is wanted of
 /// it: the next one is placed only after it. Always false of other services.
 #[must_use]
-pub fn one_is_there(state: &State, loaded: &LoadedKey, service: &ServiceName, slot: u32) -> bool {
+pub fn singleton_is_live(
+    state: &State,
+    loaded: &LoadedKey,
+    service: &ServiceName,
+    slot: u32,
+) -> bool {
     state.is_singleton(loaded, service)
         && state
             .frontends_of(loaded)
-            .any(|f| f.service == *service && f.slot == slot && f.is_there())
+            .any(|f| f.service == *service && f.slot == slot && f.is_live())
 }
 
 /// How many nodes each filter would turn one more frontend of a service away from; empty when one
@@ -333,7 +342,7 @@ impl<'a> Tally<'a> {
         let alive = self
             .state
             .frontends_of(loaded)
-            .filter(|f| f.service == *service && !f.observed.phase.over());
+            .filter(|f| f.service == *service && !f.observed.phase.has_ended());
         alive.map(|f| f.node).chain(placed).collect()
     }
 
@@ -387,7 +396,7 @@ impl<'a> Tally<'a> {
 fn holders(state: &State, key: &LoadedKey) -> BTreeSet<NodeId> {
     let loaded = state.loaded.get(key);
     let build = loaded.and_then(|loaded| state.builds.get(&loaded.build));
-    let copies = build.into_iter().flat_map(|build| &build.holders).copied();
+    let copies = build.into_iter().flat_map(|build| &build.replicas).copied();
     let running = state.frontends_of(key).map(|frontend| frontend.node);
     copies.chain(running).collect()
 }

@@ -1,11 +1,11 @@
 //! How far promotions are: roll, watch, and go back when the incoming release fails.
 
 use super::{
-    Draft, Load, guard,
+    Draft, Observations, guard,
     ingress::Ingresses,
     loading, rolling,
     rollout::{confirmed, wait},
-    warmth, withdrawal,
+    warm_up, withdrawal,
 };
 use crate::{
     State, Time,
@@ -21,14 +21,17 @@ use crate::{
 /// The next step, if there is one to take now.
 pub(super) fn next(
     state: &State,
-    load: &Load,
+    load: &Observations,
     rollout: &Rollout,
     ingresses: &Ingresses<'_>,
     draft: &mut Draft,
 ) -> Option<Advance> {
     match &rollout.phase {
-        Phase::Guarding { generation, until } => {
-            let takeover = (*generation, *until);
+        Phase::Guarding {
+            route_version,
+            until,
+        } => {
+            let takeover = (*route_version, *until);
             guarding(state, load, rollout, takeover, ingresses, draft)
         }
         Phase::Reverting { reason } => reverting(state, rollout, reason, ingresses, draft),
@@ -42,13 +45,13 @@ pub(super) fn next(
 fn done(state: &State, rollout: &Rollout, ingresses: &Ingresses<'_>) -> bool {
     let held = |frontend: &Frontend| match frontend.desired {
         Desired::Run => true,
-        Desired::Withdrawn { generation } => {
-            ingresses.unconfirmed(generation).is_empty()
-                && !withdrawal::stays_up_for(state, ingresses, frontend, generation).is_empty()
+        Desired::Withdrawn { route_version } => {
+            ingresses.unconfirmed(route_version).is_empty()
+                && !withdrawal::stays_up_for(state, ingresses, frontend, route_version).is_empty()
         }
         Desired::Stop => false,
     };
-    let leaving = rollout.giving_way();
+    let leaving = rollout.shrinking_release();
     rolling::replaced(state, rollout)
         && state
             .leaving()
@@ -56,12 +59,12 @@ fn done(state: &State, rollout: &Rollout, ingresses: &Ingresses<'_>) -> bool {
                 frontend.loaded.environment == rollout.environment
                     && Some(&frontend.loaded.release) == leaving
             })
-            .all(|frontend| !frontend.is_there() || held(frontend))
+            .all(|frontend| !frontend.is_live() || held(frontend))
 }
 
 fn rolling(
     state: &State,
-    load: &Load,
+    load: &Observations,
     rollout: &Rollout,
     ingresses: &Ingresses<'_>,
     draft: &mut Draft,
@@ -88,7 +91,7 @@ fn rolling(
         return revert(errors);
     }
     // A rollback does not wait until the frontends of the bad release have ended.
-    let proven = rollout.roll().is_some_and(|roll| roll.proven);
+    let proven = rollout.roll().is_some_and(|roll| roll.known_good);
     if done(state, rollout, ingresses) || proven && rolling::replaced(state, rollout) {
         return Some(Advance::Settle);
     }
@@ -102,7 +105,7 @@ fn rolling(
     }
     draft.wake(rollout.deadline);
     say(state, rollout, draft);
-    warmth::report(state, &incoming, loaded, draft);
+    warm_up::report(state, &incoming, loaded, draft);
     (!rolling::step(state, rollout).is_empty()).then_some(Advance::Roll)
 }
 
@@ -144,7 +147,7 @@ fn overdue(state: &State, rollout: &Rollout, loaded: &Loaded, draft: &Draft) -> 
 /// not know a host that only the incoming release has.
 fn guarding(
     state: &State,
-    load: &Load,
+    load: &Observations,
     rollout: &Rollout,
     (generation, until): (u64, Time),
     ingresses: &Ingresses<'_>,
@@ -159,7 +162,7 @@ fn guarding(
     if draft.now < until {
         draft.wake(until);
         let rest = until.since(draft.now);
-        wait(rollout, Reason::Guarding { rest }, draft);
+        wait(rollout, Reason::Guarding { remaining: rest }, draft);
         // Frontends on standby give way when the new release grows.
         let standby = rollout.roll().is_some_and(|roll| !roll.standby.is_empty());
         return (standby && !rolling::step(state, rollout).is_empty()).then_some(Advance::Roll);
@@ -190,7 +193,7 @@ fn reverting(
     if let Some(outgoing) = rollout.outgoing_key()
         && let Some(loaded) = state.loaded.get(&outgoing)
     {
-        warmth::report(state, &outgoing, loaded, draft);
+        warm_up::report(state, &outgoing, loaded, draft);
     }
     (!rolling::step(state, rollout).is_empty()).then_some(Advance::Roll)
 }

@@ -52,13 +52,13 @@ impl Bounds {
     /// Whether one frontend can be replaced at all: there is room for a new one, or an old one may
     /// be missing.
     #[must_use]
-    pub fn leave_room(self) -> bool {
+    pub fn allow_replacement(self) -> bool {
         self.count == 0 || self.maximum > self.count || self.minimum < self.count
     }
 
     /// How often old frontends have to end before there is room for the last new one.
     #[must_use]
-    pub fn ends_awaited(self) -> u32 {
+    pub fn stop_rounds(self) -> u32 {
         let beyond = self.maximum - self.count;
         match (beyond, self.count - self.minimum) {
             // Refused on the way there; on the way back there may be one more.
@@ -153,7 +153,7 @@ pub fn replaced(state: &State, rollout: &Rollout) -> bool {
 /// How many more frontends of a service there may be just now, those of both releases counted.
 /// Beyond what [`step`] allowed, lost ones come back and failed ones are made up for.
 #[must_use]
-pub fn room(state: &State, rollout: &Rollout, service: &ServiceName) -> u32 {
+pub fn capacity(state: &State, rollout: &Rollout, service: &ServiceName) -> u32 {
     let Some(course) = Course::of(state, rollout) else {
         return u32::MAX;
     };
@@ -202,12 +202,22 @@ impl<'a> Course<'a> {
             let before = roll.incoming.clone().unwrap_or_default();
             (
                 Side::of(state, incoming, before, &nothing()),
-                Side::of(state, outgoing, roll.outgoing.clone(), &roll.grown.outgoing),
+                Side::of(
+                    state,
+                    outgoing,
+                    roll.outgoing.clone(),
+                    &roll.autoscaled.outgoing,
+                ),
             )
         } else {
             (
                 Side::of(state, outgoing, standby::counts(roll), &nothing()),
-                Side::of(state, incoming, roll.targets.clone(), &roll.grown.targets),
+                Side::of(
+                    state,
+                    incoming,
+                    roll.targets.clone(),
+                    &roll.autoscaled.targets,
+                ),
             )
         };
         Some(Self {
@@ -249,7 +259,7 @@ impl<'a> Course<'a> {
         let bounds = bounds(deployment, count);
         // That there is room was asked for the count on the way there. The one to return to may be
         // smaller, and round to none; what cannot go back would end with nothing.
-        if self.back && !bounds.leave_room() {
+        if self.back && !bounds.allow_replacement() {
             return Bounds {
                 maximum: count + 1,
                 ..bounds
@@ -311,7 +321,7 @@ impl<'a> Side<'a> {
         let group = self.key.as_ref().and_then(|key| state.group(key, service));
         Tally {
             desired: desired.copied().unwrap_or(0),
-            there: group.map_or(0, Group::there),
+            there: group.map_or(0, Group::live),
             kept: group.map_or(0, Group::kept),
             healthy: group.map_or(0, Group::healthy),
         }

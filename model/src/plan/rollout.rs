@@ -1,6 +1,6 @@
 //! How far activations are: warm up, switch, wait for confirmation, let requests end.
 
-use super::{Draft, Load, ingress::Ingresses, promotion, warmth};
+use super::{Draft, Observations, ingress::Ingresses, promotion, warm_up};
 use crate::{
     State,
     command::{Advance, Command},
@@ -9,19 +9,24 @@ use crate::{
     rollout::{Phase, Rollout},
 };
 
-pub(super) fn plan(state: &State, load: &Load, ingresses: &Ingresses<'_>, draft: &mut Draft) {
+pub(super) fn plan(
+    state: &State,
+    load: &Observations,
+    ingresses: &Ingresses<'_>,
+    draft: &mut Draft,
+) {
     for rollout in state
         .rollouts
         .values()
-        .filter(|rollout| !rollout.phase.over())
+        .filter(|rollout| !rollout.phase.has_ended())
     {
         let step = match rollout.phase {
             Phase::Warming => warming(state, rollout, draft),
-            Phase::Switching { generation } => {
-                switching(state, rollout, generation, ingresses, draft)
+            Phase::Switching { route_version } => {
+                switching(state, rollout, route_version, ingresses, draft)
             }
-            Phase::Draining { generation } => {
-                draining(state, rollout, generation, ingresses, draft)
+            Phase::Draining { route_version } => {
+                draining(state, rollout, route_version, ingresses, draft)
             }
             Phase::Rolling | Phase::Guarding { .. } | Phase::Reverting { .. } => {
                 promotion::next(state, load, rollout, ingresses, draft)
@@ -55,7 +60,7 @@ fn warming(state: &State, rollout: &Rollout, draft: &mut Draft) -> Option<Advanc
             reason: format!("the release is {}", loaded.status.as_str()),
         });
     }
-    let warmth = warmth::of(state, &incoming);
+    let warmth = warm_up::of(state, &incoming);
     if warmth.is_warm() {
         return Some(Advance::Switch);
     }
@@ -75,7 +80,7 @@ fn warming(state: &State, rollout: &Rollout, draft: &mut Draft) -> Option<Advanc
         wanted: warmth.wanted,
     };
     wait(rollout, reason, draft);
-    warmth::report(state, &incoming, loaded, draft);
+    warm_up::report(state, &incoming, loaded, draft);
     None
 }
 
@@ -86,7 +91,7 @@ fn switching(
     ingresses: &Ingresses<'_>,
     draft: &mut Draft,
 ) -> Option<Advance> {
-    let silent = ingresses.holding(generation);
+    let silent = ingresses.silent_unconfirmed(generation);
     if !silent.is_empty() {
         let held = leaving(state, rollout);
         let reason = Reason::SilentIngress {
@@ -125,10 +130,10 @@ fn draining(
     let reason = if unheard.is_empty() {
         Reason::InFlight {
             frontends: leaving(state, rollout),
-            rest: until.since(draft.now),
+            remaining: until.since(draft.now),
         }
     } else {
-        Reason::Listening { nodes: unheard }
+        Reason::AwaitingReports { nodes: unheard }
     };
     wait(rollout, reason, draft);
     None
@@ -148,7 +153,14 @@ pub(super) fn confirmed(
     if let Some(at) = ingresses.next_change() {
         draft.wake(at);
     }
-    wait(rollout, Reason::Unconfirmed { generation, nodes }, draft);
+    wait(
+        rollout,
+        Reason::Unconfirmed {
+            route_version: generation,
+            nodes,
+        },
+        draft,
+    );
     false
 }
 

@@ -1,21 +1,26 @@
 //! How many frontends the load asks for.
 //!
-//! Only services that there is news of are looked at ([`crate::scaling::Signals::look`]). A decision
-//! that changes nothing is committed only when its reason is news ([`Past::is_told`]).
+//! Only services that there is news of are looked at ([`crate::scaling::Signals::snapshot`]). A decision
+//! that changes nothing is committed only when its reason is news ([`Past::should_record`]).
 
 use std::collections::BTreeSet;
 
-use super::{BATCH, Draft, Load, ingress::Ingresses};
+use super::{BATCH, Draft, Observations, ingress::Ingresses};
 #[cfg(doc)]
 use crate::scaling::Past;
 use crate::{
     State,
     command::{Command, Rescale},
     ids::{LoadedKey, ServiceName},
-    scaling::{SWEEP, Subject},
+    scaling::{SWEEP_INTERVAL, Subject},
 };
 
-pub(super) fn plan(state: &State, load: &Load, ingresses: &Ingresses<'_>, draft: &mut Draft) {
+pub(super) fn plan(
+    state: &State,
+    load: &Observations,
+    ingresses: &Ingresses<'_>,
+    draft: &mut Draft,
+) {
     if load.signals.is_empty() {
         return;
     }
@@ -38,12 +43,12 @@ pub(super) fn plan(state: &State, load: &Load, ingresses: &Ingresses<'_>, draft:
             .map(|chunk| Command::Rescale(chunk.to_vec())),
     );
     // Silence is news that nobody brings.
-    draft.wake(draft.now.plus(SWEEP));
+    draft.wake(draft.now.plus(SWEEP_INTERVAL));
 }
 
 fn told(subject: Subject<'_>, service: &ServiceName) -> Option<Rescale> {
     let decision = subject.decide();
-    subject.past.is_told(&decision).then(|| Rescale {
+    subject.past.should_record(&decision).then(|| Rescale {
         loaded: subject.key,
         service: service.clone(),
         decision,
@@ -56,7 +61,7 @@ fn counted(state: &State, loaded: &LoadedKey) -> LoadedKey {
     let promotion = state
         .rollouts
         .get(&loaded.environment)
-        .filter(|rollout| rollout.giving_way() == Some(&loaded.release));
+        .filter(|rollout| rollout.shrinking_release() == Some(&loaded.release));
     let keys = promotion.map(|promotion| [promotion.incoming_key(), promotion.outgoing_key()]);
     let mut keys = keys.into_iter().flatten().flatten();
     keys.find(|key| key != loaded)

@@ -9,9 +9,9 @@ use std::{cell::LazyCell, collections::BTreeSet};
 
 use super::{
     Draft,
+    mass_failure::Restraint,
     placement::{self, Tally},
     rolling,
-    storm::Restraint,
 };
 use crate::{
     State, Time,
@@ -41,7 +41,8 @@ pub(super) fn plan(state: &State, full_disks: &BTreeSet<NodeId>, draft: &mut Dra
             .rollouts
             .get(&key.environment)
             .filter(|rollout| rollout.concerns(&key.release));
-        let giving_way = rollout.and_then(|rollout| rollout.giving_way()) == Some(&key.release);
+        let giving_way =
+            rollout.and_then(|rollout| rollout.shrinking_release()) == Some(&key.release);
         let work = Work {
             state,
             environment,
@@ -61,7 +62,7 @@ pub(super) fn plan(state: &State, full_disks: &BTreeSet<NodeId>, draft: &mut Dra
                 let begun = draft.placements.iter().filter(|placement| {
                     placement.loaded.environment == key.environment && placement.service == *service
                 });
-                let room = rolling::room(state, rollout, service) as usize;
+                let room = rolling::capacity(state, rollout, service) as usize;
                 missing.truncate(room.saturating_sub(begun.count()));
             }
             if let Some(restraint) = &mut restraint {
@@ -195,7 +196,7 @@ impl Work<'_> {
             let rollout = self.state.rollouts.get(&self.key.environment);
             rollout
                 .filter(|rollout| rollout.concerns(&self.key.release))
-                .is_none_or(|rollout| rolling::room(self.state, rollout, service) > 0)
+                .is_none_or(|rollout| rolling::capacity(self.state, rollout, service) > 0)
                 && Tally::of(self.state, now).place(self.key, service).is_ok()
         });
         let fails = |slot: u32| {
@@ -306,7 +307,7 @@ fn fill(
         .copied();
     for frontend in held.iter().copied() {
         match frontend.observed.phase {
-            phase if phase.over() => forget(frontend, draft),
+            phase if phase.has_ended() => forget(frontend, draft),
             Phase::Unhealthy if recycling => {
                 leave(frontend, "it is unhealthy and recycling is ON", draft);
             }
@@ -350,7 +351,7 @@ fn rested(
             service: service.clone(),
             slot,
             failures: memory.failures,
-            rest: until.since(draft.now),
+            remaining: until.since(draft.now),
             last: failure.reason.clone(),
         },
     });
@@ -396,7 +397,7 @@ fn place(
 fn leave(frontend: &Frontend, why: &str, draft: &mut Draft) {
     let never_served = frontend.observed.phase < Phase::Healthy && !frontend.observed.served;
     let why = why.to_owned();
-    let action = if frontend.observed.phase.over() {
+    let action = if frontend.observed.phase.has_ended() {
         Action::Forget
     } else if never_served {
         Action::Stop { why }

@@ -54,7 +54,7 @@ pub(super) fn displaced(state: &State, rollout: &Rollout) -> u32 {
 #[must_use]
 pub fn is_bypassed(state: &State, key: &LoadedKey, service: &ServiceName) -> bool {
     let rollout = state.rollouts.get(&key.environment);
-    let Some(rollout) = rollout.filter(|r| r.giving_way() == Some(&key.release)) else {
+    let Some(rollout) = rollout.filter(|r| r.shrinking_release() == Some(&key.release)) else {
         return false;
     };
     let Some(&target) = rollout.roll().and_then(|roll| roll.standby.get(service)) else {
@@ -93,7 +93,7 @@ pub fn warnings(state: &State, rollout: &Rollout) -> Vec<String> {
         return Vec::new();
     };
     let warning = |(name, target): (&ServiceName, &u32)| {
-        let grown = roll.grown.outgoing.get(name).copied().unwrap_or(0);
+        let grown = roll.autoscaled.outgoing.get(name).copied().unwrap_or(0);
         let before = roll.outgoing.get(name)?.saturating_sub(grown);
         let kept = *old.desired.get(name).filter(|kept| **kept < before)?;
         let deployment = new.manifest.services.get(name).map(|s| s.deployment);

@@ -1,11 +1,11 @@
 //! Which timers are due.
 
-use super::{Draft, Load};
+use super::{Draft, Observations};
 use crate::{
     Command, State, command::TimerCommand, manifest::Concurrency, node::LOST_AFTER, timer,
 };
 
-pub(super) fn plan(state: &State, load: &Load, draft: &mut Draft) {
+pub(super) fn plan(state: &State, load: &Observations, draft: &mut Draft) {
     // Until then, a job may have ended without a new leader knowing it.
     let informed = load.since.plus(LOST_AFTER);
     for key in state.timers.keys() {

@@ -26,8 +26,8 @@ pub(super) fn plan(state: &State, ingresses: &Ingresses<'_>, draft: &mut Draft) 
     for frontend in state.leaving() {
         match frontend.desired {
             Desired::Run => {}
-            Desired::Withdrawn { generation } => {
-                let wait = wait(state, ingresses, frontend, generation, draft);
+            Desired::Withdrawn { route_version } => {
+                let wait = wait(state, ingresses, frontend, route_version, draft);
                 if let Some(wait) = wait {
                     let group = groups
                         .entry(frontend.loaded.environment.clone())
@@ -35,7 +35,7 @@ pub(super) fn plan(state: &State, ingresses: &Ingresses<'_>, draft: &mut Draft) 
                     group.add(frontend, wait);
                 }
             }
-            Desired::Stop if frontend.observed.phase.over() => {
+            Desired::Stop if frontend.observed.phase.has_ended() => {
                 draft.step(step(frontend, Action::Forget));
             }
             Desired::Stop => {}
@@ -54,7 +54,7 @@ fn wait(
     generation: u64,
     draft: &mut Draft,
 ) -> Option<Reason> {
-    if frontend.observed.phase.over() {
+    if frontend.observed.phase.has_ended() {
         draft.step(step(frontend, Action::Forget));
         return None;
     }
@@ -74,7 +74,7 @@ fn wait(
             }
         } else {
             Reason::Unconfirmed {
-                generation,
+                route_version: generation,
                 nodes: unconfirmed,
             }
         });
@@ -94,7 +94,10 @@ fn wait(
     if draft.now < idle_from {
         draft.wake(idle_from);
         let rest = idle_from.since(draft.now);
-        return Some(Reason::InFlight { frontends: 1, rest });
+        return Some(Reason::InFlight {
+            frontends: 1,
+            remaining: rest,
+        });
     }
     let why = if busy {
         "its drain time is over"
@@ -123,7 +126,7 @@ pub(super) fn stays_up_for(
     if awaited || !may_be_sent_to(state, frontend) {
         return Vec::new();
     }
-    ingresses.holding(generation)
+    ingresses.silent_unconfirmed(generation)
 }
 
 /// Whether any route table can have had it.
@@ -165,12 +168,15 @@ impl Group {
         let since = frontend.desired_since;
         self.since = Some(self.since.map_or(since, |before| before.min(since)));
         match reason {
-            Reason::InFlight { rest, .. } => {
-                self.in_flight = (self.in_flight.0 + 1, self.in_flight.1.max(rest));
+            Reason::InFlight { remaining, .. } => {
+                self.in_flight = (self.in_flight.0 + 1, self.in_flight.1.max(remaining));
             }
-            Reason::Unconfirmed { generation, nodes } => {
+            Reason::Unconfirmed {
+                route_version,
+                nodes,
+            } => {
                 let (highest, names) = self.unconfirmed.get_or_insert_default();
-                *highest = generation.max(*highest);
+                *highest = route_version.max(*highest);
                 names.extend(nodes);
             }
             Reason::SilentIngress { nodes, .. } => {
@@ -185,7 +191,7 @@ impl Group {
         let mut reasons = Vec::new();
         if let Some((generation, nodes)) = self.unconfirmed {
             reasons.push(Reason::Unconfirmed {
-                generation,
+                route_version: generation,
                 nodes: nodes.into_iter().collect(),
             });
         }
@@ -198,7 +204,10 @@ impl Group {
         }
         if self.in_flight.0 > 0 {
             let (frontends, rest) = self.in_flight;
-            reasons.push(Reason::InFlight { frontends, rest });
+            reasons.push(Reason::InFlight {
+                frontends,
+                remaining: rest,
+            });
         }
         draft
             .waiting

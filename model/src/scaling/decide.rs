@@ -3,12 +3,14 @@
 mod step;
 mod target;
 
-use super::{Cause, Decision, Hold, Past, Policy, Reading, ServiceSignals, Size, window::SETTLED};
+use super::{
+    Cause, Decision, Hold, Policy, Reading, ScalingHistory, ServiceSignals, Size, window::SETTLED,
+};
 use crate::{Time, environment::Limits, time::Millis};
 
 /// Everything a decision depends on.
 #[derive(Clone, Copy, Debug)]
-pub struct Question<'a> {
+pub struct DecisionInput<'a> {
     pub policy: Policy,
     pub bounds: Limits,
     pub size: Size,
@@ -16,25 +18,25 @@ pub struct Question<'a> {
     pub desired: u32,
     /// Healthy frontends.
     pub ready: u32,
-    pub past: &'a Past,
+    pub history: &'a ScalingHistory,
     pub signals: &'a ServiceSignals,
     /// Of the ready frontends, by their agents.
-    pub frontends: Heard,
+    pub frontends: Coverage,
     /// Of the ingresses that may send to them.
-    pub ingresses: Heard,
+    pub ingresses: Coverage,
     pub gates: Gates,
     pub now: Time,
 }
 
 /// How many were heard of lately.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Heard {
+pub struct Coverage {
     pub fresh: u32,
-    pub of: u32,
+    pub expected: u32,
     /// When the first was heard.
     pub first: Option<Time>,
     /// Since when nothing is missing.
-    pub whole: Option<Time>,
+    pub complete_since: Option<Time>,
 }
 
 /// What forbids a change whatever the load.
@@ -50,7 +52,7 @@ pub enum Gate {
     /// The release is kept warm, to be switched to at once.
     Warm { until: Time },
     /// The release has not carried the load for as long as its windows reach.
-    Young { until: Time },
+    RecentlyActivated { until: Time },
 }
 
 /// How many frontends there shall be, and why.
@@ -58,7 +60,7 @@ pub enum Gate {
 /// The answer is within the bounds whatever the question says; it is lower than the count only if
 /// the count was above its maximum or every sample that counts was heard.
 #[must_use]
-pub fn decide(question: &Question<'_>) -> Decision {
+pub fn decide(question: &DecisionInput<'_>) -> Decision {
     let bounds = question.limits();
     if bounds.clamp(question.desired) != question.desired {
         let to = bounds.clamp(question.desired);
@@ -73,7 +75,7 @@ pub fn decide(question: &Question<'_>) -> Decision {
     }
 }
 
-impl Question<'_> {
+impl DecisionInput<'_> {
     /// The bounds, as a range that a count can be in.
     fn limits(&self) -> Limits {
         Limits {
@@ -89,7 +91,7 @@ impl Question<'_> {
     }
 
     fn decision(&self, to: u32, cause: Cause, mut readings: Vec<Reading>) -> Decision {
-        readings.sort_by_key(|reading| (std::cmp::Reverse(reading.asks), reading.signal));
+        readings.sort_by_key(|reading| (std::cmp::Reverse(reading.desired), reading.signal));
         Decision {
             at: self.now,
             from: self.desired,
@@ -98,7 +100,7 @@ impl Question<'_> {
             policy: self.policy.kind(),
             bounds: self.bounds,
             ready: self.ready,
-            unheard: self.unheard(),
+            unreported: self.unheard(),
             readings,
         }
     }
@@ -135,30 +137,40 @@ impl Question<'_> {
     /// the future was made by a clock that was ahead: it counts as made just now.
     fn resting(&self, since: Option<Time>, wait: Millis) -> Option<Hold> {
         let rest = Millis(wait.0.saturating_sub(self.now.since(since?).0));
-        (rest.0 > 0).then_some(Hold::Grace { rest })
+        (rest.0 > 0).then_some(Hold::Grace { remaining: rest })
     }
 
     /// Why usage of the last `window` must not lower anything.
     fn unsound_usage(&self, window: Millis) -> Option<Hold> {
-        let Heard { fresh, of, .. } = self.frontends;
+        let Coverage {
+            fresh, expected, ..
+        } = self.frontends;
         if self.frontends.age(self.now) < SETTLED {
             return self.frontends.incomplete(SETTLED.max(window), self.now);
         }
-        if fresh < of.max(self.ready) {
-            let of = of.max(self.ready);
-            return Some(Hold::UnheardFrontends { heard: fresh, of });
+        if fresh < expected.max(self.ready) {
+            let expected = expected.max(self.ready);
+            return Some(Hold::MissingFrontendReports {
+                reported: fresh,
+                expected,
+            });
         }
         self.frontends.incomplete(window, self.now)
     }
 
     /// Why traffic of the last `window` must not lower anything.
     fn unsound_traffic(&self, window: Millis) -> Option<Hold> {
-        let Heard { fresh, of, .. } = self.ingresses;
+        let Coverage {
+            fresh, expected, ..
+        } = self.ingresses;
         if self.ingresses.age(self.now) < SETTLED {
             return self.ingresses.incomplete(SETTLED.max(window), self.now);
         }
-        if fresh < of || of == 0 {
-            return Some(Hold::UnheardIngresses { heard: fresh, of });
+        if fresh < expected || expected == 0 {
+            return Some(Hold::MissingIngressReports {
+                reported: fresh,
+                expected,
+            });
         }
         self.ingresses.incomplete(window, self.now)
     }
@@ -169,16 +181,16 @@ impl Gate {
         match self {
             Self::Rollout => Hold::Rollout,
             Self::Warm { until } => Hold::Warm {
-                rest: until.since(now),
+                remaining: until.since(now),
             },
-            Self::Young { until } => Hold::Filling {
-                rest: until.since(now),
+            Self::RecentlyActivated { until } => Hold::Filling {
+                remaining: until.since(now),
             },
         }
     }
 }
 
-impl Heard {
+impl Coverage {
     /// For how long there have been samples.
     fn age(&self, now: Time) -> Millis {
         self.first.map_or(Millis(0), |first| now.since(first))
@@ -191,8 +203,8 @@ impl Heard {
             Some(Millis(window.0.saturating_sub(age.0))).filter(|rest| rest.0 > 0)
         };
         if let Some(rest) = rest(self.first) {
-            return Some(Hold::Filling { rest });
+            return Some(Hold::Filling { remaining: rest });
         }
-        rest(self.whole).map(|rest| Hold::Gap { rest })
+        rest(self.complete_since).map(|rest| Hold::Gap { remaining: rest })
     }
 }

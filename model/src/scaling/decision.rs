@@ -28,7 +28,7 @@ pub struct Decision {
     pub ready: u32,
     /// Those of them that nobody heard of lately: `target` grows as if they did what the others do.
     #[wire(300)]
-    pub unheard: u32,
+    pub unreported: u32,
     /// What was measured and what it asked for, the most demanding first.
     #[wire(8)]
     pub readings: Vec<Reading>,
@@ -60,35 +60,35 @@ pub enum Hold {
     AtMaximum,
     /// The grace period or the cooldown since the last change is not over.
     #[wire(12)]
-    Grace { rest: Millis },
+    Grace { remaining: Millis },
     /// Fewer would do, and no frontend leaves while a rollout is under way.
     #[wire(13)]
     Rollout,
     /// Fewer would do, and the release is kept warm for this long, to be switched to at once.
     #[wire(14)]
-    Warm { rest: Millis },
+    Warm { remaining: Millis },
     /// The windows are not filled: the leader is new, or the service is.
     #[wire(15)]
-    Filling { rest: Millis },
+    Filling { remaining: Millis },
     /// Not every frontend was heard of lately.
     #[wire(16)]
-    UnheardFrontends {
+    MissingFrontendReports {
         #[wire(1)]
-        heard: u32,
+        reported: u32,
         #[wire(2)]
-        of: u32,
+        expected: u32,
     },
     /// Not every ingress was heard of lately.
     #[wire(17)]
-    UnheardIngresses {
+    MissingIngressReports {
         #[wire(1)]
-        heard: u32,
+        reported: u32,
         #[wire(2)]
-        of: u32,
+        expected: u32,
     },
     /// Something was missing or made no sense within the window; it is whole again in this time.
     #[wire(18)]
-    Gap { rest: Millis },
+    Gap { remaining: Millis },
     /// No frontend is ready that could be measured.
     #[wire(19)]
     NothingReady,
@@ -100,7 +100,7 @@ pub enum Hold {
 impl Hold {
     /// Whether two holds are the same but for their numbers.
     #[must_use]
-    pub fn is_like(self, other: Self) -> bool {
+    pub fn is_same_kind(self, other: Self) -> bool {
         std::mem::discriminant(&self) == std::mem::discriminant(&other)
     }
 }
@@ -108,9 +108,9 @@ impl Hold {
 impl Cause {
     /// Whether two causes are the same but for their numbers.
     #[must_use]
-    pub fn is_like(self, other: Self) -> bool {
+    pub fn is_same_kind(self, other: Self) -> bool {
         match (self, other) {
-            (Self::Held(a), Self::Held(b)) => a.is_like(b),
+            (Self::Held(a), Self::Held(b)) => a.is_same_kind(b),
             (a, b) => a == b,
         }
     }
@@ -173,12 +173,12 @@ pub struct Reading {
     pub limit: u64,
     /// The count it asks for, before bounds.
     #[wire(5)]
-    pub asks: u32,
+    pub desired: u32,
 }
 
 /// What is remembered of the counts of one service of a loaded release.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Wire)]
-pub struct Past {
+pub struct ScalingHistory {
     #[wire(1)]
     pub grew: Option<Time>,
     #[wire(2)]
@@ -194,7 +194,7 @@ pub struct Past {
 /// How many decisions are remembered of each service.
 pub const KEPT_DECISIONS: usize = 20;
 
-impl Past {
+impl ScalingHistory {
     /// The last change of the count, whoever made it.
     #[must_use]
     pub fn changed(&self) -> Option<Time> {
@@ -223,7 +223,7 @@ impl Past {
     /// another reason than before, and then at most once a minute. That nothing is to be done is
     /// told only behind an obstacle.
     #[must_use]
-    pub fn is_told(&self, decision: &Decision) -> bool {
+    pub fn should_record(&self, decision: &Decision) -> bool {
         let Cause::Held(hold) = decision.cause else {
             return true;
         };
@@ -237,7 +237,7 @@ impl Past {
             Some(last) => {
                 let obstacle = matches!(last.cause, Cause::Held(before) if before != Hold::Steady);
                 let rested = decision.at.since(last.at) >= BETWEEN_HOLDS;
-                let news = !last.cause.is_like(decision.cause);
+                let news = !last.cause.is_same_kind(decision.cause);
                 rested && news && (obstacle && hold == Hold::Steady || !quiet)
             }
         }

@@ -1,13 +1,13 @@
 //! What the leader would decide now, and what it sees: the answer to `env autoscaling describe`.
 
 use super::{
-    Decision, Flow, Heard, Policy, ServiceSignals, Signal, Size, Target, question::Subject,
+    Coverage, Decision, Policy, ServiceSignals, Signal, Size, Target, Totals, question::Subject,
 };
 use crate::{
     State, Time,
     environment::Limits,
     ids::{LoadedKey, ServiceName},
-    plan::{Load, ingress::Ingresses},
+    plan::{Observations, ingress::Ingresses},
     time::Millis,
 };
 
@@ -22,9 +22,9 @@ pub struct Explanation {
     /// Healthy frontends.
     pub ready: u32,
     /// Of the ready frontends, by their agents.
-    pub frontends: Heard,
+    pub frontends: Coverage,
     /// Of the ingresses that may send to them.
-    pub ingresses: Heard,
+    pub ingresses: Coverage,
     /// When the last agent spoke of one of its frontends.
     pub last_usage: Option<Time>,
     /// When the last ingress spoke.
@@ -73,7 +73,7 @@ pub struct Point {
 #[must_use]
 pub fn explain(
     state: &State,
-    load: &Load,
+    load: &Observations,
     loaded: &LoadedKey,
     service: &ServiceName,
     now: Time,
@@ -140,7 +140,7 @@ fn measures(signals: &ServiceSignals, size: Size, ready: u32, now: Time) -> Vec<
 }
 
 /// In thousandths of the signal's unit, of one ready frontend; `None` if there is no such signal.
-fn mean(signal: Signal, flow: &Flow, size: Size, window: Millis, ready: u32) -> Option<u64> {
+fn mean(signal: Signal, flow: &Totals, size: Size, window: Millis, ready: u32) -> Option<u64> {
     let (amount, times, divided) = match signal {
         Signal::Cpu => (
             flow.cpu_usec,
@@ -159,7 +159,7 @@ fn mean(signal: Signal, flow: &Flow, size: Size, window: Millis, ready: u32) -> 
     Some(u64::try_from(value).unwrap_or(u64::MAX))
 }
 
-fn point((at, flow): (Time, Flow)) -> Point {
+fn point((at, flow): (Time, Totals)) -> Point {
     const LENGTH_MS: u64 = 10_000;
     let second = |amount: u64| amount.saturating_mul(1000) / (LENGTH_MS / 1000);
     Point {
@@ -168,6 +168,6 @@ fn point((at, flow): (Time, Flow)) -> Point {
         requests: second(flow.requests),
         errors: second(flow.errors),
         in_flight: flow.in_flight_ms.saturating_mul(1000) / LENGTH_MS,
-        frontends: flow.heard_ms.saturating_mul(1000) / LENGTH_MS,
+        frontends: flow.reported_ms.saturating_mul(1000) / LENGTH_MS,
     }
 }

@@ -31,9 +31,9 @@ impl fmt::Display for Decision {
         }
         write!(f, "; {} ready", self.ready)?;
         // That hold has said so.
-        let said = matches!(self.cause, Cause::Held(Hold::UnheardFrontends { .. }));
-        if self.unheard > 0 && !said {
-            write!(f, ", {} of them unheard", self.unheard)?;
+        let said = matches!(self.cause, Cause::Held(Hold::MissingFrontendReports { .. }));
+        if self.unreported > 0 && !said {
+            write!(f, ", {} of them unheard", self.unreported)?;
         }
         write!(f, ", bounds {} to {}", self.bounds.min, self.bounds.max)
     }
@@ -46,14 +46,14 @@ impl Decision {
             window,
             value,
             limit,
-            asks,
+            desired,
         } = *reading;
         let (value, limit, unit) = (Thousandths(value), Thousandths(limit), signal.unit());
         let signal = signal.as_str();
         match self.policy {
             PolicyKind::Target => write!(
                 f,
-                "{signal} {value}{unit} over {window} asks for ceil({value} / {limit}) = {asks}"
+                "{signal} {value}{unit} over {window} asks for ceil({value} / {limit}) = {desired}"
             ),
             PolicyKind::Step => {
                 let up = window == Step::UP_WINDOW;
@@ -65,7 +65,7 @@ impl Decision {
                 };
                 write!(
                     f,
-                    "mean {signal} {value}{unit} over {window} is {side} {limit}{unit} and asks for {asks}"
+                    "mean {signal} {value}{unit} over {window} is {side} {limit}{unit} and asks for {desired}"
                 )
             }
         }
@@ -77,30 +77,39 @@ impl fmt::Display for Hold {
         match self {
             Self::Steady => f.write_str("the load asks for nothing else"),
             Self::AtMaximum => f.write_str("the load asks for more than the maximum"),
-            Self::Grace { rest } => {
-                write!(f, "the last change was not long ago, wait {rest} more")
+            Self::Grace { remaining } => {
+                write!(f, "the last change was not long ago, wait {remaining} more")
             }
             Self::Rollout => {
                 f.write_str("fewer would do, and none leaves while a rollout is under way")
             }
-            Self::Warm { rest } => {
+            Self::Warm { remaining } => {
                 write!(
                     f,
-                    "fewer would do, and the release is kept warm for {rest} more"
+                    "fewer would do, and the release is kept warm for {remaining} more"
                 )
             }
-            Self::Filling { rest } => {
-                write!(f, "the windows are not filled yet, that takes {rest} more")
+            Self::Filling { remaining } => {
+                write!(
+                    f,
+                    "the windows are not filled yet, that takes {remaining} more"
+                )
             }
-            Self::UnheardFrontends { heard, of } => {
-                write!(f, "only {heard} of {of} frontends were heard of lately")
+            Self::MissingFrontendReports { reported, expected } => {
+                write!(
+                    f,
+                    "only {reported} of {expected} frontends were heard of lately"
+                )
             }
-            Self::UnheardIngresses { heard, of } => {
-                write!(f, "only {heard} of {of} ingresses were heard of lately")
+            Self::MissingIngressReports { reported, expected } => {
+                write!(
+                    f,
+                    "only {reported} of {expected} ingresses were heard of lately"
+                )
             }
-            Self::Gap { rest } => write!(
+            Self::Gap { remaining } => write!(
                 f,
-                "samples are missing in the window, it is whole again in {rest}"
+                "samples are missing in the window, it is whole again in {remaining}"
             ),
             Self::NothingReady => f.write_str("no frontend is ready that could be measured"),
             Self::NoTarget => f.write_str("there is no target that could be measured"),

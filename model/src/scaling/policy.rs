@@ -91,7 +91,7 @@ impl Default for Step {
 }
 
 /// The shortest grace period (surface.md A.3).
-pub const LEAST_GRACE: Millis = Millis::seconds(60);
+pub const MIN_GRACE: Millis = Millis::seconds(60);
 
 /// As many frontends as carry the load with each at its target; the signal that asks for most wins.
 /// The fast window is that of the Knative pod autoscaler, the tolerance and the memory for shrinking
@@ -134,7 +134,7 @@ impl Target {
 impl Target {
     /// The part of the cooldown in which it is known what the load asked for.
     #[must_use]
-    pub fn reach(&self) -> Millis {
+    pub fn lookback(&self) -> Millis {
         self.cooldown.min(REMEMBERED)
     }
 }
@@ -150,7 +150,7 @@ pub const COOLDOWN: Millis = Millis::seconds(300);
 
 /// The longest cooldown. What the load asked for is remembered for five minutes; a longer cooldown
 /// also counts from the last change.
-pub const LONGEST_COOLDOWN: Millis = Millis::seconds(3600);
+pub const MAX_COOLDOWN: Millis = Millis::seconds(3600);
 
 impl Default for Target {
     fn default() -> Self {
@@ -200,10 +200,10 @@ impl Policy {
 
     /// How far back is looked before a count is lowered.
     #[must_use]
-    pub fn reach(&self) -> Millis {
+    pub fn lookback(&self) -> Millis {
         match self {
             Self::Step(_) => Step::DOWN_WINDOW,
-            Self::Target(target) => target.reach().max(Target::SLOW_WINDOW),
+            Self::Target(target) => target.lookback().max(Target::SLOW_WINDOW),
         }
     }
 

@@ -1,16 +1,16 @@
-//! What is asked about one service: the state and what the leader heard, as a [`Question`].
+//! What is asked about one service: the state and what the leader heard, as a [`DecisionInput`].
 
 use std::{borrow::Cow, fmt};
 
 use super::{
-    Decision, FRESH, Gate, Gates, Heard, Past, Policy, Question, ServiceSignals, Size, decide,
-    policy_of,
+    Coverage, Decision, DecisionInput, Gate, Gates, MAX_SAMPLE_AGE, Policy, ScalingHistory,
+    ServiceSignals, Size, decide, policy_of,
 };
 use crate::{
     State, Time,
     environment::{Limits, Loaded, LoadedStatus},
     ids::{LoadedKey, NodeId, ServiceName},
-    plan::{Load, ingress::Ingresses},
+    plan::{Observations, ingress::Ingresses},
     rollout::{Phase, Rollout, Strategy},
     state::Group,
     time::Millis,
@@ -27,15 +27,15 @@ const WARM: Millis = Millis::seconds(15 * 60);
 pub(crate) struct Subject<'a> {
     /// The release whose count it is; of a promotion the one that it goes to.
     pub key: LoadedKey,
-    pub past: &'a Past,
+    pub past: &'a ScalingHistory,
     policy: Policy,
     bounds: Limits,
     size: Size,
     desired: u32,
     ready: u32,
     signals: Cow<'a, ServiceSignals>,
-    pub frontends: Heard,
-    pub ingresses: Heard,
+    pub frontends: Coverage,
+    pub ingresses: Coverage,
     gates: Gates,
     now: Time,
 }
@@ -83,7 +83,7 @@ impl<'a> Subject<'a> {
     /// The question about a service of a loaded release, or why there is none.
     pub(crate) fn of(
         state: &'a State,
-        load: &'a Load,
+        load: &'a Observations,
         ingresses: &Ingresses<'_>,
         key: &LoadedKey,
         service: &ServiceName,
@@ -106,11 +106,11 @@ impl<'a> Subject<'a> {
             return Err(Unscaled::Pinned);
         }
         let rollout = state.rollouts.get(&key.environment);
-        let rollout = rollout.filter(|rollout| !rollout.phase.over());
+        let rollout = rollout.filter(|rollout| !rollout.phase.has_ended());
         let promotion = rollout.filter(|rollout| rollout.concerns(&key.release));
         let other = match promotion {
             Some(promotion) => {
-                if promotion.giving_way() == Some(&key.release) {
+                if promotion.shrinking_release() == Some(&key.release) {
                     return Err(Unscaled::GivingWay);
                 }
                 other_key(promotion, key)
@@ -156,13 +156,13 @@ impl<'a> Subject<'a> {
     }
 
     pub(crate) fn decide(&self) -> Decision {
-        decide(&Question {
+        decide(&DecisionInput {
             policy: self.policy,
             bounds: self.bounds,
             size: self.size,
             desired: self.desired,
             ready: self.ready,
-            past: self.past,
+            history: self.past,
             signals: &self.signals,
             frontends: self.frontends,
             ingresses: self.ingresses,
@@ -172,7 +172,8 @@ impl<'a> Subject<'a> {
     }
 }
 
-static NOTHING: std::sync::LazyLock<Past> = std::sync::LazyLock::new(Past::default);
+static NOTHING: std::sync::LazyLock<ScalingHistory> =
+    std::sync::LazyLock::new(ScalingHistory::default);
 
 fn refuse_unless_settled(loaded: &Loaded) -> Result<(), Unscaled> {
     match loaded.status {
@@ -199,7 +200,7 @@ fn other_key(promotion: &Rollout, key: &LoadedKey) -> Option<LoadedKey> {
 /// What must not happen to a release just now, whatever is measured.
 fn gates(
     loaded: &Loaded,
-    past: &Past,
+    past: &ScalingHistory,
     rollout: Option<&Rollout>,
     policy: &Policy,
     now: Time,
@@ -211,8 +212,8 @@ fn gates(
     }
     let gate = if loaded.status == LoadedStatus::Active {
         // Until it took over, another carried the load, or a part of it.
-        let until = loaded.since.plus(policy.reach());
-        (until > now).then_some(Gate::Young { until })
+        let until = loaded.since.plus(policy.lookback());
+        (until > now).then_some(Gate::RecentlyActivated { until })
     } else {
         let set = past.set.map_or(loaded.since, |set| set.max(loaded.since));
         let until = set.plus(WARM);
@@ -224,19 +225,19 @@ fn gates(
 /// How many ready frontends were heard of lately.
 fn frontends(
     state: &State,
-    load: &Load,
+    load: &Observations,
     groups: &[Option<&Group>],
     signals: &ServiceSignals,
     now: Time,
-) -> Heard {
-    let mut heard = Heard::default();
+) -> Coverage {
+    let mut heard = Coverage::default();
     for group in groups.iter().flatten() {
-        heard.of += group.healthy();
+        heard.expected += group.healthy();
         let fresh = group.ready().filter(|id| {
             // Who has just become ready is about to be heard of.
             let young = || {
                 let frontend = state.frontends.get(id);
-                frontend.is_some_and(|f| now.since(f.observed.since) <= FRESH)
+                frontend.is_some_and(|f| now.since(f.observed.since) <= MAX_SAMPLE_AGE)
             };
             load.signals.is_fresh(*id, now) || young()
         });
@@ -244,12 +245,12 @@ fn frontends(
     }
     let since = signals.usage_since();
     heard.first = since.map(|(first, _)| first);
-    heard.whole = since.map(|(_, whole)| whole);
+    heard.complete_since = since.map(|(_, whole)| whole);
     heard
 }
 
 /// How many of the ingresses that may send requests were heard of lately.
-fn ingresses(load: &Load, ingresses: &Ingresses<'_>, now: Time) -> Heard {
+fn ingresses(load: &Observations, ingresses: &Ingresses<'_>, now: Time) -> Coverage {
     let mut expected: Vec<NodeId> = ingresses.expected().collect();
     expected.dedup();
     let fresh = expected
@@ -258,10 +259,10 @@ fn ingresses(load: &Load, ingresses: &Ingresses<'_>, now: Time) -> Heard {
         .count();
     let count = |number: usize| u32::try_from(number).unwrap_or(u32::MAX);
     let since = load.signals.traffic_since();
-    Heard {
+    Coverage {
         fresh: count(fresh),
-        of: count(expected.len()),
+        expected: count(expected.len()),
         first: since.map(|(first, _)| first),
-        whole: since.map(|(_, whole)| whole),
+        complete_since: since.map(|(_, whole)| whole),
     }
 }

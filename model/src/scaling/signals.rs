@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
 
-use super::{Flow, ServiceSignals, window::SETTLED};
+use super::{ServiceSignals, Totals, window::SETTLED};
 use crate::{
     State, Time,
     ids::{FrontendId, LoadedKey, NodeId, ServiceName},
@@ -113,11 +113,11 @@ impl Sample {
 }
 
 /// What was heard within this time counts as fresh: agents and ingresses speak every second.
-pub const FRESH: Millis = Millis::seconds(5);
+pub const MAX_SAMPLE_AGE: Millis = Millis::seconds(5);
 
 /// Every service is looked at once in this time, whether there is news of it or not: silence is
 /// news that nobody brings.
-pub const SWEEP: Millis = Millis::seconds(5);
+pub const SWEEP_INTERVAL: Millis = Millis::seconds(5);
 
 /// Longer without a report of an ingress, and when its requests came is not known.
 const LONGEST_GAP: Millis = Millis::seconds(10);
@@ -189,12 +189,12 @@ impl Signals {
                     .frontends
                     .get(&usage.frontend)
                     .is_some_and(|frontend| {
-                        frontend.healthy() && at.since(frontend.observed.since) > FRESH
+                        frontend.healthy() && at.since(frontend.observed.since) > MAX_SAMPLE_AGE
                     });
                 if late {
-                    signals.miss_usage(at);
+                    signals.mark_usage_missing(at);
                 } else {
-                    signals.heard_usage(at);
+                    signals.mark_usage_reported(at);
                 }
             }
             // The same sample again says nothing, and does not make the frontend any fresher.
@@ -202,13 +202,13 @@ impl Signals {
             Some(before) => match between(&before, &sample) {
                 // What starting takes of the processors is not load: counted, it would ask for more
                 // to be started.
-                Some((from, _)) if !before.ready => signals.heard_usage(from),
+                Some((from, _)) if !before.ready => signals.mark_usage_reported(from),
                 Some((from, flow)) => {
-                    signals.heard_usage(from);
+                    signals.mark_usage_reported(from);
                     signals.add(from, at, &flow);
                 }
                 None => {
-                    signals.miss_usage(at);
+                    signals.mark_usage_missing(at);
                     // What makes no sense is nothing to reckon from: the way back from it would be
                     // taken for load.
                     if !before.is_worth_less_than(&sample) {
@@ -253,13 +253,13 @@ impl Signals {
                 continue;
             };
             let signals = Arc::make_mut(&mut known.signals);
-            let flow = Flow {
+            let flow = Totals {
                 requests: report.requests,
                 errors: report
                     .server_errors
                     .saturating_add(report.connection_errors),
                 in_flight_ms: report.in_flight.saturating_mul(elapsed),
-                ..Flow::default()
+                ..Totals::default()
             };
             signals.add(from, at, &flow);
             signals.add_latency(at, &report.latency);
@@ -344,11 +344,11 @@ impl Signals {
 
     /// A copy for a plan to be made at `now`, in which services are [`Self::due`] that there is
     /// news of since the last copy, and the next ones of a sweep that reaches every service once in
-    /// [`SWEEP`]. What is due in the copy is looked at with it, and not due again.
-    pub fn look(&mut self, now: Time) -> Self {
+    /// [`SWEEP_INTERVAL`]. What is due in the copy is looked at with it, and not due again.
+    pub fn snapshot(&mut self, now: Time) -> Self {
         let mut due = std::mem::take(&mut self.news);
-        let elapsed = now.since(self.looked).0.min(SWEEP.0);
-        let share = (self.services.len() as u64 * elapsed).div_ceil(SWEEP.0);
+        let elapsed = now.since(self.looked).0.min(SWEEP_INTERVAL.0);
+        let share = (self.services.len() as u64 * elapsed).div_ceil(SWEEP_INTERVAL.0);
         for _ in 0..share {
             let next = self.services.get_next(&self.cursor);
             let Some((number, _)) = next.or_else(|| self.services.get_min().map(|(n, s)| (n, s)))
@@ -367,7 +367,7 @@ impl Signals {
 
     /// Whether there is anything that a plan has to look at.
     #[must_use]
-    pub fn has_news(&self) -> bool {
+    pub fn has_updates(&self) -> bool {
         !self.news.is_empty()
     }
 
@@ -396,7 +396,7 @@ impl Signals {
     #[must_use]
     pub fn is_fresh(&self, frontend: FrontendId, now: Time) -> bool {
         let last = self.last_usage(frontend);
-        last.is_some_and(|last| now.since(last) <= FRESH)
+        last.is_some_and(|last| now.since(last) <= MAX_SAMPLE_AGE)
     }
 
     /// When a frontend was last heard of.
@@ -415,7 +415,7 @@ impl Signals {
     #[must_use]
     pub fn is_ingress_fresh(&self, node: NodeId, now: Time) -> bool {
         let mut of_node = self.ingresses.range((node, 0)..=(node, u64::MAX));
-        of_node.any(|(_, heard)| now.since(*heard) <= FRESH)
+        of_node.any(|(_, heard)| now.since(*heard) <= MAX_SAMPLE_AGE)
     }
 
     /// When an ingress was last heard of, whichever.
@@ -461,7 +461,7 @@ fn is_ready(state: &State, frontend: FrontendId) -> bool {
 
 /// What happened between two samples of a frontend, and since when; `None` if they make no sense
 /// together.
-fn between(before: &Sample, after: &Sample) -> Option<(Time, Flow)> {
+fn between(before: &Sample, after: &Sample) -> Option<(Time, Totals)> {
     let forward = after.sampled > before.sampled && after.at >= before.at;
     let cpu_usec = after.cpu_usec.checked_sub(before.cpu_usec)?;
     let elapsed = after.sampled.since(before.sampled);
@@ -474,11 +474,11 @@ fn between(before: &Sample, after: &Sample) -> Option<(Time, Flow)> {
         return None;
     }
     let memory_kib = after.memory_bytes / 1024;
-    let flow = Flow {
-        heard_ms: elapsed.0,
+    let flow = Totals {
+        reported_ms: elapsed.0,
         cpu_usec,
         memory_kib_ms: memory_kib.saturating_mul(elapsed.0),
-        ..Flow::default()
+        ..Totals::default()
     };
     Some((Time(after.at.0.saturating_sub(elapsed.0)), flow))
 }

@@ -8,10 +8,10 @@ use crate::{Time, time::Millis};
 
 /// Amounts of all frontends of a service together, over some time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Flow {
+pub struct Totals {
     /// Time that its frontends were heard of, each for itself, in ms: divided by the time that
     /// passed, the mean number of frontends.
-    pub heard_ms: u64,
+    pub reported_ms: u64,
     /// CPU time, in microseconds.
     pub cpu_usec: u64,
     /// Resident memory times time, in KiB x ms.
@@ -24,7 +24,7 @@ pub struct Flow {
     pub in_flight_ms: u64,
 }
 
-impl Flow {
+impl Totals {
     fn add(&mut self, other: &Self) {
         self.each(other, u64::saturating_add);
     }
@@ -34,7 +34,7 @@ impl Flow {
     }
 
     fn each(&mut self, other: &Self, with: impl Fn(u64, u64) -> u64) {
-        self.heard_ms = with(self.heard_ms, other.heard_ms);
+        self.reported_ms = with(self.reported_ms, other.reported_ms);
         self.cpu_usec = with(self.cpu_usec, other.cpu_usec);
         self.memory_kib_ms = with(self.memory_kib_ms, other.memory_kib_ms);
         self.requests = with(self.requests, other.requests);
@@ -49,7 +49,7 @@ impl Flow {
             u64::try_from(share).unwrap_or(u64::MAX)
         };
         Self {
-            heard_ms: share(self.heard_ms),
+            reported_ms: share(self.reported_ms),
             cpu_usec: share(self.cpu_usec),
             memory_kib_ms: share(self.memory_kib_ms),
             requests: share(self.requests),
@@ -93,11 +93,11 @@ impl Default for ServiceSignals {
 
 impl ServiceSignals {
     /// How far back the windows reach.
-    pub const MEMORY: Millis = Millis((TENS as u64 - 1) * TEN);
+    pub const RETENTION: Millis = Millis((TENS as u64 - 1) * TEN);
 
     /// Counts what happened from `from` to `to`, as if it had happened evenly. A moment long before
     /// what is already counted means that the clock was set back: then all of it is forgotten.
-    pub fn add(&mut self, from: Time, to: Time, flow: &Flow) {
+    pub fn add(&mut self, from: Time, to: Time, flow: &Totals) {
         if self.seconds.is_long_before(to) {
             *self = Self::default();
         }
@@ -106,7 +106,7 @@ impl ServiceSignals {
         let mut rest = *flow;
         let mut done = 0;
         // What began before the windows is of no interest.
-        let mut start = from.0.max(to.0.saturating_sub(Self::MEMORY.0));
+        let mut start = from.0.max(to.0.saturating_sub(Self::RETENTION.0));
         let skipped = start - from.0;
         if skipped > 0 {
             rest.take(&flow.share(skipped, length));
@@ -131,20 +131,20 @@ impl ServiceSignals {
         );
     }
 
-    fn put(&mut self, at: Time, flow: &Flow) {
+    fn put(&mut self, at: Time, flow: &Totals) {
         self.seconds.put(at, flow);
         self.tens.put(at, flow);
     }
 
     /// Usage was heard of at `at`: the windows begin here if they have not begun.
-    pub fn heard_usage(&mut self, at: Time) {
+    pub fn mark_usage_reported(&mut self, at: Time) {
         self.first_usage.get_or_insert(at);
         self.whole_usage.get_or_insert(at);
     }
 
     /// Usage that should have been counted before `at` is missing: nothing is lowered until the
     /// windows have left that time behind.
-    pub fn miss_usage(&mut self, at: Time) {
+    pub fn mark_usage_missing(&mut self, at: Time) {
         let first = *self.first_usage.get_or_insert(at);
         if at.since(first) <= SETTLED {
             // A new leader hears one agent after the other: the windows begin with the last.
@@ -174,7 +174,7 @@ impl ServiceSignals {
     /// What was counted in the last `window` before `now`, whole buckets only: to the second up to
     /// a minute, to ten seconds beyond it.
     #[must_use]
-    pub fn over(&self, window: Millis, now: Time) -> Flow {
+    pub fn over(&self, window: Millis, now: Time) -> Totals {
         if window.0 <= (SECONDS as u64 - 1) * SECOND {
             self.seconds.sum(window, now)
         } else {
@@ -191,9 +191,9 @@ impl ServiceSignals {
         (slow, fast): (Millis, Millis),
         within: Millis,
         now: Time,
-        amount: impl Fn(&Flow) -> u64,
+        amount: impl Fn(&Totals) -> u64,
     ) -> (u64, u64) {
-        let within = Millis(within.0.saturating_add(slow.0).min(Self::MEMORY.0));
+        let within = Millis(within.0.saturating_add(slow.0).min(Self::RETENTION.0));
         (
             self.tens.peak(slow, within, now, &amount),
             self.seconds.peak(fast, slow, now, &amount),
@@ -201,7 +201,7 @@ impl ServiceSignals {
     }
 
     /// Whole buckets of ten seconds, oldest first, with the moments they began.
-    pub fn history(&self, now: Time) -> impl Iterator<Item = (Time, Flow)> + '_ {
+    pub fn history(&self, now: Time) -> impl Iterator<Item = (Time, Totals)> + '_ {
         let last = now.0 / TEN;
         (last.saturating_sub(TENS as u64 - 1)..last)
             .map(|number| (Time(number * TEN), self.tens.at(number)))
@@ -224,7 +224,7 @@ impl ServiceSignals {
     #[must_use]
     pub fn size(&self) -> usize {
         size_of::<Self>()
-            + (self.seconds.buckets.capacity() + self.tens.buckets.capacity()) * size_of::<Flow>()
+            + (self.seconds.buckets.capacity() + self.tens.buckets.capacity()) * size_of::<Totals>()
             + (self.latency.current.capacity() + self.latency.before.capacity()) * size_of::<u32>()
     }
 }
@@ -237,7 +237,7 @@ fn earliest(a: Option<Time>, b: Option<Time>) -> Option<Time> {
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Ring {
     width: u64,
-    buckets: Vec<Flow>,
+    buckets: Vec<Totals>,
     /// Number of the newest bucket: its time divided by the width.
     newest: u64,
 }
@@ -246,7 +246,7 @@ impl Ring {
     fn new(width: u64, buckets: usize) -> Self {
         Self {
             width,
-            buckets: vec![Flow::default(); buckets],
+            buckets: vec![Totals::default(); buckets],
             newest: 0,
         }
     }
@@ -260,13 +260,13 @@ impl Ring {
         at.0 / self.width + STALE_BUCKETS < self.newest
     }
 
-    fn put(&mut self, at: Time, flow: &Flow) {
+    fn put(&mut self, at: Time, flow: &Totals) {
         let number = at.0 / self.width;
         if number > self.newest {
             let passed = (number - self.newest).min(self.buckets.len() as u64);
             for forgotten in 0..passed {
                 let slot = self.slot(number - forgotten);
-                self.buckets[slot] = Flow::default();
+                self.buckets[slot] = Totals::default();
             }
             self.newest = number;
         }
@@ -276,18 +276,18 @@ impl Ring {
         }
     }
 
-    fn at(&self, number: u64) -> Flow {
+    fn at(&self, number: u64) -> Totals {
         let there = number <= self.newest && self.newest - number < self.buckets.len() as u64;
         if there {
             self.buckets[self.slot(number)]
         } else {
-            Flow::default()
+            Totals::default()
         }
     }
 
-    fn sum(&self, window: Millis, now: Time) -> Flow {
+    fn sum(&self, window: Millis, now: Time) -> Totals {
         let end = now.0 / self.width;
-        let mut sum = Flow::default();
+        let mut sum = Totals::default();
         for number in end.saturating_sub(window.0 / self.width)..end {
             sum.add(&self.at(number));
         }
@@ -299,7 +299,7 @@ impl Ring {
         window: Millis,
         within: Millis,
         now: Time,
-        amount: impl Fn(&Flow) -> u64,
+        amount: impl Fn(&Totals) -> u64,
     ) -> u64 {
         let end = now.0 / self.width;
         let long = window.0 / self.width;

@@ -29,12 +29,12 @@ pub struct Group {
 impl Group {
     pub(super) fn add(&mut self, frontend: &Frontend) {
         self.members += 1;
-        self.there += u32::from(frontend.is_there());
+        self.there += u32::from(frontend.is_live());
         self.healthy += u32::from(frontend.healthy());
         if frontend.desired != Desired::Run {
             return;
         }
-        self.kept += u32::from(frontend.is_there());
+        self.kept += u32::from(frontend.is_live());
         self.slots
             .entry(frontend.slot)
             .or_default()
@@ -48,12 +48,12 @@ impl Group {
 
     pub(super) fn remove(&mut self, frontend: &Frontend) {
         self.members -= 1;
-        self.there -= u32::from(frontend.is_there());
+        self.there -= u32::from(frontend.is_live());
         self.healthy -= u32::from(frontend.healthy());
         if frontend.desired != Desired::Run {
             return;
         }
-        self.kept -= u32::from(frontend.is_there());
+        self.kept -= u32::from(frontend.is_live());
         if let Some(held) = self.slots.get_mut(&frontend.slot) {
             held.remove(&frontend.id);
             if held.is_empty() {
@@ -78,7 +78,7 @@ impl Group {
 
     /// Neither over nor lost.
     #[must_use]
-    pub fn there(&self) -> u32 {
+    pub fn live(&self) -> u32 {
         self.there
     }
 
@@ -111,7 +111,7 @@ impl Group {
     }
 
     /// Wanted ones that are not healthy, oldest first.
-    pub fn ailing(&self) -> impl Iterator<Item = FrontendId> {
+    pub fn not_healthy(&self) -> impl Iterator<Item = FrontendId> {
         self.ailing.keys().copied()
     }
 

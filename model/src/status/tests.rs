@@ -33,9 +33,9 @@ fn node(id: NodeId) -> Node {
         drain_until: None,
         leaving: false,
         vote: Vote::Automatic,
-        mute: None,
-        relapses: 0,
-        returned: None,
+        unreachable_since: None,
+        flap_count: 0,
+        returned_at: None,
         facts: None,
         revision: 0,
     }

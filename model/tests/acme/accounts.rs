@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use fleet_model::{
-    acme::{MOST_ACCOUNTS, ORDERS_PER_WINDOW, WINDOW},
+    acme::{MAX_ACCOUNTS, ORDERS_PER_WINDOW, WINDOW},
     command::{AcmeChange, AcmeFailed, Code, NewManaged},
 };
 
@@ -20,11 +20,11 @@ fn accounts_that_nobody_uses_make_room() {
         })
     };
     world.wish("shop", &["shop.test"]);
-    for number in 0..2 * MOST_ACCOUNTS {
+    for number in 0..2 * MAX_ACCOUNTS {
         world.change(from("shop", number)).unwrap();
     }
     // One is that of `shop`.
-    for number in 1..MOST_ACCOUNTS {
+    for number in 1..MAX_ACCOUNTS {
         world
             .change(from(&format!("shop-{number}"), number))
             .unwrap();
@@ -84,7 +84,7 @@ fn an_account_that_is_not_known_is_made_anew() {
             order,
             problem: "accountDoesNotExist".to_owned(),
             not_before: None,
-            stranger: true,
+            unknown_account: true,
             refused: BTreeSet::new(),
         }))
         .unwrap();
@@ -103,7 +103,7 @@ fn an_account_that_is_not_known_is_made_anew() {
     anew.email = Some("others@shop.test".to_owned());
     world.change(AcmeChange::Manage(anew)).unwrap();
     assert!(world.checked.state.accounts[CA].sealed.is_none());
-    assert_eq!(world.checked.state.answers().count(), 0);
+    assert_eq!(world.checked.state.challenge_responses().count(), 0);
     world.settle();
     assert!(world.order("other").unwrap().id > before);
 }

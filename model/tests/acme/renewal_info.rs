@@ -25,7 +25,7 @@ fn issued(level: FormatLevel) -> World {
 fn suggestion(world: &World, days: Range<u64>) -> AcmeChange {
     AcmeChange::SetRenewalWindow {
         name: "shop".into(),
-        generation: world.checked.state.certificates["shop"].generation,
+        route_version: world.checked.state.certificates["shop"].route_version,
         window: RenewalWindow {
             start: Time(days.start * DAY),
             end: Time(days.end * DAY),

@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 
 use fleet_model::{
     Command, Outcome, Rejection, Time,
-    acme::{Answer, Method, Order, Progress},
+    acme::{ChallengeResponse, Method, Order, Progress},
     certificate::Issued,
     command::{AcmeChange, AcmeFailed, CertificateChange, NewManaged, PlacedOrder},
-    plan::{IngressFacts, Load},
+    plan::{IngressObservation, Observations},
     time::Millis,
 };
 
@@ -55,16 +55,16 @@ impl World {
             .unwrap();
     }
 
-    pub(super) fn load(&self) -> Load {
-        let mut load = Load {
+    pub(super) fn load(&self) -> Observations {
+        let mut load = Observations {
             since: self.now,
-            ..Load::default()
+            ..Observations::default()
         };
         for (node, applied) in self.checked.state.nodes.keys().zip(self.applied) {
-            let facts = IngressFacts {
-                heard: self.now,
+            let facts = IngressObservation {
+                last_seen: self.now,
                 applied,
-                ..IngressFacts::default()
+                ..IngressObservation::default()
             };
             load.workers.insert(*node, self.now);
             load.ingresses.insert(*node, [(1, facts)].into());
@@ -78,7 +78,7 @@ impl World {
     }
 
     pub(super) fn confirm(&mut self) {
-        self.applied = [self.checked.state.generation; 2];
+        self.applied = [self.checked.state.route_version; 2];
         self.settle();
     }
 
@@ -101,15 +101,15 @@ impl World {
 
     pub(super) fn place(&mut self, name: &str) {
         let order = self.order(name).unwrap();
-        let answers = order.names.iter().map(|host| Answer {
+        let answers = order.names.iter().map(|host| ChallengeResponse {
             host: host.clone(),
             token: format!("token-of-{host}"),
-            proof: "proof".to_owned(),
+            key_authorization: "proof".to_owned(),
         });
         let placed = PlacedOrder {
             url: format!("{CA}/order/{}", order.id),
             sealed_key: [7].into(),
-            answers: answers.collect(),
+            challenges: answers.collect(),
         };
         self.change(AcmeChange::Place {
             name: name.into(),
@@ -148,7 +148,7 @@ impl World {
             order,
             problem: "dns: no such host".to_owned(),
             not_before,
-            stranger: false,
+            unknown_account: false,
             refused: hosts.iter().map(ToString::to_string).collect(),
         }))
         .unwrap();

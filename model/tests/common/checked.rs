@@ -12,7 +12,7 @@ use fleet_model::{
     health::START_ATTEMPTS,
     ids::{FrontendId, LoadedKey, NodeId, RequestId, ServiceName},
     node::Lease,
-    plan::{Load, Plan, placement, plan},
+    plan::{Observations, Plan, placement, plan},
     rollout::Rollout,
     route::{self, EnvironmentRoutes},
 };
@@ -103,7 +103,7 @@ impl Checked {
     }
 
     /// Plans and applies until the planner has nothing more to say now.
-    pub fn settle(&mut self, load: &Load, now: Time) -> Plan {
+    pub fn settle(&mut self, load: &Observations, now: Time) -> Plan {
         for _ in 0..ROUNDS {
             let planned = plan(&self.state, load, now);
             assert_eq!(planned, plan(&self.state, load, now), "a plan of chance");
@@ -137,7 +137,7 @@ impl Checked {
                 .rollouts
                 .get(&before.frontends[&moved].loaded.environment);
             assert!(
-                rollout.is_none_or(|r| r.phase.over()),
+                rollout.is_none_or(|r| r.phase.has_ended()),
                 "in a rollout: {said}"
             );
         }
@@ -246,7 +246,7 @@ fn placed_where_one_was_missing(before: &State, placed: &Frontend, said: &str) {
     let runs = |f: &&Frontend| {
         singleton
             && (&f.loaded, &f.service, f.slot) == (&placed.loaded, &placed.service, placed.slot)
-            && f.is_there()
+            && f.is_live()
     };
     let second = before.frontends.values().find(runs);
     assert_eq!(second, None, "a second {} {said}", placed.name());
@@ -270,7 +270,7 @@ fn same_but_for_the_record(before: &State, after: &State, said: &str) {
 
 /// Whoever follows the route table by its generation misses no change of it.
 fn routes_are_news(before: &State, after: &State, said: &str) {
-    assert!(after.generation >= before.generation, "{said}");
+    assert!(after.route_version >= before.route_version, "{said}");
     let keys = before.environments.keys().chain(after.environments.keys());
     for key in keys {
         let (was, is): (Option<EnvironmentRoutes>, _) = (
@@ -280,7 +280,7 @@ fn routes_are_news(before: &State, after: &State, said: &str) {
         if was != is {
             let (old, new) = (before.route_changes.get(key), after.route_changes.get(key));
             assert!(
-                new > old && new > Some(&before.generation) && new <= Some(&after.generation),
+                new > old && new > Some(&before.route_version) && new <= Some(&after.route_version),
                 "the routes of {key} changed in silence {said}\n{was:#?}\n{is:#?}"
             );
         }
@@ -316,7 +316,10 @@ fn statuses_follow_their_table(before: &State, after: &State, said: &str) {
                 rollout.phase
             ),
             None => {
-                let unfinished = before.rollouts.get(key).filter(|was| !was.phase.over());
+                let unfinished = before
+                    .rollouts
+                    .get(key)
+                    .filter(|was| !was.phase.has_ended());
                 // One activation may replace another.
                 let switches = |was: &Rollout| was.roll().is_none() && rollout.roll().is_none();
                 let unfinished = unfinished.filter(|was| !(after.is_v2() && switches(was)));
@@ -385,7 +388,7 @@ fn only_replaced(before: &State, after: &State, key: &LoadedKey, service: &Servi
     let has_place = !rolling.is_some_and(|rollout| rollout.concerns(&key.release))
         && placement::refusals(before, key, service).is_empty();
     let hopeful = |slot: &u32| {
-        let held = || was.iter().filter(|f| f.slot == *slot && f.is_there());
+        let held = || was.iter().filter(|f| f.slot == *slot && f.is_live());
         let failures = loaded.slots.get(&(service.clone(), *slot));
         let fails = failures.is_some_and(|slot| slot.failures >= START_ATTEMPTS);
         held().any(|f| f.observed.phase <= Phase::Healthy)

@@ -9,7 +9,7 @@ use fleet_model::{
     ids::{EnvironmentKey, FrontendId, NodeId, ReleaseId},
     manifest::{Manifest, Scale, Service},
     node::Lease,
-    plan::{IngressFacts, Load, drain as drained},
+    plan::{IngressObservation, Observations, drain as drained},
     rollout,
     time::Millis,
 };
@@ -20,7 +20,7 @@ use super::{Checked, app, digest, environment, manifest, registration, web};
 pub struct Fleet {
     pub checked: Checked,
     pub now: Time,
-    pub load: Load,
+    pub load: Observations,
     silent: Vec<NodeId>,
     /// Frontends that do not answer as they should.
     pub sick: BTreeSet<FrontendId>,
@@ -35,7 +35,7 @@ impl Fleet {
         let mut fleet = Self {
             checked: Checked::new(),
             now: Time(1_000),
-            load: Load::default(),
+            load: Observations::default(),
             silent: Vec::new(),
             sick: BTreeSet::new(),
             endless: false,
@@ -115,7 +115,7 @@ impl Fleet {
             digest: digest.clone(),
             size: 10,
             manifest,
-            holder: NodeId(1),
+            replica: NodeId(1),
             environment: None,
             description: None,
             images: Vec::new(),
@@ -194,10 +194,10 @@ impl Fleet {
     /// Plans, with ingresses that swap to each new table at once.
     pub fn look(&mut self) {
         loop {
-            let generation = self.checked.state.generation;
+            let generation = self.checked.state.route_version;
             self.hear();
             self.checked.settle(&self.load, self.now);
-            if self.checked.state.generation == generation {
+            if self.checked.state.route_version == generation {
                 return;
             }
         }
@@ -207,10 +207,10 @@ impl Fleet {
         let state = &self.checked.state;
         for node in state.nodes.keys().filter(|n| !self.silent.contains(n)) {
             self.load.workers.insert(*node, self.now);
-            let facts = IngressFacts {
-                heard: self.now,
-                applied: state.generation,
-                ..IngressFacts::default()
+            let facts = IngressObservation {
+                last_seen: self.now,
+                applied: state.route_version,
+                ..IngressObservation::default()
             };
             self.load.ingresses.insert(*node, [(1, facts)].into());
         }
@@ -233,7 +233,7 @@ impl Fleet {
         let frontends = self.checked.state.frontends.values();
         let heard = frontends.filter(|f| !self.silent.contains(&f.node));
         let next = |frontend: &Frontend| match (frontend.desired, frontend.observed.phase) {
-            (_, phase) if phase.over() => None,
+            (_, phase) if phase.has_ended() => None,
             (Desired::Stop, _) => (!self.endless).then_some(Phase::Stopped),
             (Desired::Withdrawn { .. }, _) => None,
             (Desired::Run, was) => {
@@ -263,7 +263,7 @@ impl Fleet {
     pub fn spread(&self, service: &str) -> Vec<usize> {
         let here = |node: &NodeId| {
             let on = self.checked.state.frontends_on(*node);
-            on.filter(|f| f.service.as_str() == service && f.is_there())
+            on.filter(|f| f.service.as_str() == service && f.is_live())
                 .count()
         };
         self.nodes().iter().map(here).collect()
@@ -279,7 +279,7 @@ impl Fleet {
     }
 
     pub fn left(&self, number: usize) -> Vec<String> {
-        let left = drained::left(&self.checked.state, self.node(number));
+        let left = drained::remaining(&self.checked.state, self.node(number));
         left.iter().map(ToString::to_string).collect()
     }
 }

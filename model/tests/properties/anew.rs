@@ -14,15 +14,15 @@ use crate::common::{digest, registration};
 pub fn command() -> impl Strategy<Value = Command> {
     let schedule = (50_000..70_000_u64, 0..3_u32, option::of("/?backups"));
     prop_oneof![
-        (0..4_u64, 1..5_u64).prop_map(|(generation, held)| Command::RestoreCluster(Restored {
-            id: format!("c{generation}"),
-            generation,
+        (0..4_u64, 1..5_u64).prop_map(|(log_epoch, held)| Command::RestoreCluster(Restored {
+            id: format!("c{log_epoch}"),
+            log_epoch,
             taken: Time(5),
-            founder: registration(held, Some(1)),
-            held: [digest(held)].into(),
+            first_node: registration(held, Some(1)),
+            artefacts: [digest(held)].into(),
         })),
-        (0..4_u64, 1..6_u64).prop_map(|(generation, node)| Command::RecoverCluster(Recovered {
-            generation,
+        (0..4_u64, 1..6_u64).prop_map(|(log_epoch, node)| Command::RecoverCluster(Recovered {
+            log_epoch,
             survivor: NodeId(node),
         })),
         option::of(schedule).prop_map(|schedule| Command::SetBackupSchedule {

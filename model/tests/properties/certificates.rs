@@ -2,7 +2,7 @@
 
 use fleet_model::{
     Command, Time,
-    acme::{Answer, Method},
+    acme::{ChallengeResponse, Method},
     certificate::Issued,
     command::{
         AcmeChange, AcmeFailed, CertificateChange as Change, NewCertificate, NewManaged,
@@ -32,7 +32,7 @@ pub fn command() -> impl Strategy<Value = Command> {
         }),
         1 => (key(), any::<bool>())
             .prop_map(|(environment, on)| Change::Redirect { environment, on }),
-        1 => (issued(), 0..3_u64).prop_map(|(issued, assumed)| Change::Own {
+        1 => (issued(), 0..3_u64).prop_map(|(issued, assumed)| Change::SelfSigned {
             domain: "localhost".to_owned(),
             issued,
             assumed,
@@ -70,19 +70,19 @@ fn acme() -> impl Strategy<Value = AcmeChange> {
             placed: PlacedOrder {
                 url: String::new(),
                 sealed_key: [1].into(),
-                answers: vec![Answer { host: host(), token: host(), proof: host() }],
+                challenges: vec![ChallengeResponse { host: host(), token: host(), key_authorization: host() }],
             },
         }),
-        1 => (name(), order()).prop_map(|(name, order)| AcmeChange::Open { name, order }),
+        1 => (name(), order()).prop_map(|(name, order)| AcmeChange::MarkReady { name, order }),
         1 => (name(), order(), issued())
             .prop_map(|(name, order, issued)| AcmeChange::Issue { name, order, issued }),
-        2 => (name(), order(), any::<bool>()).prop_map(move |(name, order, stranger)| {
+        2 => (name(), order(), any::<bool>()).prop_map(move |(name, order, unknown_account)| {
             AcmeChange::Fail(AcmeFailed {
                 name,
                 order,
                 problem: "ä".repeat(400),
                 not_before: None,
-                stranger,
+                unknown_account,
                 refused: [host()].into(),
             })
         }),

@@ -7,15 +7,15 @@ pub use strategies::one;
 use fleet_model::{
     Command, Time,
     command::{
-        Advance, BuildReport, Built, EnvironmentOptions, NewBuild, NodeChange, Report,
-        VariableChange, Verdict,
+        Advance, BuildReport, Built, EnvironmentOptions, LoadResult, NewBuild, NodeChange, Report,
+        VariableChange,
     },
     environment::Limits,
     frontend::{Exit, Phase},
     ids::{EnvironmentKey, LoadedKey, NodeId},
     manifest::Scale,
     node::{Lease, Role, Vote},
-    plan::{IngressFacts, Load, plan},
+    plan::{IngressObservation, Observations, plan},
     time::Millis,
 };
 use proptest::{prelude::*, sample::Index, sample::select};
@@ -78,7 +78,7 @@ pub enum Decided {
 pub struct Life {
     pub checked: Checked,
     now: Time,
-    load: Load,
+    load: Observations,
     silent: Vec<NodeId>,
     planned: Vec<Command>,
 }
@@ -89,7 +89,7 @@ impl Life {
         let mut life = Self {
             checked: Checked::new(),
             now: Time(1_000_000),
-            load: Load::default(),
+            load: Observations::default(),
             silent: Vec::new(),
             planned: Vec::new(),
         };
@@ -107,7 +107,7 @@ impl Life {
         beginning.push(Command::CreateEnvironment {
             app: app("shop"),
             name: "staging".to_owned(),
-            wishes: EnvironmentOptions::default(),
+            options: EnvironmentOptions::default(),
         });
         beginning.extend([build("037205f", 1, false), build("8ef9d2f", 2, true)]);
         beginning.extend([source("dddd444", 4), source("eeee555", 5)]);
@@ -167,21 +167,21 @@ impl Life {
             }
             Move::Confirm(node) => {
                 let (node, now) = (self.node(node), self.now);
-                let applied = self.checked.state.generation;
+                let applied = self.checked.state.route_version;
                 if let Some(node) = node {
-                    let facts = IngressFacts {
-                        heard: now,
+                    let facts = IngressObservation {
+                        last_seen: now,
                         applied,
-                        ..IngressFacts::default()
+                        ..IngressObservation::default()
                     };
                     self.load.ingresses.insert(node, [(1, facts)].into());
                 }
             }
             Move::Wait(millis) => self.now = self.now.plus(Millis(millis)),
             Move::NewLeader => {
-                self.load = Load {
+                self.load = Observations {
                     since: self.now,
-                    ..Load::default()
+                    ..Observations::default()
                 };
             }
             Move::ClockBack(millis) => self.now = Time(self.now.0.saturating_sub(millis)),
@@ -271,7 +271,7 @@ impl Life {
     fn end_step(&mut self, which: Index, attempts_ago: u32, well: bool) {
         let steps = self.checked.state.builds.values();
         let running: Vec<_> = steps
-            .filter_map(|build| Some((build.id.clone(), *build.due()?)))
+            .filter_map(|build| Some((build.id.clone(), *build.pending_step()?)))
             .collect();
         if running.is_empty() {
             return;
@@ -291,7 +291,7 @@ impl Life {
             build,
             node: step.node.unwrap_or(NodeId(1)),
             attempt: step.attempt.saturating_sub(attempts_ago),
-            holder: NodeId(1),
+            replica: NodeId(1),
             log: Some((digest(7), 7)),
             end,
             images: Vec::new(),
@@ -329,9 +329,9 @@ impl Life {
                 return;
             };
             let verdict = match decided {
-                Decided::Running => Verdict::Running,
-                Decided::Gone => Verdict::Gone,
-                _ => Verdict::Failed {
+                Decided::Running => LoadResult::Running,
+                Decided::Gone => LoadResult::Gone,
+                _ => LoadResult::Failed {
                     reason: "of the test".to_owned(),
                 },
             };
@@ -364,7 +364,7 @@ fn build(name: &str, number: u64, two_services: bool) -> Command {
         digest: digest(number),
         size: 10,
         manifest: manifest(&services[..count]),
-        holder: NodeId(1),
+        replica: NodeId(1),
         environment: None,
         description: None,
         images: Vec::new(),

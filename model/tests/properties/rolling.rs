@@ -9,7 +9,7 @@ use fleet_model::{
     frontend::{Desired, Frontend, Phase},
     ids::{EnvironmentKey, NodeId},
     manifest::{Deployment, Scale, Service},
-    plan::{IngressFacts, Load, rolling::bounds},
+    plan::{IngressObservation, Observations, rolling::bounds},
     rollout,
     time::Millis,
 };
@@ -97,7 +97,7 @@ struct World {
     checked: Checked,
     random: Random,
     now: Time,
-    load: Load,
+    load: Observations,
     shape: Shape,
 }
 
@@ -108,7 +108,7 @@ impl World {
             checked: Checked::new(),
             random: Random::new(seed),
             now: Time(1_000),
-            load: Load::default(),
+            load: Observations::default(),
             shape,
         };
         for number in 1..=3 {
@@ -152,7 +152,7 @@ impl World {
     fn promote(&mut self, health: Health) -> bool {
         let answer = self.checked.commit(self.now, promote("bbbb222"));
         // The environment bounds nothing here: the manifest pins both counts.
-        let possible = bounds(self.shape.deployment, self.shape.next).leave_room();
+        let possible = bounds(self.shape.deployment, self.shape.next).allow_replacement();
         match answer {
             Ok(_) => assert!(possible, "{:?}", self.shape),
             Err(refused) => {
@@ -170,7 +170,7 @@ impl World {
             self.hear();
             let waiting = self.checked.settle(&self.load, self.now).waiting;
             let moves = self.moves(health);
-            if moves.is_empty() && waiting.is_empty() && self.phase().over() {
+            if moves.is_empty() && waiting.is_empty() && self.phase().has_ended() {
                 return;
             }
             if let Some(report) = self.random.pick(&moves).cloned() {
@@ -187,10 +187,10 @@ impl World {
         let state = &self.checked.state;
         for node in state.nodes.keys() {
             self.load.workers.insert(*node, self.now);
-            let facts = IngressFacts {
-                heard: self.now,
-                applied: state.generation,
-                ..IngressFacts::default()
+            let facts = IngressObservation {
+                last_seen: self.now,
+                applied: state.route_version,
+                ..IngressObservation::default()
             };
             self.load.ingresses.insert(*node, [(1, facts)].into());
         }
@@ -208,7 +208,7 @@ impl World {
                 Health::Fickle => self.random.one_in(if new { 4 } else { 40 }),
             };
             let phase = match (frontend.desired, frontend.observed.phase) {
-                (_, phase) if phase.over() => continue,
+                (_, phase) if phase.has_ended() => continue,
                 (Desired::Stop, _) => Phase::Stopped,
                 (Desired::Run, Phase::Healthy) if fails && self.random.one_in(2) => {
                     Phase::Unhealthy
@@ -292,7 +292,7 @@ fn build(name: &str, number: u64, count: u32, shape: Shape) -> Command {
         digest: digest(number),
         size: 1,
         manifest: manifest(&[("web", web)]),
-        holder: NodeId(1),
+        replica: NodeId(1),
         environment: None,
         description: None,
         images: Vec::new(),

@@ -36,7 +36,7 @@ fn build_scaled(count: u32, min: u32, max: u32) -> Command {
         digest: digest(1),
         size: u64::MAX,
         manifest: manifest(&[("web", scaled)]),
-        holder: NodeId(1),
+        replica: NodeId(1),
         environment: None,
         description: None,
         images: Vec::new(),
@@ -81,7 +81,7 @@ fn times_at_the_end_of_time_are_taken() {
         reference: "037205f".to_owned(),
     };
     checked.commit(Time(5), load).unwrap();
-    checked.settle(&fleet_model::plan::Load::default(), end);
+    checked.settle(&fleet_model::plan::Observations::default(), end);
 }
 
 #[test]
@@ -114,9 +114,9 @@ fn nothing_is_placed_on_a_node_that_fell_silent_since_it_was_planned() {
     checked.commit(Time(2), load).unwrap();
     let ready = checked.mark(NodeId(1), Lease::New, Lease::Ready);
     checked.commit(Time(3), ready).unwrap();
-    let heard = fleet_model::plan::Load {
+    let heard = fleet_model::plan::Observations {
         workers: [(NodeId(1), Time(3))].into(),
-        ..fleet_model::plan::Load::default()
+        ..fleet_model::plan::Observations::default()
     };
     let planned = fleet_model::plan::plan(&checked.state, &heard, Time(3)).commands;
     assert!(

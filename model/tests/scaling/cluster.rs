@@ -10,7 +10,7 @@ use fleet_model::{
     frontend::{Desired, Phase},
     ids::{EnvironmentKey, FrontendId, LoadedKey, NodeId},
     manifest::Service,
-    plan::{IngressFacts, Load, Plan},
+    plan::{IngressObservation, Observations, Plan},
     scaling::{Decision, FrontendTraffic, FrontendUsage, PolicyKind, Signals},
     time::Millis,
 };
@@ -19,7 +19,7 @@ use crate::common::{Checked, app, digest, environment, manifest, registration, s
 
 pub struct Cluster {
     pub checked: Checked,
-    pub load: Load,
+    pub load: Observations,
     pub signals: Signals,
     pub now: Time,
     pub nodes: u64,
@@ -50,7 +50,7 @@ impl Cluster {
     pub fn with(described: Service) -> Self {
         let mut cluster = Self {
             checked: Checked::new(),
-            load: Load::default(),
+            load: Observations::default(),
             signals: Signals::new(Time(0)),
             // A clock as it is.
             now: Time(1_700_000_000_000),
@@ -87,9 +87,9 @@ impl Cluster {
     /// Another leads from now on, and has heard nothing.
     pub fn lead(&mut self) {
         self.signals = Signals::new(self.now);
-        self.load = Load {
+        self.load = Observations {
             since: self.now,
-            ..Load::default()
+            ..Observations::default()
         };
     }
 
@@ -106,7 +106,7 @@ impl Cluster {
             digest: digest(number),
             size: 10,
             manifest: manifest(&[("web", described)]),
-            holder: NodeId(1),
+            replica: NodeId(1),
             environment: None,
             description: None,
             images: Vec::new(),
@@ -181,7 +181,7 @@ impl Cluster {
                 let ready = frontend.placed.plus(self.start_up) <= self.now;
                 let phase = match (frontend.desired, frontend.observed.phase) {
                     (Desired::Run, phase) if phase < Phase::Healthy && ready => Phase::Healthy,
-                    (Desired::Stop, phase) if !phase.over() => Phase::Stopped,
+                    (Desired::Stop, phase) if !phase.has_ended() => Phase::Stopped,
                     _ => return None,
                 };
                 Some(Command::Observe {
@@ -267,10 +267,10 @@ impl Cluster {
     }
 
     pub fn plan(&mut self) {
-        let facts = IngressFacts {
-            heard: self.now,
-            applied: self.checked.state.generation,
-            ..IngressFacts::default()
+        let facts = IngressObservation {
+            last_seen: self.now,
+            applied: self.checked.state.route_version,
+            ..IngressObservation::default()
         };
         let nodes = || (1..=self.nodes).map(NodeId);
         self.load.workers = nodes().map(|node| (node, self.now)).collect();
@@ -278,7 +278,7 @@ impl Cluster {
             .map(|node| (node, [(1, facts.clone())].into()))
             .collect();
         self.signals.forget(&self.checked.state);
-        self.load.signals = self.signals.look(self.now);
+        self.load.signals = self.signals.snapshot(self.now);
         self.waiting = self.checked.settle(&self.load, self.now);
     }
 

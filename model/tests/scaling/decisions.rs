@@ -5,8 +5,8 @@ use fleet_model::{
     Time,
     environment::Limits,
     scaling::{
-        Cause, Flow, Gate, Gates, Heard, Past, Policy, Question, ServiceSignals, Size, Step,
-        Target, decide,
+        Cause, Coverage, DecisionInput, Gate, Gates, Policy, ScalingHistory, ServiceSignals, Size,
+        Step, Target, Totals, decide,
     },
     time::Millis,
 };
@@ -20,10 +20,10 @@ struct Asked {
     size: Size,
     desired: u32,
     ready: u32,
-    past: Past,
-    flows: Vec<(Time, Time, Flow)>,
-    frontends: Heard,
-    ingresses: Heard,
+    past: ScalingHistory,
+    flows: Vec<(Time, Time, Totals)>,
+    frontends: Coverage,
+    ingresses: Coverage,
     gates: Gates,
     now: Time,
 }
@@ -34,13 +34,13 @@ impl Asked {
         for (from, to, flow) in &self.flows {
             signals.add(*from, *to, flow);
         }
-        decide(&Question {
+        decide(&DecisionInput {
             policy: self.policy,
             bounds: self.bounds,
             size: self.size,
             desired: self.desired,
             ready: self.ready,
-            past: &self.past,
+            history: &self.past,
             signals: &signals,
             frontends: self.frontends,
             ingresses: self.ingresses,
@@ -79,10 +79,10 @@ fn moment() -> impl Strategy<Value = Time> {
     ]
 }
 
-fn flow() -> impl Strategy<Value = Flow> {
+fn flow() -> impl Strategy<Value = Totals> {
     (amount(), amount(), amount(), amount(), amount(), amount()).prop_map(
-        |(heard_ms, cpu_usec, memory_kib_ms, requests, errors, in_flight_ms)| Flow {
-            heard_ms,
+        |(reported_ms, cpu_usec, memory_kib_ms, requests, errors, in_flight_ms)| Totals {
+            reported_ms,
             cpu_usec,
             memory_kib_ms,
             requests,
@@ -125,24 +125,24 @@ fn policy() -> impl Strategy<Value = Policy> {
     prop_oneof![step, target]
 }
 
-fn heard() -> impl Strategy<Value = Heard> {
+fn heard() -> impl Strategy<Value = Coverage> {
     (count(), count(), option::of(moment()), option::of(moment())).prop_map(
-        |(fresh, of, first, whole)| Heard {
+        |(fresh, expected, first, complete_since)| Coverage {
             fresh,
-            of,
+            expected,
             first,
-            whole,
+            complete_since,
         },
     )
 }
 
 /// Everybody was heard for long: the only way a count is lowered.
-fn sound() -> impl Strategy<Value = Heard> {
-    (0..12_u32).prop_map(|of| Heard {
-        fresh: of,
-        of,
+fn sound() -> impl Strategy<Value = Coverage> {
+    (0..12_u32).prop_map(|expected| Coverage {
+        fresh: expected,
+        expected,
         first: Some(Time(0)),
-        whole: Some(Time(0)),
+        complete_since: Some(Time(0)),
     })
 }
 
@@ -157,11 +157,11 @@ fn asked() -> impl Strategy<Value = Asked> {
         option::of(moment()),
         option::of(moment()),
     )
-        .prop_map(|(grew, shrank, set)| Past {
+        .prop_map(|(grew, shrank, set)| ScalingHistory {
             grew,
             shrank,
             set,
-            ..Past::default()
+            ..ScalingHistory::default()
         });
     let gate = prop_oneof![
         Just(Gate::Rollout),
@@ -229,11 +229,11 @@ proptest! {
         prop_assert!(asked.ready > 0);
         prop_assert!(decision.to >= 1, "nobody would bring it back");
         prop_assert_eq!(asked.gates.shrink, None);
-        let complete = |heard: Heard, of: u32, window: Millis| {
+        let complete = |heard: Coverage, of: u32, window: Millis| {
             let since = |time: Option<Time>| time.map(|time| asked.now.since(time));
-            heard.fresh >= of && since(heard.first).min(since(heard.whole)) >= Some(window)
+            heard.fresh >= of && since(heard.first).min(since(heard.complete_since)) >= Some(window)
         };
-        let all = asked.frontends.of.max(asked.ready);
+        let all = asked.frontends.expected.max(asked.ready);
         match asked.policy {
             Policy::Step(_) => prop_assert!(complete(asked.frontends, all, Step::DOWN_WINDOW)),
             Policy::Target(target) => {
@@ -244,8 +244,8 @@ proptest! {
                     prop_assert!(complete(asked.frontends, all, window));
                 }
                 if target.rps.is_some() || target.concurrency.is_some() {
-                    prop_assert!(asked.ingresses.of > 0);
-                    prop_assert!(complete(asked.ingresses, asked.ingresses.of, window));
+                    prop_assert!(asked.ingresses.expected > 0);
+                    prop_assert!(complete(asked.ingresses, asked.ingresses.expected, window));
                 }
             }
         }
@@ -281,7 +281,7 @@ proptest! {
     #[test]
     fn hearing_less_never_asks_for_fewer(asked in asked(), fresh in 0..12_u32) {
         let less = Asked {
-            frontends: Heard { fresh: fresh.min(asked.frontends.fresh), ..asked.frontends },
+            frontends: Coverage { fresh: fresh.min(asked.frontends.fresh), ..asked.frontends },
             ..asked.clone()
         };
         let (all, less) = (asked.decide(), less.decide());

@@ -144,7 +144,7 @@ fn a_mute_agent_holds_the_count_says_so_and_is_forgiven() {
     assert_eq!(cluster.count(), 4, "missing data lowers nothing");
     let held = cluster.decisions().pop().unwrap();
     assert!(
-        matches!(held.cause, Cause::Held(Hold::UnheardFrontends { heard, of: 4 }) if heard < 4),
+        matches!(held.cause, Cause::Held(Hold::MissingFrontendReports { reported, expected: 4 }) if reported < 4),
         "{held:?}"
     );
     assert!(held.line().contains("frontends were heard of lately"));
@@ -208,7 +208,10 @@ fn a_mute_ingress_holds_a_count_that_follows_requests() {
     let held = cluster.decisions().pop().unwrap();
     assert_eq!(
         held.cause,
-        Cause::Held(Hold::UnheardIngresses { heard: 2, of: 3 })
+        Cause::Held(Hold::MissingIngressReports {
+            reported: 2,
+            expected: 3
+        })
     );
     cluster.muted_ingresses.clear();
     // It was there before: its silence is a gap, and no window begins anew.

@@ -5,8 +5,8 @@ use fleet_model::{
     frontend::{Desired, Frontend, Observed, Phase},
     ids::{FrontendId, NodeId},
     scaling::{
-        Cause, Decision, FrontendTraffic, FrontendUsage, Hold, KEPT_DECISIONS, Past, PolicyKind,
-        Signals,
+        Cause, Decision, FrontendTraffic, FrontendUsage, Hold, KEPT_DECISIONS, PolicyKind,
+        ScalingHistory, Signals,
     },
 };
 
@@ -93,7 +93,7 @@ fn a_hundred_thousand_frontends_are_remembered_in_200_mib() {
 
 #[test]
 fn the_last_decisions_are_kept_and_holds_are_told_once() {
-    let mut past = Past::default();
+    let mut past = ScalingHistory::default();
     let decision = |at: u64, to: u32, cause| Decision {
         at: Time(at),
         from: 2,
@@ -102,31 +102,34 @@ fn the_last_decisions_are_kept_and_holds_are_told_once() {
         policy: PolicyKind::Step,
         bounds: fleet_model::environment::Limits { min: 1, max: 10 },
         ready: 2,
-        unheard: 0,
+        unreported: 0,
         readings: Vec::new(),
     };
     let held = |at, hold| decision(at, 2, Cause::Held(hold));
     assert!(
-        !past.is_told(&held(1, Hold::Steady)),
+        !past.should_record(&held(1, Hold::Steady)),
         "nothing is to be done, as ever"
     );
-    let mute = |heard| Hold::UnheardFrontends { heard, of: 2 };
-    assert!(past.is_told(&held(1, mute(1))));
+    let mute = |heard| Hold::MissingFrontendReports {
+        reported: heard,
+        expected: 2,
+    };
+    assert!(past.should_record(&held(1, mute(1))));
     past.record(held(1, mute(1)));
     assert!(
-        !past.is_told(&held(120_000, mute(0))),
+        !past.should_record(&held(120_000, mute(0))),
         "the same with other numbers"
     );
     assert!(
-        !past.is_told(&held(2_000, Hold::Steady)),
+        !past.should_record(&held(2_000, Hold::Steady)),
         "at most once a minute"
     );
     assert!(
-        past.is_told(&held(62_000, Hold::Steady)),
+        past.should_record(&held(62_000, Hold::Steady)),
         "the obstacle is gone"
     );
     assert!(
-        past.is_told(&decision(2_000, 3, Cause::Grew)),
+        past.should_record(&decision(2_000, 3, Cause::Grew)),
         "a change is always told"
     );
     for at in 0..100 {

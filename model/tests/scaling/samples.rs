@@ -6,8 +6,8 @@ use fleet_model::{
     frontend::{Desired, Frontend, Observed, Phase},
     ids::{FrontendId, LoadedKey, NodeId},
     scaling::{
-        Decision, Flow, FrontendUsage, Gates, Heard, Past, Policy, Question, ServiceSignals,
-        Signals, Size, Target, decide,
+        Coverage, Decision, DecisionInput, FrontendUsage, Gates, Policy, ScalingHistory,
+        ServiceSignals, Signals, Size, Target, Totals, decide,
     },
     time::Millis,
 };
@@ -168,11 +168,11 @@ fn cpu_time_bridges_the_gaps_of_an_agent_that_stutters() {
 /// cannot answer; who is not answered hears so at once.
 fn overrun(requests: u64, seconds: u64) -> ServiceSignals {
     let mut signals = ServiceSignals::default();
-    signals.heard_usage(second(0));
+    signals.mark_usage_reported(second(0));
     for at in 0..60 {
         let burst = at >= 60 - seconds;
-        let flow = Flow {
-            heard_ms: 2_000,
+        let flow = Totals {
+            reported_ms: 2_000,
             cpu_usec: if burst { 2 * CORE } else { CORE },
             requests: if burst { requests } else { 100 },
             errors: if burst {
@@ -180,14 +180,14 @@ fn overrun(requests: u64, seconds: u64) -> ServiceSignals {
             } else {
                 0
             },
-            ..Flow::default()
+            ..Totals::default()
         };
         signals.add(second(at), second(at + 1), &flow);
     }
     signals
 }
 
-fn asked(signals: &ServiceSignals, desired: u32, past: &Past) -> u32 {
+fn asked(signals: &ServiceSignals, desired: u32, past: &ScalingHistory) -> u32 {
     asked_by((2, 2), signals, desired, past).to
 }
 
@@ -196,20 +196,20 @@ fn asked_by(
     (fresh, ready): (u32, u32),
     signals: &ServiceSignals,
     desired: u32,
-    past: &Past,
+    history: &ScalingHistory,
 ) -> Decision {
-    let all = Heard {
+    let all = Coverage {
         fresh: ready,
-        of: ready,
+        expected: ready,
         first: Some(second(0)),
-        whole: Some(second(0)),
+        complete_since: Some(second(0)),
     };
     let target = Target {
         cpu_percent: Some(50),
         cooldown: Millis::seconds(60),
         ..Target::default()
     };
-    decide(&Question {
+    decide(&DecisionInput {
         policy: Policy::Target(target),
         bounds: Limits { min: 1, max: 100 },
         size: Size {
@@ -218,9 +218,9 @@ fn asked_by(
         },
         desired,
         ready,
-        past,
+        history,
         signals,
-        frontends: Heard { fresh, ..all },
+        frontends: Coverage { fresh, ..all },
         ingresses: all,
         gates: Gates::default(),
         now: second(60),
@@ -231,12 +231,12 @@ fn asked_by(
 /// their cores.
 fn heard_of(frontends: impl Fn(u64) -> u64) -> ServiceSignals {
     let mut signals = ServiceSignals::default();
-    signals.heard_usage(second(0));
+    signals.mark_usage_reported(second(0));
     for at in 0..60 {
-        let flow = Flow {
-            heard_ms: frontends(at) * 1000,
+        let flow = Totals {
+            reported_ms: frontends(at) * 1000,
             cpu_usec: frontends(at) * CORE * 4 / 5,
-            ..Flow::default()
+            ..Totals::default()
         };
         signals.add(second(at), second(at + 1), &flow);
     }
@@ -246,7 +246,7 @@ fn heard_of(frontends: impl Fn(u64) -> u64) -> ServiceSignals {
 /// Each uses 80 % and is to use 50 %.
 #[test]
 fn those_that_are_heard_stand_for_as_many_that_are_not() {
-    let past = Past::default();
+    let past = ScalingHistory::default();
     let asked = |fresh: u32, ready: u32| {
         let decision = asked_by((fresh, ready), &heard_of(|_| fresh.into()), ready, &past);
         (decision.to, decision.line())
@@ -271,7 +271,7 @@ fn those_that_are_heard_stand_for_as_many_that_are_not() {
 /// One that fell silent within the window said what it did before: nothing is counted twice.
 #[test]
 fn only_the_time_that_is_missing_is_reckoned() {
-    let past = Past::default();
+    let past = ScalingHistory::default();
     let signals = heard_of(|at| if at < 50 { 4 } else { 2 });
     let decision = asked_by((2, 4), &signals, 4, &past);
     assert_eq!(decision.readings[0].value, 320_000, "{}", decision.line());
@@ -280,7 +280,7 @@ fn only_the_time_that_is_missing_is_reckoned() {
 /// Two cores in use say four frontends at 50 %; a thousand requests of 10 ms a second say twenty.
 #[test]
 fn what_saturated_frontends_cannot_show_their_ingresses_know() {
-    let past = Past::default();
+    let past = ScalingHistory::default();
     assert_eq!(asked(&overrun(1_000, 6), 2, &past), 20);
     assert_eq!(asked(&overrun(200, 6), 2, &past), 4);
     // Two seconds say it all; one may be chance.
@@ -291,9 +291,9 @@ fn what_saturated_frontends_cannot_show_their_ingresses_know() {
 /// CPU alone would ask for four in the next second.
 #[test]
 fn what_a_burst_asked_for_stays_for_the_cooldown() {
-    let mut past = Past {
+    let mut past = ScalingHistory {
         grew: Some(second(59)),
-        ..Past::default()
+        ..ScalingHistory::default()
     };
     assert_eq!(asked(&overrun(0, 6), 20, &past), 20);
     past.grew = None;

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use fleet_model::{
     Command, State, Time,
-    acme::{Answer, Method, Order, Progress},
+    acme::{ChallengeResponse, Method, Order, Progress},
     certificate::Issued,
     command::{AcmeChange, AcmeFailed, CertificateChange, NewManaged, PlacedOrder},
     time::Millis,
@@ -29,7 +29,7 @@ pub fn command(state: &State, words: &[&str]) -> Option<Command> {
             placed: PlacedOrder {
                 url: "https://ca.test/order".to_owned(),
                 sealed_key: [1].into(),
-                answers: answers(order(state, name)),
+                challenges: answers(order(state, name)),
             },
         },
         ["gives", name] => AcmeChange::Issue {
@@ -42,7 +42,7 @@ pub fn command(state: &State, words: &[&str]) -> Option<Command> {
             order: order(state, name).id,
             problem: problem.join(" "),
             not_before: None,
-            stranger: false,
+            unknown_account: false,
             refused: BTreeSet::new(),
         }),
         _ => return None,
@@ -72,11 +72,11 @@ fn order<'a>(state: &'a State, name: &str) -> &'a Order {
     found.unwrap().2
 }
 
-fn answers(order: &Order) -> Vec<Answer> {
-    let answer = |host: &String| Answer {
+fn answers(order: &Order) -> Vec<ChallengeResponse> {
+    let answer = |host: &String| ChallengeResponse {
         host: host.clone(),
         token: "token".to_owned(),
-        proof: "proof".to_owned(),
+        key_authorization: "proof".to_owned(),
     };
     order.names.iter().map(answer).collect()
 }

@@ -5,7 +5,7 @@ use fleet_model::{
     environment::Previous,
     ids::{EnvironmentKey, LoadedKey, ReleaseId},
     network::Network,
-    plan::warmth,
+    plan::warm_up,
     report::Waiting,
     route,
 };
@@ -55,7 +55,7 @@ pub fn describe(state: &State, key: &EnvironmentKey) -> Vec<String> {
     let active = environment.active.as_ref().map_or("none".to_owned(), name);
     let mut said = vec![format!("active {active}, previous {previous}")];
     for (key, loaded) in state.loaded_in(key) {
-        let warmth = warmth::of(state, key);
+        let warmth = warm_up::of(state, key);
         said.push(format!(
             "{:<10} {:<12} {} of {} healthy",
             loaded.name,
@@ -81,7 +81,7 @@ pub fn routes(state: &State, key: &EnvironmentKey) -> Vec<String> {
             .get(&key)
             .map_or("?".to_owned(), |loaded| loaded.name.clone())
     };
-    let mut said = vec![format!("generation {}", state.generation)];
+    let mut said = vec![format!("generation {}", state.route_version)];
     let listed = |networks: &[Network]| {
         let networks: Vec<_> = networks.iter().map(ToString::to_string).collect();
         match networks.is_empty() {
@@ -91,7 +91,7 @@ pub fn routes(state: &State, key: &EnvironmentKey) -> Vec<String> {
     };
     said.extend(
         routes
-            .admitted
+            .allowed_networks
             .as_deref()
             .map(|all| format!("lets in {}", listed(all))),
     );
@@ -105,7 +105,7 @@ pub fn routes(state: &State, key: &EnvironmentKey) -> Vec<String> {
             target.release.as_ref().map_or("both".to_owned(), name),
             backends.join(" ")
         ));
-        for networks in &routes.manners[target].admitted {
+        for networks in &routes.options[target].whitelists {
             said.push(format!("  and lets in {}", listed(networks)));
         }
     }

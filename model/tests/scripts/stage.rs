@@ -11,7 +11,7 @@ use fleet_model::{
     ids::{EnvironmentKey, NodeId},
     manifest::Service,
     network::Network,
-    plan::{IngressFacts, Load},
+    plan::{IngressObservation, Observations},
     report::Waiting,
     time::Millis,
 };
@@ -24,7 +24,7 @@ use crate::common::{
 pub struct Stage {
     pub checked: Checked,
     now: Time,
-    load: Load,
+    load: Observations,
     builds: u64,
     told: u64,
 }
@@ -34,7 +34,7 @@ impl Stage {
         Self {
             checked: Checked::new(),
             now: Time(0),
-            load: Load::default(),
+            load: Observations::default(),
             builds: 0,
             told: 1,
         }
@@ -135,7 +135,7 @@ impl Stage {
             digest: digest(self.builds),
             size: 1_024,
             manifest: manifest(&[("web", service)]),
-            holder: NodeId(1),
+            replica: NodeId(1),
             environment: None,
             description: None,
             images: Vec::new(),
@@ -149,7 +149,7 @@ impl Stage {
             for processes in self.load.ingresses.get_mut(node).into_iter() {
                 processes
                     .values_mut()
-                    .for_each(|facts| facts.heard = self.now);
+                    .for_each(|facts| facts.last_seen = self.now);
             }
         }
         self.checked.settle(&self.load, self.now).waiting
@@ -157,10 +157,10 @@ impl Stage {
 
     /// All ingresses swap to the newest table.
     fn confirm(&mut self) {
-        let facts = IngressFacts {
-            heard: self.now,
-            applied: self.checked.state.generation,
-            ..IngressFacts::default()
+        let facts = IngressObservation {
+            last_seen: self.now,
+            applied: self.checked.state.route_version,
+            ..IngressObservation::default()
         };
         for node in self.checked.state.nodes.keys() {
             self.load
@@ -215,8 +215,8 @@ impl Stage {
         };
         let report = |frontend: &Frontend| {
             let phase = match (frontend.desired, frontend.observed.phase) {
-                (Desired::Stop, phase) if !phase.over() => Phase::Stopped,
-                (_, phase) if phase.over() => return None,
+                (Desired::Stop, phase) if !phase.has_ended() => Phase::Stopped,
+                (_, phase) if phase.has_ended() => return None,
                 (Desired::Run, _) if fails(frontend).is_some() => Phase::Failed,
                 (Desired::Run, phase) if phase < Phase::Healthy => Phase::Healthy,
                 _ => return None,
@@ -268,7 +268,7 @@ fn command(words: &[&str]) -> Command {
         ["env", "create", name] => Command::CreateEnvironment {
             app: app("shop"),
             name: reference(name),
-            wishes: EnvironmentOptions::default(),
+            options: EnvironmentOptions::default(),
         },
         ["env", "destroy", name] => Command::DestroyEnvironment {
             environment: key(name),
@@ -388,11 +388,11 @@ fn access(words: &[&str]) -> Result<Command, Rejection> {
         },
         ["whitelist", "allow", name, network] => AccessChange::Allow {
             name: (*name).into(),
-            network: Network::typed(network)?,
+            network: Network::parse_argument(network)?,
         },
         ["whitelist", "revoke", name, network] => AccessChange::Revoke {
             name: (*name).into(),
-            network: Network::typed(network)?,
+            network: Network::parse_argument(network)?,
         },
         ["env", "whitelist", env, name] => AccessChange::Choose {
             environment: key(env),

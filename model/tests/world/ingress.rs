@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use fleet_model::{
     Time,
     ids::{EnvironmentKey, FrontendId, NodeId},
-    plan::IngressFacts,
+    plan::IngressObservation,
     route::EnvironmentRoutes,
     time::Millis,
 };
@@ -20,7 +20,7 @@ pub struct Ingress {
     /// On disk too: a new process begins with it.
     pub table: Table,
     pub requests: Vec<Request>,
-    told: Option<(Time, IngressFacts)>,
+    told: Option<(Time, IngressObservation)>,
 }
 
 #[derive(Clone, Debug)]
@@ -80,7 +80,7 @@ impl Ingress {
 
     /// What is to be said now, if anything: at once after a swap or when something ended that was
     /// waited for, else each second.
-    pub fn status(&mut self, now: Time) -> Option<IngressFacts> {
+    pub fn status(&mut self, now: Time) -> Option<IngressObservation> {
         let facts = self.facts();
         let due = match &self.told {
             None => true,
@@ -97,7 +97,7 @@ impl Ingress {
         })
     }
 
-    pub fn facts(&self) -> IngressFacts {
+    pub fn facts(&self) -> IngressObservation {
         let busy: BTreeSet<_> = self
             .requests
             .iter()
@@ -113,8 +113,8 @@ impl Ingress {
                 *oldest = request.version.min(*oldest);
             }
         }
-        IngressFacts {
-            heard: Time::default(),
+        IngressObservation {
+            last_seen: Time::default(),
             applied: self.table.generation,
             busy,
             outdated,
@@ -122,7 +122,7 @@ impl Ingress {
     }
 
     /// A new session begins: everything is told again.
-    pub fn greet(&mut self, now: Time) -> IngressFacts {
+    pub fn greet(&mut self, now: Time) -> IngressObservation {
         let facts = self.facts();
         self.told = Some((now, facts.clone()));
         facts

@@ -8,7 +8,7 @@ use fleet_model::{
     frontend,
     ids::{FrontendId, NodeId},
     node::{LOST_AFTER, Lease},
-    plan::{IngressFacts, Load, plan},
+    plan::{IngressObservation, Observations, plan},
     rollout::{Phase, SILENT_INGRESS_HOLD},
     route,
     time::Millis,
@@ -21,7 +21,7 @@ use super::{
 
 #[derive(Debug)]
 pub struct Leader {
-    pub load: Load,
+    pub load: Observations,
     /// `None`: there is none until this moment.
     pub leads_from: Time,
     /// True time of the last heartbeat of each worker.
@@ -37,9 +37,9 @@ impl Leader {
     /// One that knows nothing and begins to listen at true time `leads_from`, cluster time `since`.
     pub fn new(leads_from: Time, since: Time) -> Self {
         Self {
-            load: Load {
+            load: Observations {
                 since,
-                ..Load::default()
+                ..Observations::default()
             },
             leads_from,
             heartbeats: BTreeMap::new(),
@@ -62,9 +62,9 @@ impl Leader {
         self.news |= silence.is_none_or(|silence| silence >= Millis::seconds(3));
     }
 
-    pub fn heard_ingress(&mut self, node: NodeId, facts: IngressFacts, now: Time) {
-        let facts = IngressFacts {
-            heard: now,
+    pub fn heard_ingress(&mut self, node: NodeId, facts: IngressObservation, now: Time) {
+        let facts = IngressObservation {
+            last_seen: now,
             ..facts
         };
         let processes = self.load.ingresses.entry(node).or_default();
@@ -73,7 +73,7 @@ impl Leader {
             before.applied != facts.applied
                 || !before.busy.is_subset(&facts.busy)
                 || before.outdated != facts.outdated
-                || now.since(before.heard) >= Millis::seconds(3)
+                || now.since(before.last_seen) >= Millis::seconds(3)
         });
     }
 }
@@ -205,7 +205,7 @@ impl World {
             return;
         };
         let rollout = self.checked.state.rollouts.get(environment);
-        let Some(Phase::Complete { generation } | Phase::Draining { generation }) =
+        let Some(Phase::Complete { route_version } | Phase::Draining { route_version }) =
             rollout.map(|rollout| &rollout.phase)
         else {
             return;
@@ -213,12 +213,12 @@ impl World {
         let load = &self.leader.load;
         for ingress in self.ingresses.values() {
             let facts = load.ingresses.get(&ingress.node).and_then(|i| i.get(&1));
-            let heard = facts.map_or(load.since, |facts| facts.heard.max(load.since));
+            let heard = facts.map_or(load.since, |facts| facts.last_seen.max(load.since));
             assert!(
-                ingress.table.generation >= *generation
+                ingress.table.generation >= *route_version
                     || self.clocks.cluster.since(heard) >= LOST_AFTER
                     || !self.powered(ingress.node),
-                "n{} serves table {} when {generation} is said to be everywhere",
+                "n{} serves table {} when {route_version} is said to be everywhere",
                 ingress.node,
                 ingress.table.generation
             );
@@ -263,7 +263,7 @@ impl World {
     fn send_tables(&mut self) {
         let state = &self.checked.state;
         let table = || Table {
-            generation: state.generation,
+            generation: state.route_version,
             environments: state
                 .environments
                 .keys()
@@ -277,7 +277,7 @@ impl World {
             let Some(session) = ingress.session else {
                 continue;
             };
-            let newest = (session.id, state.generation);
+            let newest = (session.id, state.route_version);
             if self.leader.sent_table.get(&ingress.node) != Some(&newest) {
                 self.leader.sent_table.insert(ingress.node, newest);
                 let to = Party::Ingress(ingress.node);
@@ -337,7 +337,7 @@ impl World {
     /// under a request that would have ended in time.
     fn hold_stops(&self, node: NodeId, orders: &BTreeMap<FrontendId, Order>) {
         for (id, phase) in self.workers[&node].processes() {
-            let forgotten = !orders.contains_key(&id) && !phase.over();
+            let forgotten = !orders.contains_key(&id) && !phase.has_ended();
             assert!(
                 !forgotten || phase == frontend::Phase::Stopping || self.rough(),
                 "{id} was forgotten"

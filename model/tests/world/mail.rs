@@ -7,7 +7,7 @@ use fleet_model::{
     command::Report,
     frontend::Desired,
     ids::{EnvironmentKey, FrontendId, NodeId},
-    plan::IngressFacts,
+    plan::IngressObservation,
     route::EnvironmentRoutes,
     time::Millis,
 };
@@ -24,7 +24,7 @@ pub enum Mail {
     // Up.
     Reports(Vec<Report>),
     Heartbeat,
-    Status(IngressFacts),
+    Status(IngressObservation),
     // Down.
     Orders(BTreeMap<FrontendId, Order>),
     Table(Table),

@@ -7,13 +7,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use fleet_model::{
     Command, Entry, State, Time, check,
-    command::{Report, TimerCommand, itself},
+    command::{Report, TimerCommand, system_actor},
     frontend::{Exit, Phase},
     ids::{FrontendId, NodeId},
     job::{JOBS, Job},
     manifest::{Concurrency, Timer},
     node::{Capability, Facts, SINGLETONS_KILLED_AFTER},
-    plan::{Load, plan},
+    plan::{Observations, plan},
     time::Millis,
 };
 
@@ -43,7 +43,7 @@ struct Simulation {
     now: Time,
     random: Random,
     /// There is no leader before `load.since`.
-    load: Load,
+    load: Observations,
     workers: BTreeMap<NodeId, Worker>,
     /// Proposals of the previous leader, which may still be committed.
     delayed: Vec<Command>,
@@ -107,7 +107,7 @@ impl Simulation {
             state: fleet.checked.state,
             now: fleet.now,
             random: Random::new(1),
-            load: Load::default(),
+            load: Observations::default(),
             workers,
             delayed: Vec::new(),
             started: BTreeMap::new(),
@@ -145,9 +145,9 @@ impl Simulation {
         let commands = plan(&self.state, &self.load, self.now).commands;
         if self.random.one_in(300) {
             let longest = if self.random.one_in(20) { 300 } else { 20 };
-            self.load = Load {
+            self.load = Observations {
                 since: self.fault(longest),
-                ..Load::default()
+                ..Observations::default()
             };
             self.delayed = commands;
             assert_eq!(check::violations(&self.state), Vec::<String>::new());
@@ -213,7 +213,7 @@ impl Simulation {
                 address: None,
                 pid: None,
                 reason: String::new(),
-                exit: phase.over().then(|| Exit {
+                exit: phase.has_ended().then(|| Exit {
                     code: Some(0),
                     signal: None,
                     out_of_memory: false,
@@ -282,7 +282,7 @@ impl Simulation {
             index: self.state.index + 1,
             time: self.now,
             request: None,
-            actor: itself(),
+            actor: system_actor(),
             command,
         };
         self.state.apply(entry).is_ok()

@@ -8,7 +8,7 @@ use fleet_model::{
     ids::{EnvironmentKey, LoadedKey, NodeId, ServiceName},
     manifest::{Scale, Service},
     node::Lease,
-    plan::{balance, warmth},
+    plan::{balance, warm_up},
 };
 
 use super::life::World;
@@ -27,7 +27,7 @@ impl World {
             Command::CreateEnvironment {
                 app: app("shop"),
                 name: "staging".to_owned(),
-                wishes: EnvironmentOptions::default(),
+                options: EnvironmentOptions::default(),
             },
         ];
         commands.extend((1..).zip(BUILDS).map(|(number, name)| build(name, number)));
@@ -170,7 +170,7 @@ impl World {
         let state = &self.checked.state;
         let environment = state.environments.get(key)?;
         let loaded = fleet_model::reference::loaded(state, environment, reference).ok()?;
-        let counts = warmth::counts(state, &loaded, environment.active.as_ref());
+        let counts = warm_up::counts(state, &loaded, environment.active.as_ref());
         let healthy = |service: &ServiceName| {
             state
                 .frontends_of(&loaded)
@@ -209,7 +209,7 @@ impl World {
         if let Some(rollout) = state
             .rollouts
             .values()
-            .find(|rollout| !rollout.phase.over())
+            .find(|rollout| !rollout.phase.has_ended())
         {
             return Some(format!("{rollout:?}"));
         }
@@ -245,7 +245,7 @@ impl World {
         let behind = self
             .ingresses
             .values()
-            .find(|i| i.table.generation != state.generation);
+            .find(|i| i.table.generation != state.route_version);
         behind.map(|ingress| format!("the ingress of n{} is behind", ingress.node))
     }
 }
@@ -270,7 +270,7 @@ fn build(name: &str, number: u64) -> Command {
         digest: digest(number),
         size: 10,
         manifest: manifest(&services[..count]),
-        holder: NodeId(1),
+        replica: NodeId(1),
         environment: None,
         description: None,
         images: Vec::new(),

@@ -62,7 +62,7 @@ impl Worker {
                     self.news.push(*id);
                 }
                 (Desired::Stop, Some(process)) => {
-                    if !process.phase.over() && process.phase != Phase::Stopping {
+                    if !process.phase.has_ended() && process.phase != Phase::Stopping {
                         process.phase = Phase::Stopping;
                         process.turns_at = now.plus(Millis(random.between(10, 2_000)));
                         self.news.push(*id);
@@ -107,7 +107,7 @@ impl Worker {
         for process in self.ledger.values_mut() {
             process.phase = match process.phase {
                 Phase::Stopping => Phase::Stopped,
-                phase if phase.over() => phase,
+                phase if phase.has_ended() => phase,
                 _ if random.one_in(4) => Phase::Failed,
                 _ => Phase::Starting,
             };

@@ -4,10 +4,13 @@ use std::{sync::Arc, time::SystemTime};
 
 use fleet_local::{
     config::{FirstStart, Identity, Node},
-    trust::{AUTHORITY_KEY, Certified, Founding, write_cluster_key, write_operator_token},
+    trust::{
+        AUTHORITY_KEY, CertificateWithKey, InitialAuthority, write_cluster_key,
+        write_operator_token,
+    },
 };
 use fleet_model::{manifest::check, node::Role};
-use fleet_trust::{Authority, NodeKey, Seal};
+use fleet_trust::{Authority, ClusterKey, NodeKey};
 
 use super::{
     Agent,
@@ -58,10 +61,10 @@ pub(super) async fn init(
             .iter()
             .map(|role| role.as_str().to_owned())
             .collect(),
-        generation: 0,
+        log_epoch: 0,
     };
     let control = vec![settings.advertise.clone()];
-    let (certified, authority) = create_credentials(agent, &identity, &Seal::generate())?;
+    let (certified, authority) = create_credentials(agent, &identity, &ClusterKey::generate())?;
     become_member(
         agent,
         identity,
@@ -78,18 +81,18 @@ pub(super) async fn init(
 pub(super) fn create_credentials(
     agent: &Agent,
     identity: &Identity,
-    seal: &Seal,
-) -> Result<(Certified, Authority), MembershipError> {
+    seal: &ClusterKey,
+) -> Result<(CertificateWithKey, Authority), MembershipError> {
     let now = SystemTime::now();
-    let authority = Authority::found(&identity.cluster_id, now)?;
+    let authority = Authority::generate(&identity.cluster_id, now)?;
     let key = NodeKey::generate().map_err(fleet_trust::AuthorityError::from)?;
     let roles = identity.roles.iter().cloned();
     let signed = authority.sign(identity.node_id, roles, &key.public(), now)?;
     let sealed_key = seal.seal(AUTHORITY_KEY, &authority.to_pkcs8());
     write_cluster_key(&agent.paths, seal)?;
     write_operator_token(&agent.paths, &operator_token())?;
-    Founding::new(authority.certificate(), &sealed_key).write(&agent.paths)?;
-    let certified = Certified {
+    InitialAuthority::new(authority.certificate(), &sealed_key).write(&agent.paths)?;
+    let certified = CertificateWithKey {
         certificate: signed.certificate,
         key,
         begins: signed.begins,

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, io, sync::Arc, time::Duration};
 
 use fleet_local::{
     config::{Endpoint, FirstStart, Identity, Node, Roles, write_atomic},
-    trust::{self, Certified},
+    trust::{self, CertificateWithKey},
 };
 use fleet_model::{format::FormatLevel, node::Role};
 use fleet_proto::{internal as wire, internal::membership_client::MembershipClient};
@@ -108,7 +108,7 @@ pub(super) async fn join(
         name,
         domain: response.domain,
         roles: roles.iter().map(|role| role.as_str().to_owned()).collect(),
-        generation: response.generation,
+        log_epoch: response.generation,
     };
     let mut control: Vec<Endpoint> = response
         .control_addresses
@@ -118,7 +118,7 @@ pub(super) async fn join(
     if control.is_empty() {
         control = addresses;
     }
-    let certified = Certified::from_wire(certificate, key);
+    let certified = CertificateWithKey::from_wire(certificate, key);
     let node = become_member(
         agent,
         identity,
@@ -137,7 +137,7 @@ pub(super) async fn join(
 fn store_secrets(agent: &Agent, response: &wire::RegisterResponse) -> Result<(), MembershipError> {
     if !response.cluster_key.is_empty() {
         let damaged = |_| MembershipError::NoCertificate;
-        let seal = fleet_trust::Seal::parse(&response.cluster_key).map_err(damaged)?;
+        let seal = fleet_trust::ClusterKey::parse(&response.cluster_key).map_err(damaged)?;
         trust::write_cluster_key(&agent.paths, &seal)?;
     }
     if !response.operator_token.is_empty() {

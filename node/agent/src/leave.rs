@@ -49,7 +49,7 @@ pub(super) async fn leave(
     agent.node.send_replace(None);
     agent.processes.end().await?;
     stop_frontends(agent).await?;
-    delete_data(&agent.paths, node.identity.generation)?;
+    delete_data(&agent.paths, node.identity.log_epoch)?;
     progress.report("this machine has left the cluster").await;
     Ok(())
 }
@@ -111,7 +111,7 @@ fn delete_data(paths: &Paths, generation: u64) -> Result<(), MembershipError> {
         paths.first_start(),
         paths.peers(),
         paths.identity(),
-        paths.seat(),
+        paths.location(),
     ];
     for file in files {
         remove(&file, |path| std::fs::remove_file(path))?;

@@ -28,7 +28,7 @@ use std::{os::unix::fs::DirBuilderExt as _, path::PathBuf, sync::Arc};
 
 use anyhow::Context as _;
 use fleet_local::{
-    config::{Identity, Node, Paths, Seat, Settings},
+    config::{DataDirLocation, Identity, Node, Paths, Settings},
     status::Alarms,
     telemetry, trust,
 };
@@ -60,14 +60,14 @@ struct Agent {
 /// If another agent uses the data directory, or the directory, the supervisor or the worker fails.
 pub async fn run(settings: Settings) -> anyhow::Result<()> {
     // Every health check in progress needs a socket.
-    fleet_local::descriptors::take_all();
+    fleet_local::descriptors::raise_limit();
     let paths = settings.paths();
     make_directories(&paths)
         .with_context(|| format!("failed preparing {}", paths.root().display()))?;
     // Taking the lock already needs space.
     emergency_space::adjust(&paths);
     let _lock = Lock::take(&paths.agent_lock())?;
-    Seat::check(&paths)?;
+    DataDirLocation::check(&paths)?;
     tokio::spawn(emergency_space::maintain(paths.clone()));
     let exe = executable::path()?;
     let supervisor = fleet_supervisor::Client::ensure(&settings.data_dir, &exe)
@@ -116,7 +116,7 @@ pub fn moved(settings: &Settings) -> anyhow::Result<()> {
     make_directories(&paths)
         .with_context(|| format!("failed preparing {}", paths.root().display()))?;
     let _lock = Lock::take(&paths.agent_lock())?;
-    let identity = Seat::take(&paths)?;
+    let identity = DataDirLocation::accept_move(&paths)?;
     tracing::info!(
         cluster = identity.cluster_id,
         node = identity.node_id,
@@ -145,7 +145,7 @@ async fn run_node(agent: &Agent) -> anyhow::Result<()> {
             changed = identity.changed() => changed?,
             ended = agent.processes.keep(&node, &agent.alarms) => ended?,
             () = status::publish(&node, &agent.alarms) => {}
-            () = trust::keep(&node, &agent.refused) => {}
+            () = trust::sync_with_cluster(&node, &agent.refused) => {}
             () = fleet_local::ssh::relay(&node) => {}
             ended = run_worker(agent, &node) => ended?,
         }

@@ -199,7 +199,7 @@ impl Local for Service {
             lost_entries: damage.lost_entries,
             index: recovered.new_log.index,
             state_hash: recovered.new_log.state_hash,
-            generation: identity.generation,
+            generation: identity.log_epoch,
             removed: recovered
                 .removed
                 .iter()

@@ -5,10 +5,10 @@ use std::{io, sync::Arc};
 use fleet_control::backup::BackupError;
 use fleet_local::{
     config::{
-        Endpoint, FirstStart, Identity, IdentityError, Node, NodeError, Peers, RolesError, Seat,
-        SeatError,
+        DataDirLocation, Endpoint, FirstStart, Identity, IdentityError, LocationError, Node,
+        NodeError, Peers, RolesError,
     },
-    trust::{Certified, FilesError, write_authorities},
+    trust::{CertificateWithKey, FilesError, write_authorities},
 };
 use fleet_trust::CertificateDer;
 
@@ -20,7 +20,7 @@ pub(super) enum MembershipError {
     #[error(transparent)]
     Identity(#[from] IdentityError),
     #[error(transparent)]
-    Seat(#[from] SeatError),
+    Seat(#[from] LocationError),
     #[error(transparent)]
     Trust(#[from] FilesError),
     #[error("failed generating keys and certificates")]
@@ -89,7 +89,7 @@ fn quorum(answering: &[String], voters: usize) -> String {
 pub(super) fn become_member(
     agent: &Agent,
     identity: Identity,
-    certified: &Certified,
+    certified: &CertificateWithKey,
     authorities: &[CertificateDer<'static>],
     control: Vec<Endpoint>,
     first_start: FirstStart,
@@ -101,9 +101,9 @@ pub(super) fn become_member(
         .write(paths)
         .map_err(MembershipError::Peers)?;
     first_start
-        .announce(paths)
+        .write(paths)
         .map_err(MembershipError::FirstStart)?;
-    Seat::record(paths)?;
+    DataDirLocation::record(paths)?;
     identity.write(paths)?;
     let node = Arc::new(Node::load(agent.settings.clone())?);
     agent.node.send_replace(Some(node.clone()));

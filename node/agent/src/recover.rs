@@ -88,7 +88,7 @@ async fn start_new_epoch(agent: &Agent, node: &Arc<Node>) -> Result<Recovered, M
     )
     .await?;
     let mut next = Node::clone(node);
-    next.identity.generation += 1;
+    next.identity.log_epoch += 1;
     let (last_index, damage) = (log.last_index, log.damage.clone());
     let (new_log, next) = blocking(move || {
         let new_log = log.recover(&next.settings, &next.identity);
@@ -96,9 +96,9 @@ async fn start_new_epoch(agent: &Agent, node: &Arc<Node>) -> Result<Recovered, M
     })
     .await?;
     let paths = node.paths();
-    let generation = next.identity.generation;
-    FirstStart::Anew { generation }
-        .announce(&paths)
+    let generation = next.identity.log_epoch;
+    FirstStart::Recovery { generation }
+        .write(&paths)
         .map_err(MembershipError::FirstStart)?;
     next.identity.replace(&paths)?;
     Ok(Recovered {

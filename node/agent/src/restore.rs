@@ -12,7 +12,7 @@ use fleet_local::{
 };
 use fleet_model::node::Role;
 use fleet_proto::v1::{RestoreRequest, restore_request::Part};
-use fleet_trust::Seal;
+use fleet_trust::ClusterKey;
 use tokio::io::AsyncWriteExt as _;
 use tonic::{Status, Streaming};
 
@@ -108,12 +108,12 @@ async fn create_cluster(
         .await
         .map_err(|error| MembershipError::NewLog(error.into()))??;
     let control = vec![agent.settings.advertise.clone()];
-    let generation = identity.generation;
-    let first = FirstStart::Anew { generation };
+    let generation = identity.log_epoch;
+    let first = FirstStart::Recovery { generation };
     // The new cluster has its own id and CA, so it trusts no node of the old one. If the operator
     // has copied the old cluster key here, it is kept, because it decrypts the certificate keys in
     // the backup.
-    let seal = read_cluster_key(&agent.paths).unwrap_or_else(|_| Seal::generate());
+    let seal = read_cluster_key(&agent.paths).unwrap_or_else(|_| ClusterKey::generate());
     let (certified, authority) = create_credentials(agent, &identity, &seal)?;
     let authorities = [authority.certificate().clone()];
     let node = become_member(agent, identity, &certified, &authorities, control, first)?;

@@ -38,7 +38,7 @@ pub async fn stop(settings: &Settings) -> anyhow::Result<()> {
             // The supervisor responds before it exits, but it must be gone when this command
             // returns.
             wait_for_exit(
-                &paths.holder_lock(),
+                &paths.supervisor_lock(),
                 SUPERVISOR_TIMEOUT,
                 "supervisor",
                 |_| Ok(()),

@@ -33,7 +33,7 @@ pub(super) async fn replace_supervisor(
     );
     pidfd_send_signal(&process, Signal::KILL)?;
     stop::wait_for_exit(
-        &paths.holder_lock(),
+        &paths.supervisor_lock(),
         SUPERVISOR_EXIT_TIMEOUT,
         "supervisor",
         |_| Ok(()),

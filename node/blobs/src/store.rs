@@ -40,7 +40,7 @@ use super::digest::{Digest, Hasher};
 
 /// The default size limit of an artefact. It equals the limit for unpacked content
 /// ([`super::archive::Limits`]).
-pub const LARGEST: u64 = 2 << 30;
+pub const MAX_ARTEFACT_BYTES: u64 = 2 << 30;
 
 /// An open directory of artefacts. Clones share it.
 #[derive(Clone)]

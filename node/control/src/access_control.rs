@@ -80,7 +80,7 @@ where
         }
         let open = matches!(access_for(path), Access::Anonymous);
         let anonymous = caller.filter(|caller| open && caller.peer.is_none());
-        match anonymous.map(|caller| caller.places.clone()) {
+        match anonymous.map(|caller| caller.anonymous_calls.clone()) {
             None => {
                 let user = user::from_headers(request.headers());
                 let call = fingerprint::scope(request.uri().clone(), self.inner.call(request));

@@ -84,7 +84,8 @@ async fn process_orders(client: Arc<AcmeClient>) {
 }
 
 fn pending_orders(state: &State) -> Vec<PendingOrder> {
-    let awaits_ingresses = |order: &Order| order.placed.as_ref().is_some_and(|placed| !placed.open);
+    let awaits_ingresses =
+        |order: &Order| order.placed.as_ref().is_some_and(|placed| !placed.ready);
     state
         .orders()
         .filter(|(_, _, order)| !awaits_ingresses(order))
@@ -119,7 +120,7 @@ impl AcmeClient {
                 order: pending.order,
                 problem,
                 not_before,
-                stranger: unknown_account,
+                unknown_account,
                 refused,
             },
         };
@@ -173,7 +174,7 @@ impl AcmeClient {
         let (certificate, managed, order) = found.ok_or(AcmeError::Outdated)?;
         let change = match &order.placed {
             None => self.place(certificate, managed, order).await?,
-            Some(placed) if placed.open => self.finish(pending, managed, order, placed).await?,
+            Some(placed) if placed.ready => self.finish(pending, managed, order, placed).await?,
             Some(_) => return Ok(()),
         };
         self.commit(change).await

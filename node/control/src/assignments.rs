@@ -126,7 +126,7 @@ fn of_service(
         environment_created_unix_ms: environment.map_or(0, |environment| environment.created.0),
         release_id: key.release.to_string(),
         service: name.to_string(),
-        artefact: Some(artefact(state, &build.digest, build.size, &build.holders)),
+        artefact: Some(artefact(state, &build.digest, build.size, &build.replicas)),
         command: service.command.as_ref().map(command),
         variables: manifest.variables_of(name, variables),
         wants_port: service.port.is_some(),
@@ -187,7 +187,7 @@ fn assigned_image(state: &State, build: &Build, image: &Image) -> AssignedImage 
     AssignedImage {
         config: image.config.to_string(),
         layers: layers
-            .map(|layer| artefact(state, &layer.digest, layer.size, &layer.holders))
+            .map(|layer| artefact(state, &layer.digest, layer.size, &layer.replicas))
             .collect(),
     }
 }

@@ -63,7 +63,7 @@ pub(super) fn generate(
     state: &State,
 ) -> Result<(NewAuthority, Fingerprint), SignError> {
     let seal = context.cluster_key()?;
-    let authority = Authority::found(&state.cluster.id, SystemTime::now())?;
+    let authority = Authority::generate(&state.cluster.id, SystemTime::now())?;
     let new = NewAuthority {
         certificate: authority.certificate().as_ref().into(),
         sealed_key: seal.seal(AUTHORITY_KEY, &authority.to_pkcs8()).into(),

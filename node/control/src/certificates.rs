@@ -8,14 +8,14 @@ use std::{sync::Arc, time::Duration};
 use fleet_local::trust::{FilesError, TICKET_KEY, WEB_KEY};
 use fleet_model::{
     Command, State, Time,
-    acme::{Answer, Method},
+    acme::{ChallengeResponse, Method},
     certificate::{Certificate, Issued, SELF_SIGNED, TICKET_PERIOD},
     command::CertificateChange,
 };
 use fleet_proto::internal::{
     AcmeAnswer, ServedCertificate, ServedTls, TicketKey, TicketKeys, TlsChange,
 };
-use fleet_trust::{OwnIssuer, Seal, WebCertificate};
+use fleet_trust::{ClusterKey, SelfSignedIssuer, WebCertificate};
 use tokio::sync::watch;
 
 use crate::{
@@ -25,7 +25,7 @@ use crate::{
 };
 
 /// Encrypts the key of a certificate for the state.
-pub(super) fn encrypt_key(certificate: WebCertificate, seal: &Seal) -> Issued {
+pub(super) fn encrypt_key(certificate: WebCertificate, seal: &ClusterKey) -> Issued {
     let WebCertificate {
         chain,
         key,
@@ -49,7 +49,7 @@ pub(super) fn encrypt_key(certificate: WebCertificate, seal: &Seal) -> Issued {
 }
 
 /// Decrypts keys for one ingress session.
-pub(super) struct KeyDecryptor(Option<Seal>);
+pub(super) struct KeyDecryptor(Option<ClusterKey>);
 
 impl KeyDecryptor {
     /// Without the cluster key nothing can be decrypted, but ingresses still serve plain HTTP.
@@ -73,11 +73,11 @@ impl KeyDecryptor {
 
     /// Returns the changes since route version `base`, if there are any.
     pub(super) fn delta(&self, state: &State, base: u64) -> Option<TlsChange> {
-        if state.tls.generation <= base {
+        if state.tls.route_version <= base {
             return None;
         }
         let all = state.certificates.values();
-        let newer = all.filter(|certificate| certificate.generation > base);
+        let newer = all.filter(|certificate| certificate.route_version > base);
         Some(TlsChange {
             upsert: newer
                 .filter_map(|one| self.certificate(state, one))
@@ -115,7 +115,7 @@ impl KeyDecryptor {
         };
         TicketKeys {
             keys: tickets.keys.iter().filter_map(key).collect(),
-            present: tickets.present().map_or(0, |key| key.id),
+            present: tickets.current().map_or(0, |key| key.id),
             lifetime_seconds: u32::try_from(TICKET_PERIOD.0 / 1000).unwrap_or(u32::MAX),
         }
     }
@@ -131,13 +131,13 @@ impl KeyDecryptor {
 
 /// Returns the responses to pending ACME challenges.
 fn answers(state: &State) -> Vec<AcmeAnswer> {
-    let wire = |(method, answer): (Method, &Answer)| AcmeAnswer {
+    let wire = |(method, answer): (Method, &ChallengeResponse)| AcmeAnswer {
         host: answer.host.clone(),
         token: answer.token.clone(),
-        proof: answer.proof.clone(),
+        proof: answer.key_authorization.clone(),
         tls_alpn: method == Method::TlsAlpn,
     };
-    state.answers().map(wire).collect()
+    state.challenge_responses().map(wire).collect()
 }
 
 /// Generates the self-signed certificate and ticket keys on the leader when they are due.
@@ -149,7 +149,7 @@ fn due(state: &State, now: Time) -> Option<Time> {
     if state.cluster.id.is_empty() {
         return None;
     }
-    match state.own_certificate_due(date(now)) {
+    match state.self_signed_due(date(now)) {
         true => Some(now),
         false => Some(state.tls.tickets.due()),
     }
@@ -197,17 +197,17 @@ fn due_change(
 ) -> Result<Option<CertificateChange>, GenerateError> {
     let seal = context.cluster_key()?;
     let date = date(now);
-    if state.own_certificate_due(date) {
+    if state.self_signed_due(date) {
         let domain = state.cluster.domain.clone();
-        let own = OwnIssuer::found(
+        let own = SelfSignedIssuer::generate(
             &domain,
             std::time::UNIX_EPOCH + Duration::from_millis(date.0),
         )?;
         let before = state.certificates.get(SELF_SIGNED);
-        return Ok(Some(CertificateChange::Own {
+        return Ok(Some(CertificateChange::SelfSigned {
             domain,
             issued: encrypt_key(own, &seal),
-            assumed: before.map_or(0, |before| before.generation),
+            assumed: before.map_or(0, |before| before.route_version),
         }));
     }
     let tickets = &state.tls.tickets;

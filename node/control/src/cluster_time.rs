@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use fleet_local::clock::{self, Steady};
+use fleet_local::clock::{self, ClusterClock};
 use fleet_model::{
     Command, Time,
     format::FormatLevel,
@@ -81,7 +81,7 @@ fn adjustment(context: &Context) -> Option<Adjustment> {
 /// Other entries are stamped meanwhile. `apply` ignores a stamp that is too low, but one that is too
 /// high expires timers. So the clock is set back before the commit, and forward after it.
 async fn step(context: &Context, to: Time) {
-    let target = Steady::new();
+    let target = ClusterClock::new();
     target.set(to);
     // The step is measured from the last entry, which is old in an idle cluster. An empty batch is
     // rejected, but its stamp counts.

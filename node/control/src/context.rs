@@ -18,7 +18,7 @@ use fleet_model::{
 };
 use fleet_proto::internal::Fence;
 use fleet_raft::ProposeError;
-use fleet_trust::Seal;
+use fleet_trust::ClusterKey;
 use tokio::sync::{Mutex, watch};
 
 use crate::{
@@ -55,7 +55,7 @@ pub(crate) struct Context {
     pub(super) ssh_server: OnceLock<fleet_ssh::Server>,
     /// Set once this node listens for SSH.
     pub(super) ssh_port: OnceLock<u16>,
-    pub(crate) clock: clock::Steady,
+    pub(crate) clock: clock::ClusterClock,
     fingerprint_key: Option<fingerprint::Key>,
 }
 
@@ -75,7 +75,7 @@ impl Context {
         consensus: fleet_raft::Handle,
         state: watch::Receiver<State>,
         blobs: fleet_blobs::Store,
-        clock: clock::Steady,
+        clock: clock::ClusterClock,
     ) -> Self {
         let (waiting, _) = watch::channel(Arc::default());
         Self {
@@ -107,12 +107,12 @@ impl Context {
     pub(crate) fn is_own_cluster(&self, state: &State) -> bool {
         let identity = &self.node.identity;
         state.cluster.id == identity.cluster_id
-            && state.cluster.generation == identity.generation
+            && state.cluster.log_epoch == identity.log_epoch
             && state.trust.operator.is_some()
     }
 
     /// Reads the key that all control nodes share. It encrypts the secrets in the state.
-    pub(crate) fn cluster_key(&self) -> Result<Seal, FilesError> {
+    pub(crate) fn cluster_key(&self) -> Result<ClusterKey, FilesError> {
         read_cluster_key(&self.node.paths())
     }
 

@@ -11,7 +11,7 @@ use fleet_model::{
     Command, State,
     ids::{Digest, NodeId},
     node::{Node, Role},
-    plan::copies::{self, Lacking},
+    plan::copies::{self, MissingCopies},
 };
 use fleet_proto::internal::{HasRequest, blobs_client::BlobsClient};
 use fleet_trust::ExpectedPeer;
@@ -30,7 +30,7 @@ const GRACE: Duration = Duration::from_secs(3600);
 pub(super) async fn run(context: Arc<Context>, mut stopped: watch::Receiver<bool>) {
     let mut state = context.state.clone();
     let mut compare = tokio::time::interval(COMPARE_INTERVAL);
-    let mut lacking = Lacking::default();
+    let mut lacking = MissingCopies::default();
     let mut lost = Vec::new();
     loop {
         let snapshot = state.borrow_and_update().clone();
@@ -166,7 +166,7 @@ async fn replace(context: &Context, state: &State, digest: &Digest) {
 
 /// Returns the objects that the state records for this node but that are damaged or deleted.
 fn lost(store: &fleet_blobs::Store, state: &State, node: NodeId) -> Vec<Digest> {
-    let held = copies::held(state, node).into_iter();
+    let held = copies::stored_on(state, node).into_iter();
     held.filter(|digest| !store.has(digest)).collect()
 }
 
@@ -212,7 +212,7 @@ mod tests {
             images: Vec::new(),
             layers: Vec::new(),
             builder: None,
-            holders: std::iter::once(holder).collect(),
+            replicas: std::iter::once(holder).collect(),
             created: Time::default(),
             updated: Time::default(),
             revision: index,

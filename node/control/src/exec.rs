@@ -117,7 +117,7 @@ pub(super) async fn admit(
     // A rejection in `apply` would be remembered for all later connections of a proxy.
     locate(&state, process).map_err(rejected)?;
     let id = request_id(request, open, process);
-    let detail = match state.requests.get(&id).map(|known| known.answer.clone()) {
+    let detail = match state.requests.get(&id).map(|known| known.result.clone()) {
         // Saves a log entry for each further connection of a proxy.
         Some(Ok(outcome)) => outcome.detail,
         _ => {

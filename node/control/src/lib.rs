@@ -70,18 +70,18 @@ pub use replica::VOTER_SERVICE;
 /// If the node's identity, disk or port cannot be used, or Raft has failed permanently. The
 /// supervisor then restarts the process.
 pub async fn run(node: &config::Node) -> anyhow::Result<()> {
-    let clock = clock::Steady::new();
+    let clock = clock::ClusterClock::new();
     let paths = node.paths();
-    descriptors::take_all();
+    descriptors::raise_limit();
     // Any file that this process writes can contain the variables of environments.
     umask(Mode::from_raw_mode(0o077));
-    restrict_permissions(&paths, node.identity.generation)
+    restrict_permissions(&paths, node.identity.log_epoch)
         .context("failed restricting the permissions of the log and the artefacts")?;
     let (mut machine, state) = state_machine::ReplicatedState::new();
     machine.limit_wakeups();
     let (consensus, first) = start::open(node, machine, state.clone(), &clock).await?;
-    let blobs =
-        fleet_blobs::Store::open(&paths.blobs(), fleet_blobs::LARGEST).with_context(|| {
+    let blobs = fleet_blobs::Store::open(&paths.blobs(), fleet_blobs::MAX_ARTEFACT_BYTES)
+        .with_context(|| {
             format!(
                 "failed opening the artefacts in {}",
                 paths.blobs().display()

@@ -62,7 +62,7 @@ async fn step(context: &Context, since: Instant) -> bool {
     }
     let members = current(context, since);
     let state = context.snapshot();
-    for command in membership::news(&state, &members) {
+    for command in membership::reachability_changes(&state, &members) {
         if let Err(error) = context.propose(&command).await {
             tracing::warn!(%error, ?command, "cannot commit the status of a control node");
         }
@@ -81,7 +81,9 @@ async fn step(context: &Context, since: Instant) -> bool {
             context.consensus.set_voters(voters).await
         }
         // The change affects the leader itself, so its successor makes it.
-        Change::HandOver(successor) => context.consensus.transfer_leader(successor.0).await,
+        Change::TransferLeadership(successor) => {
+            context.consensus.transfer_leader(successor.0).await
+        }
         Change::Remove(node) => context.consensus.remove(node.0).await,
     };
     if let Err(error) = outcome {
@@ -96,7 +98,8 @@ pub(super) async fn step_down(context: &Context) {
         return;
     }
     let members = current(context, Instant::now());
-    let Some(successor) = membership::heir(&context.snapshot(), &members, |_| true) else {
+    let Some(successor) = membership::best_successor(&context.snapshot(), &members, |_| true)
+    else {
         tracing::info!("no other voter is ready to lead");
         return;
     };
@@ -122,7 +125,7 @@ fn current(context: &Context, since: Instant) -> Membership {
     let others = all.map(|id| NodeId(*id)).filter(|id| *id != own);
     let silent = others.map(|id| {
         // A new leader restarts the timeout of every member.
-        let answered = members.answered.get(&id.0).copied();
+        let answered = members.since_last_response.get(&id.0).copied();
         let silence = answered.unwrap_or(Duration::MAX).min(since.elapsed());
         let millis = u64::try_from(silence.as_millis()).unwrap_or(u64::MAX);
         (id, Millis(millis))

@@ -85,7 +85,7 @@ pub(super) async fn run(context: Arc<Context>) {
     let Some(ingress) = context.node.settings.metrics_listen else {
         return;
     };
-    let process = Process::begins();
+    let process = Process::start();
     let alarms = context.alarms.clone();
     let page = move || {
         let consensus = &context.consensus;
@@ -107,7 +107,7 @@ fn page(consensus: &Consensus, state: &State, process: &Process) -> String {
     page.one(&APPLIED, consensus.applied);
     page.one(&SNAPSHOT, consensus.snapshot.unwrap_or_default());
     page.one(&FSYNCS, consensus.fsyncs);
-    page.one(&GENERATION, state.generation);
+    page.one(&GENERATION, state.route_version);
     let mut counts = BTreeMap::from(PHASES.map(|phase| (phase, 0_u64)));
     for frontend in state.frontends.values() {
         *counts.entry(frontend.observed.phase).or_insert(0) += 1;
@@ -133,7 +133,7 @@ mod tests {
 
     #[test]
     fn every_family_is_shown_and_documented() {
-        let text = page(&Consensus::default(), &State::default(), &Process::begins());
+        let text = page(&Consensus::default(), &State::default(), &Process::start());
         let read = fleet_metrics::read(&text).unwrap();
         let text = include_str!("../../../docs/operating.md");
         let section = text.split("## Metrics").nth(1).unwrap();

@@ -90,7 +90,7 @@ fn view(context: &Context, state: &State) -> View {
     let members = context.consensus.members();
     let leadership = context.consensus.leadership().borrow().clone();
     let follower = |(id, matched): (&u64, &u64)| {
-        let silent = members.answered.get(id);
+        let silent = members.since_last_response.get(id);
         let follower = Follower {
             silent: silent.map(|silent| Millis::seconds(silent.as_secs())),
             matched: *matched,

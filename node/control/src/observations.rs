@@ -11,7 +11,7 @@ use fleet_model::{
     State, Time,
     ids::{BuildId, LoadedKey, NodeId},
     node::{LOST_AFTER, SUSPECT_AFTER},
-    plan::{Answers, IngressFacts, Load},
+    plan::{IngressObservation, Observations, ResponseCounts},
     scaling::{FrontendTraffic, FrontendUsage, Signals},
 };
 use tokio::sync::{Notify, watch};
@@ -31,7 +31,7 @@ pub(crate) struct ObservationStore {
 
 #[derive(Default)]
 struct Reports {
-    data: Load,
+    data: Observations,
     /// The open worker sessions.
     workers: BTreeMap<NodeId, Incarnation>,
     /// Rejected duplicates of a node, so that each is reported once.
@@ -60,10 +60,10 @@ pub(crate) struct DuplicateNode {
 impl ObservationStore {
     /// Clears everything. Called when this node becomes the leader.
     pub(crate) fn reset(&self, now: Time) {
-        let data = Load {
+        let data = Observations {
             since: now,
             signals: Signals::new(now),
-            ..Load::default()
+            ..Observations::default()
         };
         *self.lock() = Reports {
             data,
@@ -76,16 +76,16 @@ impl ObservationStore {
         self.lock().data.restart(now);
     }
 
-    pub(crate) fn snapshot(&self) -> Load {
+    pub(crate) fn snapshot(&self) -> Observations {
         self.lock().data.clone()
     }
 
     /// Returns the observations for a plan at `now`. Each new measurement is due in exactly one
     /// such call.
-    pub(crate) fn take_for_plan(&self, now: Time) -> Load {
+    pub(crate) fn take_for_plan(&self, now: Time) -> Observations {
         let mut reports = self.lock();
-        let signals = reports.data.signals.look(now);
-        Load {
+        let signals = reports.data.signals.snapshot(now);
+        Observations {
             signals,
             ..reports.data.clone()
         }
@@ -98,7 +98,7 @@ impl ObservationStore {
 
     /// Completes when there is a measurement that no plan has used.
     pub(crate) async fn measured(&self) {
-        while !self.lock().data.signals.has_news() {
+        while !self.lock().data.signals.has_updates() {
             self.measured.notified().await;
         }
     }
@@ -128,7 +128,7 @@ impl ObservationStore {
     fn measure(&self, record: impl FnOnce(&mut Signals)) {
         let mut reports = self.lock();
         record(&mut reports.data.signals);
-        let changed = reports.data.signals.has_news();
+        let changed = reports.data.signals.has_updates();
         drop(reports);
         if changed {
             self.measured.notify_one();
@@ -185,7 +185,7 @@ impl ObservationStore {
 
     /// Registers an ingress session. A new process replaces the disconnected processes of its node,
     /// because the supervisor starts an ingress only after one has died or next to a connected one.
-    pub(crate) fn ingress_opened(&self, node: NodeId, process: u64, facts: IngressFacts) {
+    pub(crate) fn ingress_opened(&self, node: NodeId, process: u64, facts: IngressObservation) {
         let mut reports = self.lock();
         let Reports {
             data, connected, ..
@@ -207,7 +207,12 @@ impl ObservationStore {
 
     /// Records the status of an ingress process, and drops the processes of its node that have been
     /// disconnected for longer than the lease.
-    pub(crate) fn record_ingress_status(&self, node: NodeId, process: u64, facts: IngressFacts) {
+    pub(crate) fn record_ingress_status(
+        &self,
+        node: NodeId,
+        process: u64,
+        facts: IngressObservation,
+    ) {
         let mut reports = self.lock();
         let Reports {
             data, connected, ..
@@ -219,7 +224,7 @@ impl ObservationStore {
         let known = processes.len();
         processes.retain(|other, last| {
             let is_connected = connected.contains(&(node, *other));
-            let keep = is_connected || facts.heard.since(last.heard) < LOST_AFTER;
+            let keep = is_connected || facts.last_seen.since(last.last_seen) < LOST_AFTER;
             if !keep && *other != process {
                 data.signals.forget_ingress(node, *other);
             }
@@ -229,8 +234,8 @@ impl ObservationStore {
         let before = processes.insert(process, facts.clone());
         drop(reports);
         let heartbeat_only = before.is_some_and(|before| {
-            let unchanged = IngressFacts {
-                heard: facts.heard,
+            let unchanged = IngressObservation {
+                last_seen: facts.last_seen,
                 ..before
             };
             unchanged == facts
@@ -245,7 +250,7 @@ impl ObservationStore {
     pub(crate) fn record_responses(
         &self,
         state: &State,
-        counts: impl Iterator<Item = (LoadedKey, Answers)>,
+        counts: impl Iterator<Item = (LoadedKey, ResponseCounts)>,
         now: Time,
     ) {
         let data = &mut self.lock().data;
@@ -296,10 +301,10 @@ impl ObservationStore {
     }
 
     /// Returns the last status of a node's ingress and whether it is connected.
-    pub(crate) fn ingress_facts(&self, node: NodeId) -> Option<(IngressFacts, bool)> {
+    pub(crate) fn ingress_facts(&self, node: NodeId) -> Option<(IngressObservation, bool)> {
         let reports = self.lock();
         let processes = reports.data.ingresses.get(&node)?;
-        let (process, facts) = processes.iter().max_by_key(|(_, facts)| facts.heard)?;
+        let (process, facts) = processes.iter().max_by_key(|(_, facts)| facts.last_seen)?;
         let connected = reports.connected.contains(&(node, *process));
         Some((facts.clone(), connected))
     }

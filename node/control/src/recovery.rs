@@ -9,7 +9,7 @@ use std::{collections::BTreeMap, io, path::PathBuf};
 
 use anyhow::Context as _;
 use fleet_local::config::{Identity, Node, Paths, Settings};
-use fleet_model::{command::SKIPPED, ids::NodeId};
+use fleet_model::{command::RECOVERY_ID_GAP, ids::NodeId};
 use fleet_raft::{Damage, OpenError, Options, Position, StateMachine as _};
 
 use crate::{
@@ -71,7 +71,7 @@ pub fn restore(
     };
     let options = prepare_store(settings, identity)?;
     let new_log = write_and_verify(&options, &machine, at, backup.header.term, &backup.hash())?;
-    let store = fleet_blobs::Store::open(&paths.blobs(), fleet_blobs::LARGEST)
+    let store = fleet_blobs::Store::open(&paths.blobs(), fleet_blobs::MAX_ARTEFACT_BYTES)
         .context("failed opening the artefacts of this node")?;
     let artefacts = backup.artefacts_into(&store)?;
     let builds = backup.state.builds.values();
@@ -92,7 +92,7 @@ pub fn restore(
 pub fn read_surviving_log(node: &Node) -> Result<SurvivingLog, OpenError> {
     let (mut machine, state) = ReplicatedState::new();
     let remains =
-        fleet_raft::read_remains(&start::store(&node.settings, &node.identity), &mut machine)?;
+        fleet_raft::read_stored_state(&start::store(&node.settings, &node.identity), &mut machine)?;
     let state = state.borrow().clone();
     Ok(SurvivingLog {
         voters: remains.voters,
@@ -123,7 +123,7 @@ impl SurvivingLog {
         // Ids are derived from log indices, and the lost nodes may have assigned ids that this node
         // never received.
         let at = Position {
-            index: self.at.index + SKIPPED,
+            index: self.at.index + RECOVERY_ID_GAP,
             ..self.at
         };
         let options = prepare_store(settings, identity)?;
@@ -134,7 +134,7 @@ impl SurvivingLog {
 /// Removes what an earlier attempt left at the location of the new store. That is safe, because no
 /// identity refers to it yet.
 fn prepare_store(settings: &Settings, identity: &Identity) -> anyhow::Result<Options> {
-    let cleared = clear(&settings.paths(), identity.generation);
+    let cleared = clear(&settings.paths(), identity.log_epoch);
     cleared.context("failed clearing an earlier attempt")?;
     Ok(start::store(settings, identity))
 }
@@ -146,10 +146,11 @@ fn write_and_verify(
     term: u64,
     hash: &str,
 ) -> anyhow::Result<NewLog> {
-    fleet_raft::begin_with(options, at, term, machine.view().as_ref())
+    fleet_raft::create_from_state(options, at, term, machine.view().as_ref())
         .context("failed creating the new log")?;
     let (mut reread, state) = ReplicatedState::new();
-    fleet_raft::read_remains(options, &mut reread).context("failed reading the new log back")?;
+    fleet_raft::read_stored_state(options, &mut reread)
+        .context("failed reading the new log back")?;
     let state = state.borrow().clone();
     let actual = hex(&codec::hash(&state));
     anyhow::ensure!(
@@ -188,12 +189,12 @@ pub fn first_node_identity(
         name,
         domain: backup.state.cluster.domain.clone(),
         roles,
-        generation: backup.state.cluster.generation + 1,
+        log_epoch: backup.state.cluster.log_epoch + 1,
     }
 }
 
 /// Returns the directories of the log epoch of `node`, which are unused after a recovery.
 pub fn log_directories(node: &Node) -> Vec<PathBuf> {
-    let (paths, epoch) = (node.paths(), node.identity.generation);
+    let (paths, epoch) = (node.paths(), node.identity.log_epoch);
     vec![paths.raft_of(epoch), paths.snapshots_of(epoch)]
 }

@@ -21,7 +21,7 @@ use crate::certificates::KeyDecryptor;
 pub(super) fn full(state: &State, decryptor: &KeyDecryptor) -> RouteTable {
     let environments = state.environments.keys();
     RouteTable {
-        generation: state.generation,
+        generation: state.route_version,
         environments: environments.filter_map(|key| routes(state, key)).collect(),
         tls: Some(decryptor.full(state)),
     }
@@ -34,7 +34,7 @@ pub(super) fn is_held(table: &RouteTable, generation: u64, digest: &[u8]) -> boo
 
 /// Returns the changes since route version `base`, if there are any.
 pub(super) fn delta(state: &State, base: u64, decryptor: &KeyDecryptor) -> Option<Routes> {
-    if state.generation == base {
+    if state.route_version == base {
         return None;
     }
     let changed = state
@@ -51,7 +51,7 @@ pub(super) fn delta(state: &State, base: u64, decryptor: &KeyDecryptor) -> Optio
     }
     Some(Routes::Delta(RouteDelta {
         base_generation: base,
-        generation: state.generation,
+        generation: state.route_version,
         upsert,
         remove,
         tls: decryptor.delta(state, base),
@@ -72,13 +72,13 @@ fn routes(state: &State, key: &EnvironmentKey) -> Option<EnvironmentRoutes> {
     let route::EnvironmentRoutes {
         environment: _,
         maintenance,
-        admitted,
+        allowed_networks,
         requests,
         certificate,
         redirect,
         hosts,
         backends,
-        manners,
+        options: manners,
     } = route::environment(state, key)?;
     let hosts = hosts.into_iter().map(|(host, target)| HostRoute {
         host,
@@ -100,7 +100,7 @@ fn routes(state: &State, key: &EnvironmentKey) -> Option<EnvironmentRoutes> {
                 true => sticky_key(state, key, &target),
                 false => Bytes::new(),
             },
-            admitted: options.admitted.iter().map(|one| networks(one)).collect(),
+            admitted: options.whitelists.iter().map(|one| networks(one)).collect(),
         }
     });
     let active = environment.active.as_ref();
@@ -114,7 +114,7 @@ fn routes(state: &State, key: &EnvironmentKey) -> Option<EnvironmentRoutes> {
         settings: Some(RouteSettings::default()),
         certificate,
         redirect,
-        admitted: admitted.as_deref().map(networks),
+        admitted: allowed_networks.as_deref().map(networks),
         requests: limit(requests.all),
         address_requests: limit(requests.address),
         body_bytes: requests.body.unwrap_or_default(),

@@ -10,7 +10,7 @@ use std::{
 };
 
 use anyhow::Context as _;
-use fleet_local::trust::Certified;
+use fleet_local::trust::CertificateWithKey;
 use fleet_trust::NodeKey;
 
 use crate::{authority, context::Context};
@@ -52,7 +52,7 @@ fn renew_if_invalid(context: &Context) -> anyhow::Result<()> {
         &key.public(),
         issued,
     )?;
-    trust.use_temporarily(Certified::from_wire(signed, key))?;
+    trust.use_temporarily(CertificateWithKey::from_wire(signed, key))?;
     tracing::warn!("the node certificate is expired or not yet valid; using a temporary one");
     Ok(())
 }

@@ -64,7 +64,7 @@ async fn open<H, R>(
     }
     // Waits until the entries of earlier leaders are applied, so that no order reverts theirs.
     let term = leadership.term;
-    let confirmed = context.consensus.leads_still(term).await;
+    let confirmed = context.consensus.confirm_leadership(term).await;
     confirmed.map_err(|error| Status::unavailable(error.to_string()))?;
 
     let node = NodeId(calling_node(&call)?.name.node);

@@ -39,11 +39,11 @@ pub(super) async fn open(
     node: &config::Node,
     machine: ReplicatedState,
     state: watch::Receiver<State>,
-    clock: &clock::Steady,
+    clock: &clock::ClusterClock,
 ) -> anyhow::Result<(Consensus, Option<FirstStart>)> {
     let paths = node.paths();
     let mut first = FirstStart::pending(&paths).context("failed reading the first-start marker")?;
-    if matches!(first, Some(FirstStart::Anew { generation }) if generation != node.identity.generation)
+    if matches!(first, Some(FirstStart::Recovery { log_epoch }) if log_epoch != node.identity.log_epoch)
     {
         // The marker belongs to a recovery that was interrupted before it wrote the new identity.
         FirstStart::finish(&paths).context("failed removing the first-start marker")?;
@@ -55,7 +55,9 @@ pub(super) async fn open(
         connect: Some(Arc::new(move |node, endpoint| {
             trust.connect_lazy(endpoint, ExpectedPeer::Node(node))
         })),
-        expelled: Arc::new(move |id| membership::removal_message(&state.borrow(), NodeId(id))),
+        removal_reason: Arc::new(move |id| {
+            membership::removal_message(&state.borrow(), NodeId(id))
+        }),
         ..options(node)
     };
     let consensus = match first {
@@ -63,7 +65,7 @@ pub(super) async fn open(
             Consensus::create(options, machine).await?
         }
         // The agent has already written the log of a new epoch.
-        Some(FirstStart::Anew { .. }) | None => Consensus::open(options, machine).await?,
+        Some(FirstStart::Recovery { .. }) | None => Consensus::open(options, machine).await?,
     };
     Ok((consensus, first))
 }
@@ -88,8 +90,8 @@ fn options(node: &config::Node) -> Options {
 pub(super) fn store(settings: &Settings, identity: &Identity) -> Options {
     let paths = settings.paths();
     Options::new(
-        paths.raft_of(identity.generation),
-        paths.snapshots_of(identity.generation),
+        paths.raft_of(identity.log_epoch),
+        paths.snapshots_of(identity.log_epoch),
         identity.log_name(),
         identity.node_id,
         settings.advertise.to_string(),
@@ -105,12 +107,12 @@ pub(super) async fn finish(context: &Context, first: Option<FirstStart>) -> anyh
     let Some(first) = first else { return Ok(()) };
     match first {
         FirstStart::Bootstrap => create_cluster(context).await?,
-        FirstStart::Anew { .. } => start_new_epoch(context).await?,
+        FirstStart::Recovery { .. } => start_new_epoch(context).await?,
         FirstStart::Join => {}
     }
     commit_authority(context).await?;
     let paths = context.node.paths();
-    match std::fs::remove_file(paths.founding()) {
+    match std::fs::remove_file(paths.initial_authority()) {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
             return Err(error).context("failed removing the authority's file");
         }
@@ -146,12 +148,13 @@ async fn create_cluster(context: &Context) -> anyhow::Result<()> {
 async fn commit_authority(context: &Context) -> anyhow::Result<()> {
     let paths = context.node.paths();
     let needed = context.snapshot().trust.authorities.is_empty();
-    let Some((certificate, sealed_key)) = trust::Founding::read(&paths)?.filter(|_| needed) else {
+    let Some((certificate, sealed_key)) = trust::InitialAuthority::read(&paths)?.filter(|_| needed)
+    else {
         return Ok(());
     };
     let token = trust::read_operator_token(&paths).context("failed reading the operator token")?;
-    let certified = trust::Certified::read(&paths)?;
-    let found = TrustChange::Found {
+    let certified = trust::CertificateWithKey::read(&paths)?;
+    let found = TrustChange::Init {
         authority: NewAuthority {
             certificate: Arc::from(&*certificate),
             sealed_key: sealed_key.into(),
@@ -174,11 +177,11 @@ async fn commit_authority(context: &Context) -> anyhow::Result<()> {
 async fn start_new_epoch(context: &Context) -> anyhow::Result<()> {
     wait_for_leadership(context).await?;
     let state = context.read(false).await?;
-    let (identity, generation) = (&context.node.identity, context.node.identity.generation);
-    let needed = state.cluster.generation < generation;
+    let (identity, log_epoch) = (&context.node.identity, context.node.identity.log_epoch);
+    let needed = state.cluster.log_epoch < log_epoch;
     if state.cluster.id == identity.cluster_id {
         let recover = Command::RecoverCluster(Recovered {
-            generation,
+            log_epoch,
             survivor: context.id(),
         });
         return commit_if(context, &recover, needed).await;
@@ -190,10 +193,10 @@ async fn start_new_epoch(context: &Context) -> anyhow::Result<()> {
     let mut held = held.into_iter().map(|object| object.digest);
     let restore = Command::RestoreCluster(Restored {
         id: identity.cluster_id.clone(),
-        generation,
+        log_epoch,
         taken: state.now,
-        founder: registration(&context.node),
-        held: held.by_ref().take(MAX_ARTEFACTS_PER_COMMAND).collect(),
+        first_node: registration(&context.node),
+        artefacts: held.by_ref().take(MAX_ARTEFACTS_PER_COMMAND).collect(),
     });
     commit_if(context, &restore, needed).await?;
     for digest in held {

@@ -20,7 +20,9 @@ pub(crate) fn stop(settings: &Settings) -> anyhow::Result<()> {
 }
 
 /// Runs `process` on a new runtime.
-pub(crate) fn with_runtime(process: impl Future<Output = anyhow::Result<()>>) -> anyhow::Result<()> {
+pub(crate) fn with_runtime(
+    process: impl Future<Output = anyhow::Result<()>>,
+) -> anyhow::Result<()> {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .build();

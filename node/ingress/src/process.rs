@@ -21,7 +21,7 @@ use self::inherited::{Inherited, Listeners};
 use self::signals::{Command, commanded};
 use crate::body::buffering::Buffers;
 use crate::clock::now_ms;
-use crate::config::{AccessLines, Network, Node};
+use crate::config::{AccessLogMode, Network, Node};
 use crate::control::addresses::ControlAddresses;
 use crate::control::error_chain;
 use crate::control::session::{ControlStatus, ReportState, Session};
@@ -89,7 +89,7 @@ pub struct Options {
     pub retire_timeout: Duration,
     /// Where metrics are shown, if at all.
     pub metrics: Option<SocketAddr>,
-    pub access_log: AccessLines,
+    pub access_log: AccessLogMode,
     pub access_log_file: PathBuf,
     /// How long to wait for the first table of all before answering 503 to everybody.
     pub first_table_timeout: Duration,
@@ -108,7 +108,7 @@ pub struct DrainOutcome {
 /// they are bound to the node's `http_listen` and `https_listen`.
 pub async fn run(node: &Node) -> anyhow::Result<()> {
     let mut inherited = Inherited::take().context("failed taking over sockets")?;
-    descriptors::take_all();
+    descriptors::raise_limit();
     let mut listeners = std::mem::take(&mut inherited.listeners);
     if listeners.http.is_empty() && listeners.https.is_empty() {
         let bind = |address| {
@@ -254,7 +254,7 @@ impl Ingress {
     /// Shows metrics until the process begins to close: then the address belongs to the one that takes
     /// its place.
     fn serve_metrics(&self, address: SocketAddr) -> AbortOnDropHandle<()> {
-        let (process, server) = (fleet_metrics::Process::begins(), Arc::clone(&self.server));
+        let (process, server) = (fleet_metrics::Process::start(), Arc::clone(&self.server));
         let proxy = Arc::clone(&self.proxy);
         let mut phase = self.proxy.lifecycle.watch();
         let page = move || {

@@ -24,9 +24,9 @@ pub fn now() -> Now {
 /// Milliseconds of `CLOCK_BOOTTIME`. It never jumps, includes the time of a suspend, and is the
 /// same for all processes of a machine. Deadlines that other machines rely on use this clock.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Boot(pub u64);
+pub struct BootTime(pub u64);
 
-impl Boot {
+impl BootTime {
     #[must_use]
     pub fn now() -> Self {
         let now = rustix::time::clock_gettime(rustix::time::ClockId::Boottime);
@@ -58,11 +58,11 @@ pub fn wall() -> Option<Time> {
 /// This node's cluster time: the time it was last set to, advanced by the monotonic clock. Until it
 /// is first set, it reads the wall clock. Clones share the time.
 #[derive(Clone, Debug, Default)]
-pub struct Steady {
+pub struct ClusterClock {
     last_set: Arc<Mutex<Option<(Time, Instant)>>>,
 }
 
-impl Steady {
+impl ClusterClock {
     #[must_use]
     pub fn new() -> Self {
         Self::default()

@@ -17,10 +17,11 @@ use tokio::net::TcpListener;
 use tonic::transport::{Channel, Endpoint};
 
 pub use files::{
-    Certified, FilesError, Founding, TrustError, read_cluster_key, read_joining_key,
-    read_operator_token, write_authorities, write_cluster_key, write_operator_token,
+    CertificateWithKey, FilesError, InitialAuthority, TrustError, read_cluster_key,
+    read_joining_key, read_operator_token, write_authorities, write_cluster_key,
+    write_operator_token,
 };
-pub use sync::keep;
+pub use sync::sync_with_cluster;
 
 use crate::config::Paths;
 
@@ -83,7 +84,7 @@ impl Trust {
     ///
     /// # Errors
     /// When no trusted authority has signed it.
-    pub fn use_temporarily(&self, certified: Certified) -> Result<(), TrustError> {
+    pub fn use_temporarily(&self, certified: CertificateWithKey) -> Result<(), TrustError> {
         let current = self.0.load_full();
         let authorities = current.credentials.authorities().to_vec();
         let next = Loaded::new(certified, authorities, current.stamp)?;
@@ -169,16 +170,16 @@ impl std::fmt::Debug for Trust {
 impl Loaded {
     fn read(paths: &Paths) -> Result<Self, TrustError> {
         let stamp = files::stamp(paths);
-        let certified = Certified::read(paths)?;
+        let certified = CertificateWithKey::read(paths)?;
         Self::new(certified, files::read_authorities(paths)?, stamp)
     }
 
     fn new(
-        certified: Certified,
+        certified: CertificateWithKey,
         authorities: Vec<CertificateDer<'static>>,
         stamp: files::Stamp,
     ) -> Result<Self, TrustError> {
-        let Certified {
+        let CertificateWithKey {
             certificate,
             key,
             begins,

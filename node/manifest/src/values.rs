@@ -1,6 +1,6 @@
 //! One function per type of value, which validates and reads it.
 
-use fleet_model::manifest::{self, Declared, Doubt, Port, Run, Scheme, Variable, names_in};
+use fleet_model::manifest::{self, Declared, Port, Requirement, Run, Scheme, Variable, names_in};
 
 use super::{
     ManifestError,
@@ -189,7 +189,11 @@ pub(super) fn path(node: &Node, name: &str) -> Result<String, ManifestError> {
 }
 
 /// A value with variables is validated later, when they are substituted.
-fn checked(node: &Node, text: &str, check: fn(&str) -> Result<(), Doubt>) -> Result<(), Doubt> {
+fn checked(
+    node: &Node,
+    text: &str,
+    check: fn(&str) -> Result<(), Requirement>,
+) -> Result<(), Requirement> {
     debug_assert!(matches!(node.value, Value::Text(_)));
     match names_in(text).next() {
         Some(_) => Ok(()),
@@ -201,7 +205,7 @@ fn checked(node: &Node, text: &str, check: fn(&str) -> Result<(), Doubt>) -> Res
 pub(super) fn items(
     node: &Node,
     name: &str,
-    check: fn(&str) -> Result<(), Doubt>,
+    check: fn(&str) -> Result<(), Requirement>,
 ) -> Result<Vec<String>, ManifestError> {
     let nodes = match &node.value {
         Value::List(nodes) => nodes.as_slice(),

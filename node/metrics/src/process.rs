@@ -53,7 +53,7 @@ pub struct Process {
 
 impl Process {
     /// Call it once, at the start of the process.
-    pub fn begins() -> Self {
+    pub fn start() -> Self {
         Self {
             started: SystemTime::now(),
         }
@@ -96,7 +96,7 @@ mod tests {
 
     #[test]
     fn all_process_metrics_have_values() {
-        let process = Process::begins();
+        let process = Process::start();
         let open = std::fs::File::open("/proc/self/status").unwrap();
         let mut page = Page::new();
         process.write(&mut page);

@@ -98,7 +98,7 @@ impl Handle {
     ///
     /// # Errors
     /// [`ReadError::Unavailable`] if this node is not the leader, or no quorum responds in time.
-    pub async fn leads_still(&self, term: u64) -> Result<(), ReadError> {
+    pub async fn confirm_leadership(&self, term: u64) -> Result<(), ReadError> {
         let give_up = Instant::now() + self.core().timers.unavailable_after;
         let unavailable = |reason| ReadError::Unavailable { reason };
         let index = self.read_index_here(give_up).await.map_err(unavailable)?;

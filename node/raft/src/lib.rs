@@ -65,5 +65,5 @@ pub use membership::Members;
 pub use open::Consensus;
 pub use options::{Clock, Connect, FatalHook, MAX_PROPOSAL_BYTES, Options, RemovalReason, Timers};
 pub use proposal_queue::Applied;
-pub use recovery::{Damage, Position, StoredState, begin_with, read_remains};
+pub use recovery::{Damage, Position, StoredState, create_from_state, read_stored_state};
 pub use transport::{FROM, PROTOCOL_VERSIONS, Service};

@@ -43,7 +43,7 @@ pub struct Members {
     /// The index up to which each member's log is known to match. Empty except on the leader.
     pub matched: BTreeMap<u64, u64>,
     /// The time since each other member last responded, if it ever did. Empty except on the leader.
-    pub answered: BTreeMap<u64, Duration>,
+    pub since_last_response: BTreeMap<u64, Duration>,
     /// Index of the last entry of this node's log.
     pub last_index: u64,
     /// Whether the membership is a joint configuration.
@@ -88,8 +88,8 @@ impl Handle {
         let matched = matched
             .map(|(id, log_id)| (id, log_id.map_or(0, |id| id.index)))
             .collect();
-        let answered = metrics.heartbeat.into_iter().flatten();
-        let answered = answered
+        let since_last_response = metrics.heartbeat.into_iter().flatten();
+        let since_last_response = since_last_response
             .filter_map(|(id, at)| Some((id, at?.elapsed())))
             .collect();
         let last_index = metrics.last_log_index.unwrap_or(0);
@@ -97,7 +97,7 @@ impl Handle {
             voters,
             learners,
             matched,
-            answered,
+            since_last_response,
             last_index,
             joint,
         }

@@ -197,7 +197,7 @@ async fn assemble(
         advertise: options.advertise,
         timers: options.timers,
         clock: options.clock,
-        expelled: options.expelled,
+        expelled: options.removal_reason,
         credentials,
         pool,
         proposals: super::proposal_queue::Queue::default(),

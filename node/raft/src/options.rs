@@ -58,7 +58,7 @@ pub struct Options {
     /// The clock for the timestamps that the leader adds to proposals.
     pub clock: Clock,
     /// Calls from removed nodes are refused. By default, no node counts as removed.
-    pub expelled: RemovalReason,
+    pub removal_reason: RemovalReason,
     /// Called after a failed fsync.
     pub on_fatal: FatalHook,
 }
@@ -86,7 +86,7 @@ impl Options {
             threads: 1,
             connect: None,
             clock: Arc::new(wall_clock),
-            expelled: Arc::new(|_| None),
+            removal_reason: Arc::new(|_| None),
             on_fatal: Arc::new(abort),
         }
     }

@@ -64,7 +64,7 @@ pub struct Damage {
 ///
 /// # Errors
 /// [`OpenError::NotEmpty`] if a complete store already exists, and I/O errors.
-pub fn begin_with(
+pub fn create_from_state(
     options: &Options,
     at: Position,
     seen: u64,
@@ -116,7 +116,7 @@ pub fn begin_with(
 ///
 /// # Errors
 /// If the store belongs to another node or has no intact data.
-pub fn read_remains(
+pub fn read_stored_state(
     options: &Options,
     machine: &mut dyn StateMachine,
 ) -> Result<StoredState, OpenError> {

@@ -24,7 +24,7 @@ use super::{
     convert::{self, Malformed},
     spec::{ProcessEvent, ProcessId, ProcessInfo, ProcessSpec, Usage},
 };
-use fleet_local::clock::Boot;
+use fleet_local::clock::BootTime;
 
 /// For calls that the holder answers at once.
 const PROMPT: Duration = Duration::from_secs(10);
@@ -162,7 +162,7 @@ impl Client {
     }
 
     /// Lets processes with [`tenured`](ProcessSpec::tenured) run until then. It never moves back.
-    pub async fn renew(&self, until: Boot) -> Result<(), Error> {
+    pub async fn renew(&self, until: BootTime) -> Result<(), Error> {
         let request = ask::Renew {
             until_boot_ms: until.0,
         };

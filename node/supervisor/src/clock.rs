@@ -2,7 +2,7 @@
 
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
-use fleet_local::clock::Boot;
+use fleet_local::clock::BootTime;
 
 /// A moment on all clocks: the monotonic one for deadlines, the wall clock for reports, and the one
 /// that counts sleep for what other machines rely on.
@@ -10,7 +10,7 @@ use fleet_local::clock::Boot;
 pub(super) struct Now {
     pub(super) mono: Instant,
     pub(super) wall: SystemTime,
-    pub(super) boot: Boot,
+    pub(super) boot: BootTime,
 }
 
 impl Now {
@@ -18,7 +18,7 @@ impl Now {
         Self {
             mono: Instant::now(),
             wall: SystemTime::now(),
-            boot: Boot::now(),
+            boot: BootTime::now(),
         }
     }
 }

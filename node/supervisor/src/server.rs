@@ -58,7 +58,7 @@ const OOM_SCORE: &str = "-900";
 
 pub(super) fn run(data_dir: &Path) -> Result<(), RunError> {
     identity::pidfd_open(std::process::id()).map_err(RunError::NoPidfd)?;
-    fleet_local::descriptors::take_all();
+    fleet_local::descriptors::raise_limit();
     let run_dir = data_dir.join("run");
     // Frontends pass through the data directory to their own; what they may not see is closed one
     // level below.

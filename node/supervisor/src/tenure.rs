@@ -23,13 +23,13 @@ use rustix::time::{
 };
 
 use super::record;
-use fleet_local::clock::Boot;
+use fleet_local::clock::BootTime;
 
 /// From the end of the tenure to SIGKILL, whatever grace a process has otherwise.
 const GRACE: Millis = Millis(SINGLETONS_KILLED_AFTER.0 - SINGLETONS_STOP_AFTER.0);
 
 pub(super) struct Tenure {
-    until: Boot,
+    until: BootTime,
     path: PathBuf,
     boot_id: String,
     timer: OwnedFd,
@@ -48,7 +48,7 @@ impl Tenure {
     pub(super) fn open(path: PathBuf, boot_id: &str) -> io::Result<Self> {
         let flags = TimerfdFlags::CLOEXEC | TimerfdFlags::NONBLOCK;
         let mut tenure = Self {
-            until: Boot(0),
+            until: BootTime(0),
             boot_id: boot_id.to_owned(),
             timer: timerfd_create(TimerfdClockId::Boottime, flags)?,
             path,
@@ -58,9 +58,9 @@ impl Tenure {
         if let Ok(written) = HeldTenure::decode(written.as_slice())
             && written.boot_id == boot_id
         {
-            tenure.until = Boot(written.until_boot_ms);
+            tenure.until = BootTime(written.until_boot_ms);
         }
-        tenure.wake(Boot::now())?;
+        tenure.wake(BootTime::now())?;
         Ok(tenure)
     }
 
@@ -70,7 +70,7 @@ impl Tenure {
     }
 
     /// Moves its end; never back.
-    pub(super) fn renew(&mut self, until: Boot, now: Boot) -> io::Result<()> {
+    pub(super) fn renew(&mut self, until: BootTime, now: BootTime) -> io::Result<()> {
         if until > self.until {
             let written = HeldTenure {
                 boot_id: self.boot_id.clone(),
@@ -87,12 +87,12 @@ impl Tenure {
         self.wake(now)
     }
 
-    pub(super) fn verdict(&self, now: Boot) -> Verdict {
+    pub(super) fn verdict(&self, now: BootTime) -> Verdict {
         verdict(self.until, now)
     }
 
     /// Sets the timer for the next moment at which the verdict changes.
-    pub(super) fn wake(&mut self, now: Boot) -> io::Result<()> {
+    pub(super) fn wake(&mut self, now: BootTime) -> io::Result<()> {
         let next = [self.until, self.until.plus(GRACE)].map(|at| at.0);
         // Zero disarms it: everything that was to end has been told.
         let at = next.into_iter().find(|at| *at > now.0).unwrap_or(0);
@@ -113,7 +113,7 @@ impl Tenure {
     }
 }
 
-fn verdict(until: Boot, now: Boot) -> Verdict {
+fn verdict(until: BootTime, now: BootTime) -> Verdict {
     if now < until {
         return Verdict::Runs;
     }
@@ -129,7 +129,7 @@ mod tests {
 
     #[test]
     fn whoever_wakes_late_kills_no_later() {
-        let until = Boot(10_000);
+        let until = BootTime(10_000);
         for (now, expected) in [
             (9_999, Verdict::Runs),
             (10_000, Verdict::Ends(Millis(3_000))),
@@ -137,7 +137,7 @@ mod tests {
             (13_000, Verdict::Ends(Millis(0))),
             (60_000, Verdict::Ends(Millis(0))),
         ] {
-            assert_eq!(verdict(until, Boot(now)), expected, "at {now}");
+            assert_eq!(verdict(until, BootTime(now)), expected, "at {now}");
         }
     }
 
@@ -145,7 +145,7 @@ mod tests {
     fn the_next_holder_knows_it_and_another_life_of_the_machine_does_not() {
         let dir = tempfile::tempdir().unwrap();
         let open = |boot: &str| Tenure::open(dir.path().join("tenure"), boot).unwrap();
-        let now = Boot::now();
+        let now = BootTime::now();
         assert_eq!(open("one").verdict(now), Verdict::Ends(Millis(0)), "never");
         open("one").renew(now.plus(Millis(60_000)), now).unwrap();
         assert_eq!(open("one").verdict(now), Verdict::Runs);
@@ -158,7 +158,7 @@ mod tests {
     fn a_disk_that_takes_nothing_ends_nobody() {
         let dir = tempfile::tempdir().unwrap();
         let mut tenure = Tenure::open(dir.path().join("missing/tenure"), "one").unwrap();
-        let now = Boot::now();
+        let now = BootTime::now();
         tenure.renew(now.plus(Millis(60_000)), now).unwrap();
         assert_eq!(tenure.verdict(now), Verdict::Runs);
     }

@@ -12,7 +12,7 @@ use super::assignment::{Assignment, CheckKind};
 use super::launch::Launch;
 use super::runtime::Step;
 use super::supervisor::{Exit, Found};
-use fleet_local::clock::Boot;
+use fleet_local::clock::BootTime;
 
 /// Everything a frontend needs done for it on this machine.
 pub(crate) trait Hands: Send + Sync + 'static {
@@ -55,7 +55,7 @@ pub(crate) trait Hands: Send + Sync + 'static {
     ) -> impl Future<Output = Result<Exit, String>> + Send;
 
     /// Lets singletons run until then; see [`Runtime::renew`](super::runtime::Runtime::renew).
-    fn renew(&self, until: Boot) -> impl Future<Output = Result<(), String>> + Send;
+    fn renew(&self, until: BootTime) -> impl Future<Output = Result<(), String>> + Send;
 
     /// Lets a frontend be started again of which nothing runs.
     fn revive(&self, id: FrontendId) -> impl Future<Output = Result<(), String>> + Send;

@@ -18,7 +18,7 @@ use super::launch::Launch;
 use super::runtime::{self, FrontendKey, FrontendSpec, Program, Runtime, Step};
 use super::supervisor::{Exit, Found};
 use super::{logs, probe};
-use fleet_local::clock::Boot;
+use fleet_local::clock::BootTime;
 
 /// Between attempts while the runtime is away: a holder that is started anew is back within tens
 /// of milliseconds.
@@ -206,7 +206,7 @@ impl<R: Runtime> Hands for Machine<R> {
         }
     }
 
-    async fn renew(&self, until: Boot) -> Result<(), String> {
+    async fn renew(&self, until: BootTime) -> Result<(), String> {
         let renewed = self.runtime.renew(until).await;
         renewed.map_err(|error| chain(&error))
     }

@@ -18,7 +18,7 @@ use fleet_images::ImageConfig;
 use fleet_model::manifest::SecurityContext;
 use tokio::sync::mpsc;
 
-use fleet_local::clock::Boot;
+use fleet_local::clock::BootTime;
 
 /// The cluster-wide id of a frontend, never used twice.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -301,7 +301,7 @@ pub trait Runtime: Send + Sync + 'static {
     /// Lets singletons run until then. At its end they are told to end, and killed
     /// [a little later](fleet_model::node::SINGLETONS_KILLED_AFTER), whether or not anybody who
     /// could call this still lives; and none is started before it is renewed.
-    fn renew(&self, until: Boot) -> impl Future<Output = Result<(), Error>> + Send;
+    fn renew(&self, until: BootTime) -> impl Future<Output = Result<(), Error>> + Send;
 
     /// Readings of those that run; the others are left out.
     fn usage(&self, ids: &[FrontendKey]) -> impl Future<Output = Result<Vec<Usage>, Error>> + Send;

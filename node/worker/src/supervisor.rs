@@ -44,7 +44,7 @@ use super::hands::{Hands, Sighting};
 use super::launch::Launch;
 use super::ledger::{self, Ledger, LedgerError};
 use super::order::{Fence, Order};
-use fleet_local::clock::{self, Boot};
+use fleet_local::clock::{self, BootTime};
 use fleet_local::config::Range;
 
 /// Who this worker is and what it may give away.
@@ -64,7 +64,7 @@ pub(crate) struct Premises {
 pub(crate) struct Supervisor {
     orders: mpsc::Sender<(Order, oneshot::Sender<Result<(), Refused>>)>,
     lookups: mpsc::Sender<Lookup>,
-    confirmed: Arc<watch::Sender<Boot>>,
+    confirmed: Arc<watch::Sender<BootTime>>,
     view: watch::Receiver<View>,
 }
 
@@ -122,7 +122,7 @@ impl Supervisor {
         let (outcomes_in, outcomes) = mpsc::channel(256);
         // From the first moment on: a session that opens at once must not tell of an empty worker.
         let (publish, view) = watch::channel(View::of(&book));
-        let (confirmed, confirmations) = watch::channel(Boot::default());
+        let (confirmed, confirmations) = watch::channel(BootTime::default());
         let (renewed_in, renewed) = mpsc::channel(1);
         let shell = Shell {
             book,
@@ -167,7 +167,7 @@ impl Supervisor {
 
     /// Control confirmed this node: singletons may run until then. Say so only after
     /// [`obey`](Self::obey) took over everything that control had said before.
-    pub(crate) fn confirm(&self, until: Boot) {
+    pub(crate) fn confirm(&self, until: BootTime) {
         self.confirmed.send_replace(until);
     }
 
@@ -232,7 +232,7 @@ struct Shell<H> {
     /// When unused artefacts are looked for again.
     collect_at: Instant,
     /// Until when the runtime lets singletons run.
-    renewed_in: mpsc::Sender<Boot>,
+    renewed_in: mpsc::Sender<BootTime>,
 }
 
 /// What the loop waits for.
@@ -241,8 +241,8 @@ struct Inbox {
     lookups: mpsc::Receiver<Lookup>,
     outcomes: mpsc::Receiver<(FrontendId, Outcome)>,
     sightings: mpsc::Receiver<Sighting>,
-    confirmations: watch::Receiver<Boot>,
-    renewed: mpsc::Receiver<Boot>,
+    confirmations: watch::Receiver<BootTime>,
+    renewed: mpsc::Receiver<BootTime>,
 }
 
 impl<H: Hands> Shell<H> {
@@ -276,7 +276,7 @@ impl<H: Hands> Shell<H> {
                     self.renew(until);
                 }
                 Some(until) = renewed.recv() => {
-                    let left = until.0.saturating_sub(Boot::now().0);
+                    let left = until.0.saturating_sub(BootTime::now().0);
                     self.book.renew(Instant::now() + Duration::from_millis(left));
                 }
                 Some(_) = self.tasks.join_next() => {}
@@ -301,7 +301,7 @@ impl<H: Hands> Shell<H> {
     }
 
     /// The runtime is told first: it is who ends singletons, whatever becomes of us.
-    fn renew(&mut self, until: Boot) {
+    fn renew(&mut self, until: BootTime) {
         if !self.book.has_singletons() {
             return;
         }

@@ -59,7 +59,7 @@ async fn read<R: Runtime>(
     let mut usage = wire::WorkerUsage {
         frontends: Vec::with_capacity(running.len()),
         sampled_unix_ms: clock::unix_ms(),
-        sampled_boot_ms: clock::Boot::now().0,
+        sampled_boot_ms: clock::BootTime::now().0,
     };
     for some in running.chunks(AT_ONCE) {
         let read = runtime.usage(some).await?;

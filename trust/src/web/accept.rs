@@ -23,13 +23,13 @@ const HTTP_1_1: &[u8] = b"http/1.1";
 
 /// Selects the certificate for each handshake. It is called on the serving threads and must not
 /// block.
-pub trait Shows: Send + Sync + 'static {
+pub trait CertResolver: Send + Sync + 'static {
     /// Returns the certificate for the SNI name `host`. `None` ends the handshake with an alert.
     fn identity(&self, host: Option<&str>) -> Option<Identity>;
 
     /// Returns the certificate for a TLS-ALPN-01 challenge of `host`. `None` ends the handshake
     /// with an alert.
-    fn answer(&self, host: &str) -> Option<Identity> {
+    fn acme_challenge(&self, host: &str) -> Option<Identity> {
         let _ = host;
         None
     }
@@ -44,7 +44,7 @@ pub trait Shows: Send + Sync + 'static {
 pub struct WebAcceptor(TlsAcceptor);
 
 impl WebAcceptor {
-    pub fn new(resolver: Arc<dyn Shows>) -> Result<Self, rustls::Error> {
+    pub fn new(resolver: Arc<dyn CertResolver>) -> Result<Self, rustls::Error> {
         let versions = [&rustls::version::TLS13, &rustls::version::TLS12];
         let mut config = ServerConfig::builder_with_provider(provider())
             .with_protocol_versions(&versions)?
@@ -70,7 +70,7 @@ impl fmt::Debug for WebAcceptor {
     }
 }
 
-struct RustlsResolver(Arc<dyn Shows>);
+struct RustlsResolver(Arc<dyn CertResolver>);
 
 impl ResolvesServerCert for RustlsResolver {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
@@ -79,7 +79,7 @@ impl ResolvesServerCert for RustlsResolver {
             protocols.next() == Some(ACME_TLS_1) && protocols.next().is_none()
         });
         let identity = match is_challenge {
-            true => self.0.answer(hello.server_name()?),
+            true => self.0.acme_challenge(hello.server_name()?),
             false => self.0.identity(hello.server_name()),
         };
         identity.map(|identity| identity.0)
@@ -93,7 +93,7 @@ impl fmt::Debug for RustlsResolver {
 }
 
 /// Provides the current keys to rustls.
-struct Ticketer(Arc<dyn Shows>);
+struct Ticketer(Arc<dyn CertResolver>);
 
 impl ProducesTickets for Ticketer {
     fn enabled(&self) -> bool {
@@ -133,7 +133,7 @@ impl WebStream {
     /// Whether this is a TLS-ALPN-01 challenge. No data may follow its handshake (RFC 8737, section
     /// 3).
     #[must_use]
-    pub fn is_over(&self) -> bool {
+    pub fn is_acme_challenge(&self) -> bool {
         self.0.get_ref().1.alpn_protocol() == Some(ACME_TLS_1)
     }
 

@@ -18,7 +18,7 @@ use tokio_rustls::client::TlsStream;
 
 use super::blocks::Blocks;
 use super::content::WebCertificate;
-use super::faults::Faulty;
+use super::faults::InvalidCertificate;
 use super::identity::Identity;
 use crate::{AuthorityError, NodeKey, pem, provider, sha256};
 
@@ -44,7 +44,7 @@ impl WebCertificate {
 
     /// Parses and validates the PEM chain that an authority issued for `key`. The leaf must be
     /// first.
-    pub fn given(chain: &str, key: &NodeKey) -> Result<Self, Faulty> {
+    pub fn from_issued(chain: &str, key: &NodeKey) -> Result<Self, InvalidCertificate> {
         Self::read(&Blocks {
             certificate: chain.as_bytes().to_vec(),
             chain: Vec::new(),
@@ -59,7 +59,7 @@ impl Identity {
     ///
     /// # Errors
     /// If the host is not valid in a certificate, or the system has no randomness.
-    pub fn answering(host: &str, proof: &str) -> Result<Self, AuthorityError> {
+    pub fn acme_challenge(host: &str, proof: &str) -> Result<Self, AuthorityError> {
         let key = NodeKey::generate()?;
         let mut params = for_hosts([host])?;
         params.is_ca = IsCa::ExplicitNoCa;
@@ -90,9 +90,9 @@ fn for_hosts<'a>(
 
 /// A TLS client for public servers, with a given set of trusted roots.
 #[derive(Clone)]
-pub struct Believing(TlsConnector);
+pub struct WebConnector(TlsConnector);
 
-impl Believing {
+impl WebConnector {
     /// Roots that cannot be parsed are ignored.
     pub fn new(
         roots: impl IntoIterator<Item = CertificateDer<'static>>,
@@ -130,7 +130,7 @@ async fn connect_any(host: &str, port: u16) -> io::Result<TcpStream> {
     Err(last)
 }
 
-impl std::fmt::Debug for Believing {
+impl std::fmt::Debug for WebConnector {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("WebConnector")
     }
@@ -144,7 +144,7 @@ mod tests {
 
     #[test]
     fn a_challenge_certificate_contains_the_digest_of_the_proof() {
-        let answer = Identity::answering("shop.test", "token.thumb").unwrap();
+        let answer = Identity::acme_challenge("shop.test", "token.thumb").unwrap();
         let der = answer.certificate();
         let contains = |bytes: &[u8]| der.windows(bytes.len()).any(|window| window == bytes);
         // 1.3.6.1.5.5.7.1.31, critical, an octet string in an octet string (RFC 8737, 3).
@@ -155,7 +155,7 @@ mod tests {
         ]
         .concat();
         assert!(contains(&extension) && contains(b"shop.test"));
-        assert!(Identity::answering("ümlaut", "a.b").is_err());
+        assert!(Identity::acme_challenge("ümlaut", "a.b").is_err());
     }
 
     #[test]

@@ -5,7 +5,7 @@
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 
-use super::faults::{Block, Fault, Faulty, MAX_BLOCK_BYTES};
+use super::faults::{Block, Fault, InvalidCertificate, MAX_BLOCK_BYTES};
 
 const CERTIFICATE: &str = "CERTIFICATE";
 
@@ -38,7 +38,7 @@ struct Section {
 }
 
 impl Blocks {
-    pub(super) fn sections(&self) -> Result<Sections, Faulty> {
+    pub(super) fn sections(&self) -> Result<Sections, InvalidCertificate> {
         let mut certificates = certificates(&self.certificate, Block::Certificate)?;
         let found = certificates.len();
         if found == 0 {
@@ -63,14 +63,14 @@ impl std::fmt::Debug for Blocks {
     }
 }
 
-fn certificates_or_none(chain: &[u8]) -> Result<Vec<Vec<u8>>, Faulty> {
+fn certificates_or_none(chain: &[u8]) -> Result<Vec<Vec<u8>>, InvalidCertificate> {
     match chain.trim_ascii().is_empty() {
         true => Ok(Vec::new()),
         false => certificates(chain, Block::Chain),
     }
 }
 
-fn certificates(text: &[u8], block: Block) -> Result<Vec<Vec<u8>>, Faulty> {
+fn certificates(text: &[u8], block: Block) -> Result<Vec<Vec<u8>>, InvalidCertificate> {
     let sections = sections(text, block)?;
     let wrong = sections.iter().find(|section| section.label != CERTIFICATE);
     if let Some(Section { label, line, .. }) = wrong {
@@ -83,7 +83,7 @@ fn certificates(text: &[u8], block: Block) -> Result<Vec<Vec<u8>>, Faulty> {
     Ok(sections.into_iter().map(|section| section.der).collect())
 }
 
-fn key(text: &[u8]) -> Result<Vec<u8>, Faulty> {
+fn key(text: &[u8]) -> Result<Vec<u8>, InvalidCertificate> {
     let mut keys = sections(text, Block::Key)?;
     keys.retain(|section| section.label != PARAMETERS);
     let is_key = |section: &Section| section.label.ends_with("PRIVATE KEY");
@@ -105,11 +105,11 @@ fn key(text: &[u8]) -> Result<Vec<u8>, Faulty> {
 
 /// Puts each PEM section on its own lines. Concatenating files without a final newline joins them.
 #[must_use]
-pub fn parted_lines(text: &str) -> String {
+pub fn separate_pem_sections(text: &str) -> String {
     text.replace("----------BEGIN ", "-----\n-----BEGIN ")
 }
 
-fn sections(text: &[u8], block: Block) -> Result<Vec<Section>, Faulty> {
+fn sections(text: &[u8], block: Block) -> Result<Vec<Section>, InvalidCertificate> {
     if text.len() > MAX_BLOCK_BYTES {
         return Err(block.with(Fault::TooLarge));
     }
@@ -120,7 +120,7 @@ fn sections(text: &[u8], block: Block) -> Result<Vec<Section>, Faulty> {
     if !text.contains("-----BEGIN ") {
         return Err(block.with(Fault::NotPem));
     }
-    let text = parted_lines(text);
+    let text = separate_pem_sections(text);
     let mut lines = text.lines().map(str::trim).zip(1..);
     let mut sections = Vec::new();
     while let Some((line, number)) = lines.next() {

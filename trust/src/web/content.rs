@@ -10,7 +10,7 @@ use webpki::{EndEntityCert, Error as VerifyError, KeyUsage};
 
 use super::blocks::{Blocks, Sections};
 use super::der::{self, Fields};
-use super::faults::{Block, Fault, Faulty};
+use super::faults::{Block, Fault, InvalidCertificate};
 use super::identity::{Identity, IdentityError};
 use crate::provider;
 
@@ -34,7 +34,7 @@ pub struct WebCertificate {
 
 impl WebCertificate {
     /// Parses and validates the three blocks. Returns the first fault and its block.
-    pub fn read(blocks: &Blocks) -> Result<Self, Faulty> {
+    pub fn read(blocks: &Blocks) -> Result<Self, InvalidCertificate> {
         let Sections {
             certificates,
             chain_from,
@@ -156,7 +156,11 @@ fn verify(chain: &[Vec<u8>], at: SystemTime) -> Result<(), VerifyError> {
         .map(|_| ())
 }
 
-fn check_chain(chain: &[Vec<u8>], fields: &[Fields], chain_from: usize) -> Result<(), Faulty> {
+fn check_chain(
+    chain: &[Vec<u8>],
+    fields: &[Fields],
+    chain_from: usize,
+) -> Result<(), InvalidCertificate> {
     let [leaf, others @ ..] = chain else {
         return Ok(());
     };

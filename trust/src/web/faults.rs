@@ -15,7 +15,7 @@ pub enum Block {
 /// A fault and its block. The message never contains key material.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the {} block {fault}", block.as_str())]
-pub struct Faulty {
+pub struct InvalidCertificate {
     pub block: Block,
     pub fault: Fault,
 }
@@ -95,12 +95,12 @@ impl Block {
         }
     }
 
-    pub(super) fn with(self, fault: Fault) -> Faulty {
-        Faulty { block: self, fault }
+    pub(super) fn with(self, fault: Fault) -> InvalidCertificate {
+        InvalidCertificate { block: self, fault }
     }
 }
 
-impl Faulty {
+impl InvalidCertificate {
     /// Returns advice on how to fix the fault.
     #[must_use]
     pub fn hint(&self) -> &'static str {

@@ -54,7 +54,7 @@ impl Identity {
 
     /// Whether a client would accept the certificate for this host.
     #[must_use]
-    pub fn names(&self, host: &str) -> bool {
+    pub fn covers(&self, host: &str) -> bool {
         let certificate = self.0.cert.first().map(ParsedCertificate::try_from);
         match (certificate, ServerName::try_from(host)) {
             (Some(Ok(certificate)), Ok(host)) => verify_server_name(&certificate, &host).is_ok(),

@@ -26,18 +26,18 @@ const HOST_LIFETIME: Duration = Duration::from_secs(90 * 86_400);
 
 /// Signs certificates for the hosts of one domain.
 #[derive(Debug)]
-pub struct OwnIssuer {
+pub struct SelfSignedIssuer {
     domain: String,
     certificate: Vec<u8>,
     key: NodeKey,
 }
 
-impl OwnIssuer {
+impl SelfSignedIssuer {
     /// Generates a new authority for `domain`, which the cluster must store.
     ///
     /// # Errors
     /// If the domain is not valid in a certificate, or the system has no randomness.
-    pub fn found(domain: &str, now: SystemTime) -> Result<WebCertificate, AuthorityError> {
+    pub fn generate(domain: &str, now: SystemTime) -> Result<WebCertificate, AuthorityError> {
         let key = NodeKey::generate()?;
         let (begins, expires) = (now - BACKDATED, now + LIFETIME);
         let mut params = issuer(domain);

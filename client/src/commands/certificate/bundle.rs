@@ -1,6 +1,6 @@
 //! Extracts the certificates and private keys from a file and ignores other content.
 
-use fleet_trust::{parted_lines, pem_section};
+use fleet_trust::{pem_section, separate_pem_sections};
 
 /// One PEM section each.
 #[derive(Default)]
@@ -24,7 +24,7 @@ impl Bundle {
     pub(super) fn from_pem(text: &str) -> Result<Self, Truncated> {
         // Concatenated files have a byte order mark each. ^D separates blocks typed by a script.
         let text = text.replace(['\u{feff}', '\u{4}'], "");
-        let text = parted_lines(&text.replace("\r\n", "\n").replace('\r', "\n"));
+        let text = separate_pem_sections(&text.replace("\r\n", "\n").replace('\r', "\n"));
         let mut bundle = Self::default();
         let mut lines = text.lines().map(str::trim).zip(1..);
         while let Some((line, number)) = lines.next() {

@@ -16,8 +16,8 @@ use fleet_model::ids::{LoadedKey, NodeId, ReleaseId, ServiceName};
 use fleet_model::manifest::{Manifest, Service};
 use fleet_model::release::Variables;
 use fleet_model::scaling::{
-    FrontendTraffic, FrontendUsage, Gates, Heard, Past, Policy, Question, ServiceSignals, Signals,
-    Size, decide,
+    Coverage, DecisionInput, FrontendTraffic, FrontendUsage, Gates, Policy, ScalingHistory,
+    ServiceSignals, Signals, Size, decide,
 };
 use fleet_model::{State, Time};
 
@@ -38,7 +38,7 @@ pub struct Fleet {
     service: ServiceName,
     state: State,
     signals: Signals,
-    past: Past,
+    past: ScalingHistory,
     /// The signals before the first sample arrives.
     no_signals: ServiceSignals,
 }
@@ -60,7 +60,7 @@ impl Fleet {
             loaded,
             service,
             signals: Signals::new(Time(BEGIN)),
-            past: Past::default(),
+            past: ScalingHistory::default(),
             no_signals: ServiceSignals::default(),
         })
     }
@@ -105,30 +105,30 @@ impl Fleet {
         }
     }
 
-    fn frontend_coverage(&self, view: &View<'_>, signals: &ServiceSignals) -> Heard {
+    fn frontend_coverage(&self, view: &View<'_>, signals: &ServiceSignals) -> Coverage {
         let now = time(view.now);
         let fresh = view.ready().filter(|simulated| {
             let id = frontend_id(simulated.id);
             self.signals.is_fresh(id, now)
         });
         let since = signals.usage_since();
-        Heard {
+        Coverage {
             fresh: count(fresh.count()),
-            of: count(view.ready().count()),
+            expected: count(view.ready().count()),
             first: since.map(|(first, _)| first),
-            whole: since.map(|(_, whole)| whole),
+            complete_since: since.map(|(_, whole)| whole),
         }
     }
 
-    fn ingress_coverage(&self, now: Time) -> Heard {
+    fn ingress_coverage(&self, now: Time) -> Coverage {
         let nodes = (1..=INGRESSES as u64).map(NodeId);
         let fresh = nodes.filter(|node| self.signals.is_ingress_fresh(*node, now));
         let since = self.signals.traffic_since();
-        Heard {
+        Coverage {
             fresh: count(fresh.count()),
-            of: count(INGRESSES),
+            expected: count(INGRESSES),
             first: since.map(|(first, _)| first),
-            whole: since.map(|(_, whole)| whole),
+            complete_since: since.map(|(_, whole)| whole),
         }
     }
 }
@@ -146,7 +146,7 @@ impl Autoscaler for Fleet {
         }
         let signals = self.signals.of(&self.loaded, &self.service);
         let signals = signals.unwrap_or(&self.no_signals);
-        let decision = decide(&Question {
+        let decision = decide(&DecisionInput {
             policy: self.policy,
             bounds: Limits { min: MIN, max: MAX },
             size: Size {
@@ -155,7 +155,7 @@ impl Autoscaler for Fleet {
             },
             desired: view.desired,
             ready: count(view.ready().count()),
-            past: &self.past,
+            history: &self.past,
             signals,
             frontends: self.frontend_coverage(view, signals),
             ingresses: self.ingress_coverage(now),

@@ -5,20 +5,20 @@ use std::{collections::BTreeSet, sync::Arc};
 use super::{NewManaged, is_answered, managed};
 use crate::{
     State, Time,
-    acme::{Account, MOST_ACCOUNTS},
+    acme::{Account, MAX_ACCOUNTS},
     command::{Code, Detail, Rejection, certificate},
 };
 
 /// The account of a directory, made or told anew. One that shall be another is registered again.
 pub(super) fn settle(state: &mut State, new: &NewManaged) -> Result<(), Rejection> {
     let before = state.accounts.get(&new.directory).cloned();
-    if before.is_none() && state.accounts.len() >= MOST_ACCOUNTS {
+    if before.is_none() && state.accounts.len() >= MAX_ACCOUNTS {
         forget_unused(state);
     }
-    if before.is_none() && state.accounts.len() >= MOST_ACCOUNTS {
+    if before.is_none() && state.accounts.len() >= MAX_ACCOUNTS {
         return Err(Rejection::new(
             Code::LimitReached,
-            format!("there are accounts with {MOST_ACCOUNTS} authorities"),
+            format!("there are accounts with {MAX_ACCOUNTS} authorities"),
         )
         .hint("use one of those: fleet cert list"));
     }
@@ -29,7 +29,7 @@ pub(super) fn settle(state: &mut State, new: &NewManaged) -> Result<(), Rejectio
         sealed: None,
         revision: 0,
         window: Time::default(),
-        begun: 0,
+        orders_in_window: 0,
     };
     let mut account = before.unwrap_or(fresh);
     let email = new.email.clone().filter(|email| *email != account.email);

@@ -47,10 +47,10 @@ pub enum NodeChange {
     Remove { force: bool },
     /// Another machine spoke with its identity, from this boot, and was refused.
     #[wire(9)]
-    Twin { boot: String },
+    Duplicate { boot: String },
     /// From the planner: its control process has been silent for long, or is heard again.
     #[wire(8)]
-    Mute(bool),
+    Unreachable(bool),
     /// The node advertises another address.
     #[wire(10)]
     Address(String),
@@ -86,8 +86,8 @@ pub(in crate::command) fn change(
         NodeChange::Address(address) if address == node.address => return Ok(Detail::Done),
         NodeChange::Address(address) => set_address(state, &node, address)?,
         NodeChange::Leave => leave(state, &node)?,
-        NodeChange::Mute(silent) => mute(state, &node, silent)?,
-        NodeChange::Twin { boot } => format!(
+        NodeChange::Unreachable(silent) => mute(state, &node, silent)?,
+        NodeChange::Duplicate { boot } => format!(
             "another machine (boot {boot}) speaks with the identity of node {} and is refused: its \
              disk is a copy; wipe it and let it join: fleet node leave --force, then fleet node join",
             node.name
@@ -255,18 +255,23 @@ fn leave(state: &mut State, node: &Node) -> Result<String, Rejection> {
 
 fn mute(state: &mut State, node: &Node, silent: bool) -> Result<String, Rejection> {
     let name = &node.name;
-    if node.mute.is_some() == silent {
+    if node.unreachable_since.is_some() == silent {
         return Err(Rejection::stale(format_args!("the silence of node {name}")));
     }
     let now = state.now;
-    edit(state, node.id, |node| node.mute = silent.then_some(now));
+    edit(state, node.id, |node| {
+        node.unreachable_since = silent.then_some(now)
+    });
     if !silent {
         return Ok(format!("the control process of node {name} is heard again"));
     }
     // Who takes its place, or that nobody can, is said by whoever changes the voters; here it is
     // enough to say what would help.
     let waits = |other: &&Node| {
-        other.id != node.id && !other.leaving && other.mute.is_none() && other.vote != Vote::Never
+        other.id != node.id
+            && !other.leaving
+            && other.unreachable_since.is_none()
+            && other.vote != Vote::Never
     };
     let help = match state.nodes_with(Role::Control).filter(waits).count() {
         0 => "no other control node is heard".to_owned(),
@@ -276,7 +281,7 @@ fn mute(state: &mut State, node: &Node, silent: bool) -> Result<String, Rejectio
     };
     Ok(format!(
         "the control process of node {name} has been silent for {}; {help}",
-        crate::node::MUTE_AFTER
+        crate::node::UNREACHABLE_AFTER
     ))
 }
 
@@ -304,7 +309,7 @@ fn remove(
 /// A node that may still run something is not removed under it: a suspect one may be back in a
 /// second, and only a lost one has nothing left to lose.
 fn refuse_if_in_use(state: &State, node: &Node, force: bool) -> Result<(), Rejection> {
-    let running = state.frontends_on(node.id).filter(|f| f.is_there()).count();
+    let running = state.frontends_on(node.id).filter(|f| f.is_live()).count();
     let silent = node.lease == Lease::Lost || force && node.lease == Lease::Suspect;
     if running == 0 && !silent {
         crate::command::job::refuse_if_any(state.jobs.active_on(node.id), "node")?;

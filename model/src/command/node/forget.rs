@@ -34,7 +34,7 @@ pub(in crate::command) fn forget(state: &mut State, nodes: &BTreeSet<NodeId>) {
         .values()
         .filter(|build| {
             build
-                .kept()
+                .blobs()
                 .any(|(.., held)| held.iter().any(|id| nodes.contains(id)))
         })
         .map(|build| build.id.clone())
@@ -50,7 +50,7 @@ pub(in crate::command) fn forget(state: &mut State, nodes: &BTreeSet<NodeId>) {
     for id in nodes {
         crate::command::job::forget_node(state, *id);
         state.nodes.remove(id);
-        state.trust.held.remove(id);
+        state.trust.node_certificates.remove(id);
     }
 }
 

@@ -121,7 +121,7 @@ pub(in crate::command) fn cancel(
     let under_way = state
         .rollouts
         .get(key)
-        .filter(|rollout| !rollout.phase.over());
+        .filter(|rollout| !rollout.phase.has_ended());
     let Some(rollout) = under_way.cloned() else {
         return Err(Rejection::new(
             Code::NoRollout,

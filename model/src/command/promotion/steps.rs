@@ -6,10 +6,11 @@ use super::{longest_end, status};
 use crate::{
     State,
     command::{
-        Advance, Rejection, base, itself,
+        Advance, Rejection, base,
         load::{change_status, set_status, touch},
         release,
         rollout::{move_pointer, set_phase},
+        system_actor,
     },
     environment::LoadedStatus,
     event::Kind,
@@ -65,7 +66,7 @@ fn roll(state: &mut State, key: &EnvironmentKey, rollout: &Rollout) -> Result<()
         );
         state.record(
             Kind::Scaling,
-            &itself(),
+            &system_actor(),
             Some(key),
             change.service.as_str(),
             sentence,
@@ -81,7 +82,7 @@ fn roll(state: &mut State, key: &EnvironmentKey, rollout: &Rollout) -> Result<()
 fn settle(state: &mut State, key: &EnvironmentKey, rollout: &Rollout) -> Result<(), Rejection> {
     move_pointer(state, key, rollout)?;
     if let (Some(incoming), Some(roll)) = (rollout.incoming_key(), rollout.roll())
-        && !roll.grown.targets.is_empty()
+        && !roll.autoscaled.targets.is_empty()
     {
         // It was not waited for what autoscaling added: from here on nothing rolls any more.
         set_counts(state, &incoming, &roll.targets);
@@ -95,22 +96,29 @@ fn settle(state: &mut State, key: &EnvironmentKey, rollout: &Rollout) -> Result<
             true => format!("Checking the new release for {guard}"),
             false => format!("the new release is watched for {guard}"),
         };
-        state.record(Kind::Rollout, &itself(), Some(key), "app", sentence);
+        state.record(Kind::Rollout, &system_actor(), Some(key), "app", sentence);
     }
     let until = state.now.plus(guard);
-    set_phase(state, key, Phase::Guarding { generation, until })?;
+    set_phase(
+        state,
+        key,
+        Phase::Guarding {
+            route_version: generation,
+            until,
+        },
+    )?;
     let warnings = state.rollouts.get(key).map(|r| standby::warnings(state, r));
     for warning in warnings.into_iter().flatten() {
-        state.record(Kind::Rollout, &itself(), Some(key), "app", warning);
+        state.record(Kind::Rollout, &system_actor(), Some(key), "app", warning);
     }
     Ok(())
 }
 
 fn complete(state: &mut State, key: &EnvironmentKey, rollout: &Rollout) -> Result<(), Rejection> {
-    let Phase::Guarding { generation, .. } = rollout.phase else {
+    let Phase::Guarding { route_version, .. } = rollout.phase else {
         return Err(Rejection::stale(format_args!("the promotion in {key}")));
     };
-    set_phase(state, key, Phase::Complete { generation })?;
+    set_phase(state, key, Phase::Complete { route_version })?;
     if let Some(outgoing) = rollout.outgoing_key() {
         set_status(state, &outgoing, LoadedStatus::Unloading);
     }
@@ -125,7 +133,13 @@ fn complete(state: &mut State, key: &EnvironmentKey, rollout: &Rollout) -> Resul
     if let Some(id) = &rollout.incoming {
         let label = state.stored_label(id, id);
         let sentence = format!("release {label} is active in {}", key.name);
-        state.record(Kind::Rollout, &itself(), Some(key), id.as_str(), sentence);
+        state.record(
+            Kind::Rollout,
+            &system_actor(),
+            Some(key),
+            id.as_str(),
+            sentence,
+        );
     }
     Ok(())
 }
@@ -195,7 +209,13 @@ fn record_reversal(state: &mut State, rollout: &Rollout, reason: &str) {
         None => format!("Release {} failed: {cause}", state.label(incoming)),
     };
     let key = Some(&rollout.environment);
-    state.record(Kind::Rollout, &itself(), key, incoming.as_str(), sentence);
+    state.record(
+        Kind::Rollout,
+        &system_actor(),
+        key,
+        incoming.as_str(),
+        sentence,
+    );
 }
 
 /// The frontends that have to make room now are those of the incoming release, and those of the

@@ -23,9 +23,9 @@ fn node(id: u64, zone: &str) -> Node {
         drain_until: None,
         leaving: false,
         vote: Vote::Automatic,
-        mute: None,
-        relapses: 0,
-        returned: None,
+        unreachable_since: None,
+        flap_count: 0,
+        returned_at: None,
         facts: None,
         revision: 0,
     }
@@ -92,7 +92,7 @@ impl Cluster {
                 members.voters = voters;
                 members.joint = false;
             }
-            Change::HandOver(successor) => {
+            Change::TransferLeadership(successor) => {
                 assert!(members.voters.contains(&successor));
                 members.behind.insert(members.leader.unwrap(), 0);
                 members.leader = Some(successor);
@@ -164,7 +164,7 @@ fn a_place_is_not_given_up_while_somebody_catches_up() {
 
 #[test]
 fn a_silent_voter_is_replaced_by_one_that_waits_and_else_keeps_its_place() {
-    let mute = |node: &mut Node| node.mute = Some(Time(1));
+    let mute = |node: &mut Node| node.unreachable_since = Some(Time(1));
     let mut waiting = Cluster::of(&[""; 4]);
     waiting.change(2, mute).settle();
     assert_eq!(waiting.voters(), [1, 3, 4]);
@@ -182,17 +182,17 @@ fn silence_is_news_after_ten_minutes_and_its_end_at_once() {
     let mute = |on| {
         vec![Command::ChangeNode {
             node: NodeId(2),
-            change: NodeChange::Mute(on),
+            change: NodeChange::Unreachable(on),
         }]
     };
     let silent = |cluster: &mut Cluster, span| {
         cluster.membership.silent.insert(NodeId(2), span);
-        news(&cluster.state, &cluster.membership)
+        reachability_changes(&cluster.state, &cluster.membership)
     };
-    assert_eq!(silent(&mut cluster, Millis(MUTE_AFTER.0 - 1)), []);
-    assert_eq!(silent(&mut cluster, MUTE_AFTER), mute(true));
-    cluster.change(2, |node| node.mute = Some(Time(1)));
-    assert_eq!(silent(&mut cluster, MUTE_AFTER), []);
+    assert_eq!(silent(&mut cluster, Millis(UNREACHABLE_AFTER.0 - 1)), []);
+    assert_eq!(silent(&mut cluster, UNREACHABLE_AFTER), mute(true));
+    cluster.change(2, |node| node.unreachable_since = Some(Time(1)));
+    assert_eq!(silent(&mut cluster, UNREACHABLE_AFTER), []);
     assert_eq!(silent(&mut cluster, Millis(200)), mute(false));
 }
 
@@ -236,10 +236,10 @@ proptest! {
                 };
                 node.draining = draining || leaving;
                 node.leaving = leaving;
-                node.mute = mute.then_some(Time(1));
+                node.unreachable_since = mute.then_some(Time(1));
             });
             if mute {
-                cluster.membership.silent.insert(NodeId(id), MUTE_AFTER);
+                cluster.membership.silent.insert(NodeId(id), UNREACHABLE_AFTER);
             } else {
                 cluster.membership.behind.insert(NodeId(id), behind);
             }

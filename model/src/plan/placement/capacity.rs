@@ -25,7 +25,7 @@ impl Requested {
     #[must_use]
     pub fn on(state: &State, node: NodeId) -> Self {
         let mut sum = Self::default();
-        let there = state.frontends_on(node).filter(|f| f.is_there());
+        let there = state.frontends_on(node).filter(|f| f.is_live());
         there.for_each(|frontend| sum.add(of(state, frontend)));
         for job in state.jobs.active_on(node) {
             sum.add(job.spec.options.requests);
@@ -36,7 +36,7 @@ impl Requested {
     /// By node, of all nodes at once.
     pub(super) fn everywhere(state: &State) -> BTreeMap<NodeId, Self> {
         let mut sums: BTreeMap<NodeId, Self> = BTreeMap::new();
-        for frontend in state.frontends.values().filter(|f| f.is_there()) {
+        for frontend in state.frontends.values().filter(|f| f.is_live()) {
             sums.entry(frontend.node)
                 .or_default()
                 .add(of(state, frontend));

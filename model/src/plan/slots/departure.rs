@@ -8,7 +8,7 @@ use crate::{
     frontend::{Desired, Frontend},
     ids::ServiceName,
     plan::{
-        drain::{self, Stay},
+        drain::{self, WaitReason},
         placement,
     },
     report::{Reason, Waiting},
@@ -45,14 +45,14 @@ pub(super) fn agents(work: &Work<'_>, service: &ServiceName, draft: &mut Draft) 
     for node in state.nodes.values().filter(|node| node.draining) {
         let needed = state
             .frontends_on(node.id)
-            .any(|f| f.is_there() && !is_agent(f))
+            .any(|f| f.is_live() && !is_agent(f))
             || state.jobs.active_on(node.id).next().is_some();
         let ours = state.frontends_on(node.id).filter(|f| {
             f.loaded == *work.key && f.service == *service && f.desired == Desired::Run
         });
         for frontend in ours {
             healthy += u32::from(frontend.healthy());
-            if !needed && !frontend.observed.phase.over() {
+            if !needed && !frontend.observed.phase.has_ended() {
                 leave(frontend, "its node is drained", draft);
             }
         }
@@ -72,11 +72,11 @@ pub(super) fn one_at_a_time(
     let state = work.state;
     let drained = |frontend: &&&Frontend| {
         let node = state.nodes.get(&frontend.node);
-        node.is_some_and(|node| node.draining) && frontend.is_there()
+        node.is_some_and(|node| node.draining) && frontend.is_live()
     };
     for frontend in held.iter().filter(drained) {
         let left = drain::of(state, frontend);
-        if let Stay::Stuck { .. } = left.reason {
+        if let WaitReason::Stuck { .. } = left.reason {
             draft.waiting.push(Waiting {
                 environment: Some(left.environment),
                 release: Some(work.key.release.clone()),
@@ -94,5 +94,5 @@ pub(super) fn one_at_a_time(
             );
         }
     }
-    placement::one_is_there(state, work.key, service, slot)
+    placement::singleton_is_live(state, work.key, service, slot)
 }

@@ -103,7 +103,7 @@ fn is_replacing(
         frontend.desired != Desired::Run
             || frontend.placed >= since && !frontend.healthy()
             // It is forgotten by this very plan, and only the next one sees that its slot is empty.
-            || frontend.observed.phase.over()
+            || frontend.observed.phase.has_ended()
     };
     // Nobody waits for those of lost nodes.
     let mut known = work

@@ -34,9 +34,9 @@ fn give_way(frontend: &Frontend, draft: &mut Draft) {
 /// Keeps the `room` best of those that are not healthy; answers how much room is left.
 fn ailing(work: &Work<'_>, group: &Group, room: u32, draft: &mut Draft) -> u32 {
     let mut left = Vec::new();
-    let ailing = group.ailing();
+    let ailing = group.not_healthy();
     for frontend in ailing.filter_map(|id| work.state.frontends.get(&id)) {
-        if frontend.observed.phase.over() {
+        if frontend.observed.phase.has_ended() {
             forget(frontend, draft);
         } else {
             left.push(frontend);
@@ -83,7 +83,7 @@ fn refill(work: &Work<'_>, service: &ServiceName, group: &Group, draft: &mut Dra
     group
         .vacant(work.wanted(service))
         .into_iter()
-        .filter(|slot| !placement::one_is_there(work.state, work.key, service, *slot))
+        .filter(|slot| !placement::singleton_is_live(work.state, work.key, service, *slot))
         .filter(|slot| rested(work.key, work.loaded, service, *slot, draft))
         .collect()
 }

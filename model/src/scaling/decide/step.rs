@@ -1,12 +1,12 @@
 //! `step`: Fleet's thresholds, rates, grace period and windows (surface.md A.3, A.4).
 
-use super::{Decision, Hold, Question};
+use super::{Decision, DecisionInput, Hold};
 use crate::{
-    scaling::{Flow, Reading, Signal, Step},
+    scaling::{Reading, Signal, Step, Totals},
     time::Millis,
 };
 
-pub(super) fn decide(question: &Question<'_>, step: &Step) -> Decision {
+pub(super) fn decide(question: &DecisionInput<'_>, step: &Step) -> Decision {
     let now = question.now;
     let desired = question.desired;
     let up = {
@@ -24,12 +24,12 @@ pub(super) fn decide(question: &Question<'_>, step: &Step) -> Decision {
         window,
         value,
         limit: u64::from(percent) * 1000,
-        asks,
+        desired: asks,
     };
     let filled = |window: Millis| {
         let age = question.frontends.age(now);
         let rest = Millis(window.0.saturating_sub(age.0));
-        (rest.0 > 0).then_some(Hold::Filling { rest })
+        (rest.0 > 0).then_some(Hold::Filling { remaining: rest })
     };
     if let Some(up) = up
         && up > u64::from(step.up_percent) * 1000
@@ -39,7 +39,7 @@ pub(super) fn decide(question: &Question<'_>, step: &Step) -> Decision {
             // The maximum is said first: no wait would change it.
             let possible = question.limits().max > desired;
             question
-                .resting(question.past.changed(), step.grace)
+                .resting(question.history.changed(), step.grace)
                 .filter(|_| possible)
         });
         return match held {
@@ -59,7 +59,7 @@ pub(super) fn decide(question: &Question<'_>, step: &Step) -> Decision {
         let readings = vec![reading(Step::DOWN_WINDOW, down, step.down_percent, fewer)];
         let held = question
             .unsound_usage(Step::DOWN_WINDOW)
-            .or_else(|| question.resting(question.past.changed(), step.grace));
+            .or_else(|| question.resting(question.history.changed(), step.grace));
         return match held {
             Some(hold) => question.hold(hold, readings),
             None => question.shrink(fewer, readings),
@@ -73,12 +73,14 @@ pub(super) fn decide(question: &Question<'_>, step: &Step) -> Decision {
 
 /// Mean CPU of all frontends over a window, in thousandths of a percent of what one requests;
 /// `idle` more of them are reckoned to have done nothing. `None`: nothing was heard.
-fn mean(question: &Question<'_>, window: Millis, idle: u64) -> Option<u64> {
-    let Flow {
-        heard_ms, cpu_usec, ..
+fn mean(question: &DecisionInput<'_>, window: Millis, idle: u64) -> Option<u64> {
+    let Totals {
+        reported_ms,
+        cpu_usec,
+        ..
     } = question.signals.over(window, question.now);
-    let all_ms = heard_ms.saturating_add(idle.saturating_mul(window.0));
-    if heard_ms == 0 {
+    let all_ms = reported_ms.saturating_add(idle.saturating_mul(window.0));
+    if reported_ms == 0 {
         return None;
     }
     // usec / ms is thousandths of a core; of the request in thousandths of a percent, x 100,000.

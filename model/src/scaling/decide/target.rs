@@ -8,14 +8,14 @@
 //! that a load that comes and goes faster keeps the count it needs when it is high. The signal that asks
 //! for most wins.
 
-use super::{Cause, Decision, Hold, Question};
+use super::{Cause, Decision, DecisionInput, Hold};
 use crate::{
     Time,
-    scaling::{Flow, Reading, Signal, TOLERANCE_PERCENT, Target},
+    scaling::{Reading, Signal, TOLERANCE_PERCENT, Target, Totals},
     time::Millis,
 };
 
-pub(super) fn decide(question: &Question<'_>, target: &Target) -> Decision {
+pub(super) fn decide(question: &DecisionInput<'_>, target: &Target) -> Decision {
     let aims: Vec<Aim> = Signal::ALL
         .into_iter()
         .filter_map(|signal| Aim::of(question, target, signal))
@@ -28,27 +28,31 @@ pub(super) fn decide(question: &Question<'_>, target: &Target) -> Decision {
     let most = now
         .iter()
         .filter(|(_, over)| *over)
-        .map(|(r, _)| r.asks)
+        .map(|(r, _)| r.desired)
         .max();
     let readings =
         |now: Vec<(Reading, bool)>| now.into_iter().map(|(reading, _)| reading).collect();
     if let Some(most) = most.filter(|most| *most > desired) {
         return question.grow(most, readings(now));
     }
-    let reach = target.reach();
+    let reach = target.lookback();
     let unsound = aims.iter().find_map(|aim| aim.unsound(question, reach));
     let peaks: Vec<Reading> = aims.iter().map(|aim| aim.peak(question, reach)).collect();
-    let least = peaks.iter().map(|reading| reading.asks).max().unwrap_or(0);
+    let least = peaks
+        .iter()
+        .map(|reading| reading.desired)
+        .max()
+        .unwrap_or(0);
     // A load just below what the count is meant for is no reason either.
     let well_below = peaks
         .iter()
         .all(|peak| percent(peak.value, peak.limit, desired) < u128::from(100 - TOLERANCE_PERCENT));
     if least < desired && well_below && desired > question.least() {
         // What it grew to was asked for then, by whatever window: no less within the cooldown.
-        let asked = question.past.set.max(question.past.grew);
+        let asked = question.history.set.max(question.history.grew);
         let waited = question.resting(asked, target.cooldown).or_else(|| {
             let long = target.cooldown > reach;
-            let since = question.past.changed().filter(|_| long);
+            let since = question.history.changed().filter(|_| long);
             question.resting(since, target.cooldown)
         });
         return match unsound.or(waited) {
@@ -84,7 +88,7 @@ struct Aim {
 struct Scale(u128, u128);
 
 impl Aim {
-    fn of(question: &Question<'_>, target: &Target, signal: Signal) -> Option<Self> {
+    fn of(question: &DecisionInput<'_>, target: &Target, signal: Signal) -> Option<Self> {
         let (limit, scale) = match signal {
             // usec / ms is thousandths of a core.
             Signal::Cpu => {
@@ -111,7 +115,7 @@ impl Aim {
 
     /// What it asks for now, and whether that is beyond the tolerance; `None` before there is
     /// anything to say.
-    fn now(&self, question: &Question<'_>) -> Option<(Reading, bool)> {
+    fn now(&self, question: &DecisionInput<'_>) -> Option<(Reading, bool)> {
         let age = self.heard(question).age(question.now);
         if age < Target::FAST_WINDOW {
             return None;
@@ -125,10 +129,10 @@ impl Aim {
             .filter(|demand| demand.value > fast.value)
             .unwrap_or(fast);
         let ready = question.ready.max(1);
-        let burst = fast.asks >= ready.saturating_mul(Target::BURST)
+        let burst = fast.desired >= ready.saturating_mul(Target::BURST)
             || self.signal == Signal::Cpu && fast.value >= saturated(ready)
             || bursting(question);
-        let reading = if burst && fast.asks > slow.asks {
+        let reading = if burst && fast.desired > slow.desired {
             fast
         } else {
             slow
@@ -138,13 +142,13 @@ impl Aim {
     }
 
     /// The amount of a window, with the silent reckoned as those that were heard.
-    fn load(&self, question: &Question<'_>, window: Millis) -> u64 {
+    fn load(&self, question: &DecisionInput<'_>, window: Millis) -> u64 {
         let flow = question.signals.over(window, question.now);
         let amount = self.amount(&flow);
         match self.signal {
             Signal::Cpu | Signal::Memory => {
-                let heard = u128::from(flow.heard_ms);
-                let all = heard + u128::from(silent(question, window, flow.heard_ms));
+                let heard = u128::from(flow.reported_ms);
+                let all = heard + u128::from(silent(question, window, flow.reported_ms));
                 let amount = u128::from(amount) * all / heard.max(1);
                 u64::try_from(amount).unwrap_or(u64::MAX)
             }
@@ -159,17 +163,17 @@ impl Aim {
     /// 60 % it asks for 1.67 times what is ready and never for [`Target::BURST`]. Its ingresses know
     /// what came. Times the CPU time of a good answer, as the slow window has it: of what was sent
     /// then and is neither failed nor in flight beyond what was before.
-    fn demand(&self, question: &Question<'_>, slow: Millis) -> Option<u64> {
+    fn demand(&self, question: &DecisionInput<'_>, slow: Millis) -> Option<u64> {
         let over = |window, now| question.signals.over(window, now);
         let lately = over(SATURATION_WINDOW, question.now);
         // usec / ms is thousandths of a core.
-        let all = u128::from(lately.heard_ms) * u128::from(question.size.cpu_millicores);
+        let all = u128::from(lately.reported_ms) * u128::from(question.size.cpu_millicores);
         let most = u128::from(Target::SATURATED_PERCENT);
         let saturated = all > 0 && u128::from(lately.cpu_usec) * 100 >= all * most;
         if self.signal != Signal::Cpu || !saturated {
             return None;
         }
-        let Flow {
+        let Totals {
             requests, errors, ..
         } = over(slow, question.now);
         let cpu_usec = self.load(question, slow);
@@ -187,7 +191,7 @@ impl Aim {
     }
 
     /// The most it asked for within the cooldown.
-    fn peak(&self, question: &Question<'_>, reach: Millis) -> Reading {
+    fn peak(&self, question: &DecisionInput<'_>, reach: Millis) -> Reading {
         let windows = (Target::SLOW_WINDOW, Target::FAST_WINDOW);
         let (slow, fast) = question
             .signals
@@ -201,17 +205,17 @@ impl Aim {
         let Scale(times, divided) = self.scale;
         let value = u128::from(amount) * times / (divided * u128::from(window.0.max(1)));
         let value = u64::try_from(value).unwrap_or(u64::MAX);
-        let asks = u32::try_from(value.div_ceil(self.limit)).unwrap_or(u32::MAX);
+        let desired = u32::try_from(value.div_ceil(self.limit)).unwrap_or(u32::MAX);
         Reading {
             signal: self.signal,
             window,
             value,
             limit: self.limit,
-            asks,
+            desired,
         }
     }
 
-    fn amount(&self, flow: &Flow) -> u64 {
+    fn amount(&self, flow: &Totals) -> u64 {
         match self.signal {
             Signal::Cpu => flow.cpu_usec,
             Signal::Memory => flow.memory_kib_ms,
@@ -220,14 +224,14 @@ impl Aim {
         }
     }
 
-    fn heard<'a>(&self, question: &'a Question<'_>) -> &'a super::Heard {
+    fn heard<'a>(&self, question: &'a DecisionInput<'_>) -> &'a super::Coverage {
         match self.signal {
             Signal::Cpu | Signal::Memory => &question.frontends,
             Signal::Requests | Signal::InFlight => &question.ingresses,
         }
     }
 
-    fn unsound(&self, question: &Question<'_>, reach: Millis) -> Option<Hold> {
+    fn unsound(&self, question: &DecisionInput<'_>, reach: Millis) -> Option<Hold> {
         let window = Millis(reach.0.max(Target::SLOW_WINDOW.0));
         match self.signal {
             Signal::Cpu | Signal::Memory => question.unsound_usage(window),
@@ -241,7 +245,7 @@ impl Aim {
 ///
 /// Ingresses spread requests over all that are ready, so those that were heard stand for the others. They
 /// do for at most as many as they are themselves: a few that are heard by chance are no measure of many.
-fn silent(question: &Question<'_>, window: Millis, heard_ms: u64) -> u64 {
+fn silent(question: &DecisionInput<'_>, window: Millis, heard_ms: u64) -> u64 {
     let of = |count: u32| u64::from(count).saturating_mul(window.0);
     let missing = of(question.ready).saturating_sub(heard_ms);
     missing.min(of(question.unheard())).min(heard_ms)
@@ -254,9 +258,9 @@ fn saturated(ready: u32) -> u64 {
 
 /// Whether the count grew by the fast window, or by what came to the saturated, within the length of the
 /// slow one, which still holds the time before the burst.
-fn bursting(question: &Question<'_>) -> bool {
+fn bursting(question: &DecisionInput<'_>) -> bool {
     let recent = |decision: &&Decision| question.now.since(decision.at) < Target::SLOW_WINDOW;
-    let decisions = question.past.decisions.iter().rev();
+    let decisions = question.history.decisions.iter().rev();
     decisions.take_while(recent).any(|decision| {
         let by = decision.readings.first();
         decision.cause == Cause::Grew && by.is_some_and(|r| r.window <= Target::FAST_WINDOW)

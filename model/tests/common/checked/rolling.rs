@@ -23,8 +23,9 @@ pub(super) fn bounds_hold(before: &State, after: &State, said: &str) {
         let going_on = before
             .rollouts
             .get(key)
-            .is_some_and(|was| was.id == rollout.id && was.phase.shared());
-        let (Some(roll), true) = (rollout.roll(), going_on && rollout.phase.shared()) else {
+            .is_some_and(|was| was.id == rollout.id && was.phase.shares_traffic());
+        let (Some(roll), true) = (rollout.roll(), going_on && rollout.phase.shares_traffic())
+        else {
             continue;
         };
         for (service, count) in &roll.targets {
@@ -35,7 +36,8 @@ pub(super) fn bounds_hold(before: &State, after: &State, said: &str) {
             };
             let (low, high) = match roll.outgoing.get(service) {
                 Some(other) => (
-                    began(*count, &roll.grown.targets).min(began(*other, &roll.grown.outgoing)),
+                    began(*count, &roll.autoscaled.targets)
+                        .min(began(*other, &roll.autoscaled.outgoing)),
                     *count.max(other),
                 ),
                 None => (0, *count),
@@ -82,7 +84,7 @@ impl Seen {
                 .flat_map(|key| state.frontends_of(key))
                 .filter(|f| f.service == *service)
         };
-        let there = |phase: Phase| !phase.over() && phase != Phase::Lost;
+        let there = |phase: Phase| !phase.has_ended() && phase != Phase::Lost;
         Self {
             healthy: frontends().filter(|f| f.healthy()).count() as u32,
             there: frontends().filter(|f| there(f.observed.phase)).count() as u32,

@@ -103,7 +103,7 @@ fn command() -> impl Strategy<Value = Command> {
         select(vec!["staging", "prod", "set"]).prop_map(|name| Command::CreateEnvironment {
             app: app("shop"),
             name: name.to_owned(),
-            wishes: EnvironmentOptions::default(),
+            options: EnvironmentOptions::default(),
         }),
         key().prop_map(|environment| Command::DestroyEnvironment { environment }),
         key().prop_map(|environment| Command::SetDefaultEnvironment { environment }),
@@ -158,8 +158,8 @@ fn node_change() -> impl Strategy<Value = NodeChange> {
         }),
         Just(NodeChange::Leave),
         any::<bool>().prop_map(|force| NodeChange::Remove { force }),
-        any::<bool>().prop_map(NodeChange::Mute),
-        Just(NodeChange::Twin {
+        any::<bool>().prop_map(NodeChange::Unreachable),
+        Just(NodeChange::Duplicate {
             boot: "b".to_owned(),
         }),
     ]

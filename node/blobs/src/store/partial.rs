@@ -38,7 +38,7 @@ impl Store {
     /// Whether `digest` is being uploaded now, so that another sender should wait. A writer that
     /// was idle for [`WRITER_TIMEOUT`] does not count.
     #[must_use]
-    pub fn arriving(&self, digest: &Digest) -> bool {
+    pub fn is_uploading(&self, digest: &Digest) -> bool {
         let idle = self.inner.claims.idle(digest);
         idle.is_some_and(|idle| idle < WRITER_TIMEOUT)
     }
@@ -135,12 +135,12 @@ mod tests {
         let mut first = store.resume(&name, 0).unwrap();
         first.write(&CONTENT[..6]).unwrap();
         let mut second = store.resume(&name, 6).unwrap();
-        assert!(store.arriving(&name));
+        assert!(store.is_uploading(&name));
         assert!(matches!(first.write(b"junk"), Err(Error::TakenOver)));
         drop(first);
         second.write(&CONTENT[6..]).unwrap();
         second.finish(Some(&name)).unwrap();
-        assert!(!store.arriving(&name));
+        assert!(!store.is_uploading(&name));
         assert!(store.open_verified(&name).unwrap().is_some());
     }
 

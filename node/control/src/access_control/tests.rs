@@ -34,7 +34,7 @@ fn state() -> State {
         architecture: "x86_64".to_owned(),
         id,
     };
-    let found = TrustChange::Found {
+    let found = TrustChange::Init {
         authority: NewAuthority {
             certificate: [1].into(),
             sealed_key: [2].into(),
@@ -62,7 +62,7 @@ fn state() -> State {
 }
 
 fn peer(node: u64, roles: &[&str]) -> Peer {
-    let authority = Authority::found("c1", std::time::SystemTime::now()).unwrap();
+    let authority = Authority::generate("c1", std::time::SystemTime::now()).unwrap();
     Peer {
         name: NodeName {
             cluster: "c1".to_owned(),

@@ -4,10 +4,10 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use fleet_local::trust::ACCOUNT_KEY;
 use fleet_model::{
-    acme::{Account as Record, Managed, PATIENCE},
+    acme::{Account as Record, Managed, ORDER_TIMEOUT},
     command::AcmeChange,
 };
-use fleet_trust::{Believing, CertificateDer, Seal};
+use fleet_trust::{CertificateDer, ClusterKey, WebConnector};
 use instant_acme::{Account, AccountCredentials, NewAccount};
 
 use super::{
@@ -20,7 +20,7 @@ use super::{
 pub(super) struct AccountClient {
     pub(super) account: Account,
     pub(super) retry_after: RetryAfter,
-    pub(super) seal: Seal,
+    pub(super) seal: ClusterKey,
 }
 
 impl AccountClient {
@@ -31,7 +31,7 @@ impl AccountClient {
 
     /// Waits for the `Retry-After` of the last response. instant-acme observes it only between two polls.
     pub(super) async fn wait_before_polling(&self) {
-        let delay = self.retry_after.remaining().min(PATIENCE);
+        let delay = self.retry_after.remaining().min(ORDER_TIMEOUT);
         tokio::time::sleep(Duration::from_millis(delay.0)).await;
     }
 }
@@ -90,7 +90,7 @@ impl AcmeClient {
     async fn register(
         &self,
         record: &Record,
-        seal: &Seal,
+        seal: &ClusterKey,
         credentials: &AccountCredentials,
     ) -> Result<(), AcmeError> {
         let text = serde_json::to_vec(credentials);
@@ -105,7 +105,7 @@ impl AcmeClient {
 }
 
 /// A key that cannot be decrypted is treated like an unknown account, so a new account is created.
-fn credentials(seal: &Seal, sealed: &Arc<[u8]>) -> Result<AccountCredentials, AcmeError> {
+fn credentials(seal: &ClusterKey, sealed: &Arc<[u8]>) -> Result<AccountCredentials, AcmeError> {
     let opened = seal.open(ACCOUNT_KEY, sealed).ok();
     let read = opened.and_then(|text| serde_json::from_slice(&text).ok());
     read.ok_or_else(|| AcmeError::Order {
@@ -118,7 +118,7 @@ fn credentials(seal: &Seal, sealed: &Arc<[u8]>) -> Result<AccountCredentials, Ac
 }
 
 /// Returns the root certificates that verify the ACME server.
-pub(super) fn connector(record: &Record) -> Result<Believing, AcmeError> {
+pub(super) fn connector(record: &Record) -> Result<WebConnector, AcmeError> {
     let configured = record.roots.iter();
     let mut roots: Vec<_> = configured
         .map(|der| CertificateDer::from(der.to_vec()))
@@ -132,5 +132,5 @@ pub(super) fn connector(record: &Record) -> Result<Believing, AcmeError> {
              CA of the directory with --directory-ca",
         ));
     }
-    Believing::new(roots).map_err(|error| AcmeError::Local(error.to_string()))
+    WebConnector::new(roots).map_err(|error| AcmeError::Local(error.to_string()))
 }

@@ -10,7 +10,7 @@ use std::{
 
 use bytes::Bytes;
 use fleet_model::{Time, time::Millis};
-use fleet_trust::Believing;
+use fleet_trust::WebConnector;
 use http::{
     HeaderMap, HeaderValue, Request, Response, StatusCode, Uri,
     header::{HOST, RETRY_AFTER, USER_AGENT},
@@ -33,7 +33,7 @@ const MAX_RESPONSE_BYTES: usize = 1 << 20;
 /// A client of one ACME server.
 #[derive(Clone, Debug)]
 pub(super) struct Http {
-    connector: Believing,
+    connector: WebConnector,
     retry_after: RetryAfter,
 }
 
@@ -42,7 +42,7 @@ pub(super) struct Http {
 pub(super) struct RetryAfter(Arc<Mutex<Option<Time>>>);
 
 impl Http {
-    pub(super) fn new(connector: Believing, retry_after: RetryAfter) -> Self {
+    pub(super) fn new(connector: WebConnector, retry_after: RetryAfter) -> Self {
         Self {
             connector,
             retry_after,
@@ -152,7 +152,7 @@ pub(super) fn is_temporary(error: &Error) -> bool {
 }
 
 async fn send_request_once(
-    connector: &Believing,
+    connector: &WebConnector,
     request: Request<BodyWrapper<Bytes>>,
 ) -> Result<Response<Bytes>, HttpError> {
     let (mut parts, body) = request.into_parts();

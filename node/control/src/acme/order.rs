@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, time::Duration};
 
 use fleet_local::trust::WEB_KEY;
 use fleet_model::{
-    acme::{Answer, Managed, Method, Order as Ordered, Placed},
+    acme::{AcceptedOrder, ChallengeResponse, Managed, Method, Order as Ordered},
     certificate::Certificate,
     command::{AcmeChange, PlacedOrder},
 };
@@ -44,7 +44,7 @@ impl AcmeClient {
         let mut placed = placed.map_err(|error| {
             AcmeError::from_new_order(&error, client.retry_after.until(), &order.names)
         })?;
-        let answers = answers(&client, &mut placed, managed.method).await?;
+        let challenges = answers(&client, &mut placed, managed.method).await?;
         let key = new_key()?;
         Ok(AcmeChange::Place {
             name: certificate.name.clone(),
@@ -52,7 +52,7 @@ impl AcmeClient {
             placed: PlacedOrder {
                 url: placed.url().to_owned(),
                 sealed_key: client.seal.seal(WEB_KEY, &key.to_pkcs8()).into(),
-                answers,
+                challenges,
             },
         })
     }
@@ -64,7 +64,7 @@ impl AcmeClient {
         pending: &PendingOrder,
         managed: &Managed,
         ordered: &Ordered,
-        placed: &Placed,
+        placed: &AcceptedOrder,
     ) -> Result<AcmeChange, AcmeError> {
         let client = self.account_client(managed).await?;
         let key = client.seal.open(WEB_KEY, &placed.sealed_key).ok();
@@ -101,7 +101,7 @@ impl AcmeClient {
         }
         client.wait_before_polling().await;
         let chain = client.check(order.poll_certificate(&POLLING).await)?;
-        let given = WebCertificate::given(&chain, &key);
+        let given = WebCertificate::from_issued(&chain, &key);
         let given = given.map_err(|fault| {
             AcmeError::order_failed(format!("the issued certificate is unusable: {fault}"))
         })?;
@@ -149,7 +149,7 @@ async fn answers(
     client: &AccountClient,
     order: &mut Order,
     method: Method,
-) -> Result<Vec<Answer>, AcmeError> {
+) -> Result<Vec<ChallengeResponse>, AcmeError> {
     let mut answers = Vec::new();
     let mut hosts = order.authorizations();
     while let Some(host) = hosts.next().await {
@@ -169,10 +169,10 @@ async fn answers(
                 "the authority does not offer the challenge {method} for {name}"
             )));
         };
-        answers.push(Answer {
+        answers.push(ChallengeResponse {
             host: name,
             token: challenge.token.clone(),
-            proof: challenge.key_authorization().as_str().to_owned(),
+            key_authorization: challenge.key_authorization().as_str().to_owned(),
         });
     }
     Ok(answers)

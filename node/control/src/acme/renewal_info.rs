@@ -86,7 +86,7 @@ impl AcmeClient {
             };
             let keys = state.needs_renewal_info(self.context.now());
             let keys =
-                keys.map(|(certificate, _)| (certificate.name.clone(), certificate.generation));
+                keys.map(|(certificate, _)| (certificate.name.clone(), certificate.route_version));
             schedules = keys
                 .map(|key| (key.clone(), schedules.remove(&key).unwrap_or(at_once)))
                 .collect();
@@ -159,7 +159,7 @@ impl AcmeClient {
         }
         self.commit(AcmeChange::SetRenewalWindow {
             name: certificate.name.clone(),
-            generation: certificate.generation,
+            route_version: certificate.route_version,
             window,
             explanation: info.explanation.unwrap_or_default(),
         })

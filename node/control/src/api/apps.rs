@@ -146,7 +146,7 @@ fn status(state: &State, app: &App) -> AppStatus {
             Some(Phase::Failed { .. }) if environment.active.is_none() => {
                 status = AppStatus::Failed;
             }
-            Some(phase) if !phase.over() => return AppStatus::Updating,
+            Some(phase) if !phase.has_ended() => return AppStatus::Updating,
             _ => {}
         }
     }

@@ -9,7 +9,7 @@ use fleet_model::{
     command::{AutoscalingChange, TargetsChange},
     environment::Environment,
     ids::LoadedKey,
-    plan::Load,
+    plan::Observations,
     reference,
     scaling::{Autoscaling, Policy, PolicyKind},
     time::Millis,
@@ -107,7 +107,7 @@ pub(super) async fn describe(
 /// The inputs of one description.
 struct View<'a> {
     state: &'a State,
-    observations: &'a Load,
+    observations: &'a Observations,
     environment: &'a Environment,
     now: fleet_model::Time,
 }

@@ -43,7 +43,7 @@ impl Blobs for Api {
                 let size = self.0.blobs.size(&digest).map_err(to_status)?;
                 return Ok(response(&digest, size.unwrap_or(header.size), true));
             }
-            if !self.0.blobs.arriving(&digest) {
+            if !self.0.blobs.is_uploading(&digest) {
                 break;
             }
             // Another client is uploading the same content. Wait until it finishes or disconnects.

@@ -65,7 +65,7 @@ impl Builds for Api {
             digest,
             size,
             manifest: Arc::new(selection.manifest),
-            holder: self.0.id(),
+            replica: self.0.id(),
             environment: environment.as_ref().map(|key| key.name.clone()),
             description: request.description,
             images: selection.images,

@@ -9,7 +9,9 @@ use fleet_model::{
     command::{AcmeChange, CertificateChange, Code, NewCertificate},
 };
 use fleet_proto::v1::{self, certificates_server::Certificates};
-use fleet_trust::{Blocks, CertificateDer, Faulty, WebCertificate, certificates_to_pem, issuer_of};
+use fleet_trust::{
+    Blocks, CertificateDer, InvalidCertificate, WebCertificate, certificates_to_pem, issuer_of,
+};
 use tonic::{Request, Status};
 
 use super::{
@@ -132,7 +134,7 @@ fn warnings(state: &State, added: &Certificate) -> Vec<String> {
     warnings
 }
 
-fn bad_certificate(error: &Faulty) -> Status {
+fn bad_certificate(error: &InvalidCertificate) -> Status {
     let code = tonic::Code::InvalidArgument;
     with_reason(code, "BAD_CERTIFICATE", error.to_string(), error.hint())
 }

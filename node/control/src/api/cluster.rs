@@ -90,7 +90,7 @@ impl Cluster for Api {
             applied_index: applied,
             snapshot_index: self.0.consensus.snapshot_index().unwrap_or_default(),
             state_hash: hex(&hash),
-            route_generation: state.generation,
+            route_generation: state.route_version,
             members,
             format_level: state.format_level().0,
             problems: problems.iter().map(|p| p.message.clone()).collect(),
@@ -99,7 +99,7 @@ impl Cluster for Api {
             supported_format_level: FormatLevel::LATEST.0,
             authorities: strings(fingerprints(&state).map(|(_, fingerprint)| fingerprint)),
             rotation: rotation(&state),
-            generation: state.cluster.generation,
+            generation: state.cluster.log_epoch,
             restored_from: or_empty(state.cluster.origin.map(|origin| origin.cluster)),
         })
     }

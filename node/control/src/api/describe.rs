@@ -41,7 +41,7 @@ fn status(state: &State, environment: &Environment) -> EnvironmentStatus {
     let rollout = state.rollouts.get(&environment.key);
     if environment.destroying {
         EnvironmentStatus::Destroying
-    } else if rollout.is_some_and(|rollout| !rollout.phase.over()) {
+    } else if rollout.is_some_and(|rollout| !rollout.phase.has_ended()) {
         EnvironmentStatus::Updating
     } else {
         EnvironmentStatus::Running
@@ -61,7 +61,7 @@ pub(super) fn description(
     let rollout = state
         .rollouts
         .get(key)
-        .filter(|rollout| !rollout.phase.over());
+        .filter(|rollout| !rollout.phase.has_ended());
     v1::EnvironmentDescription {
         environment: Some(self::environment(state, environment)),
         whitelist: environment.settings.whitelist.clone(),
@@ -295,7 +295,7 @@ pub(super) fn waiting_to_api(waiting: &Waiting) -> v1::Waiting {
         Reason::Starting { .. } => "FRONTENDS_STARTING",
         Reason::NoNode { .. } | Reason::NoNodeForJob { .. } => "NO_NODE",
         Reason::Stuck { .. } => "CANNOT_MOVE",
-        Reason::Storm { .. } => "MANY_WORKERS_LOST",
+        Reason::MassFailure { .. } => "MANY_WORKERS_LOST",
         Reason::BackOff { .. } => "BACK_OFF",
         Reason::Warming { .. } => "WARMING",
         Reason::Rolling { .. } => "ROLLING",
@@ -304,7 +304,7 @@ pub(super) fn waiting_to_api(waiting: &Waiting) -> v1::Waiting {
         Reason::Unconfirmed { .. } => "INGRESS_NOT_ACKNOWLEDGED",
         Reason::SilentIngress { .. } => "INGRESS_SILENT",
         Reason::InFlight { .. } => "REQUESTS_IN_FLIGHT",
-        Reason::Listening { .. } => "LEADER_LISTENING",
+        Reason::AwaitingReports { .. } => "LEADER_LISTENING",
         Reason::Building { .. } => "BUILD_RUNNING",
         Reason::NoBuilder { .. } => "NO_BUILDER",
         Reason::DiskFull { .. } => "DISK_FULL",

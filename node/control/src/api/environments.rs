@@ -40,7 +40,7 @@ impl Environments for Api {
         let command = Command::CreateEnvironment {
             app: app.clone(),
             name: request.name.clone(),
-            wishes: EnvironmentOptions {
+            options: EnvironmentOptions {
                 protected: request.protected,
                 certificate: request.certificate,
                 whitelist: request.whitelist,
@@ -288,7 +288,7 @@ fn limit_change(limit: Option<v1::RequestLimit>) -> LimitChange {
 
 /// Returns a warning if the certificate does not cover every host of the environment.
 pub(super) fn uncovered(state: &State, key: &EnvironmentKey, certificate: &str) -> Option<String> {
-    let missing = state.uncovered(key, certificate)?;
+    let missing = state.uncovered_host(key, certificate)?;
     let issued = state.certificates.get(certificate)?.issued.as_deref()?;
     let names = issued.names.join(", ");
     Some(format!(

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use fleet_local::trust::read_operator_token;
 use fleet_model::{
     Command, Detail, State,
-    command::{Presented, Registration, TrustChange},
+    command::{PresentedToken, Registration, TrustChange},
     format::{self, FormatLevel},
     ids::{NodeId, RequestId},
     node::Role,
@@ -52,7 +52,7 @@ impl Membership for Service {
         let id = request_id(&request.request_id)?;
         let key = verified_key(&request.public_key, &request.proof, &request.request_id)?;
         let registration = registration(&request)?;
-        let token = Presented {
+        let token = PresentedToken {
             id: request.token_id.as_str().into(),
             digest: digest(&request.token_secret),
         };
@@ -105,12 +105,12 @@ impl Membership for Service {
         };
         let believes = fingerprints(&state).filter(is_trusted);
         let believes: BTreeSet<u64> = believes.map(|(number, _)| number).collect();
-        let held = state.trust.held.get(&node);
-        if held.is_some_and(|held| held.shown != shown || held.believes != believes) {
+        let held = state.trust.node_certificates.get(&node);
+        if held.is_some_and(|held| held.issuer != shown || held.trusted_authorities != believes) {
             let confirm = TrustChange::Confirm {
                 node,
-                shown,
-                believes,
+                issuer: shown,
+                trusted_authorities: believes,
             };
             let command = Command::Trust(Box::new(confirm));
             self.context.propose(&command).await?;
@@ -219,13 +219,13 @@ impl Service {
 
     /// Rejects an unknown token before it costs a log entry. `apply` makes the final decision, and
     /// returns the first result for a known request id.
-    async fn check_token(&self, id: &RequestId, token: &Presented) -> Result<(), Status> {
+    async fn check_token(&self, id: &RequestId, token: &PresentedToken) -> Result<(), Status> {
         let state = self.context.read(false).await?;
         let known = state.trust.tokens.get(&token.id);
-        if state.requests.contains_key(id) || known.is_some_and(|known| known.is(token)) {
+        if state.requests.contains_key(id) || known.is_some_and(|known| known.matches(token)) {
             return Ok(());
         }
-        Err(rejected(Presented::refused()))
+        Err(rejected(PresentedToken::refused()))
     }
 
     /// Builds the response for a new node. The key must be the one that it registered with.
@@ -233,7 +233,7 @@ impl Service {
     async fn register_response(&self, node: NodeId, key: &PublicKey) -> Reply<RegisterResponse> {
         let context = &self.context;
         let state = context.read(false).await?;
-        let held = state.trust.held.get(&node);
+        let held = state.trust.node_certificates.get(&node);
         let known = state
             .nodes
             .get(&node)
@@ -251,7 +251,7 @@ impl Service {
             domain: state.cluster.domain.clone(),
             control_addresses: control_addresses(context, &state),
             cluster_name: state.cluster.name.clone(),
-            generation: state.cluster.generation,
+            generation: state.cluster.log_epoch,
             certificate: Some(certificate),
             authorities: authorities(&state),
             cluster_key,

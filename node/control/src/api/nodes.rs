@@ -112,7 +112,9 @@ impl Nodes for Api {
     async fn set_moves(&self, call: Request<v1::SetMovesRequest>) -> NodeReply {
         let request = message(call);
         let (id, per_minute) = (request_id(&request.request_id)?, request.per_minute);
-        let outcome = self.commit(&id, Command::SetMoves { per_minute }).await?;
+        let outcome = self
+            .commit(&id, Command::SetRebalanceRate { per_minute })
+            .await?;
         let receipt = Some(receipt::of(&outcome));
         reply(v1::ChangeNodeResponse { receipt })
     }
@@ -215,16 +217,16 @@ impl Api {
                 applied_generation: facts.applied,
                 connected,
                 listen: Vec::new(),
-                last_seen: Some(instant(facts.heard)),
+                last_seen: Some(instant(facts.last_seen)),
             }),
             left: match node.draining {
-                true => strings(drain::left(state, node.id)),
+                true => strings(drain::remaining(state, node.id)),
                 false => Vec::new(),
             },
             drain_until: node.drain_until.map(instant),
             certificate_expires: state
                 .trust
-                .held
+                .node_certificates
                 .get(&node.id)
                 .map(|held| instant(held.expires)),
             advertise_host: node

@@ -132,7 +132,7 @@ impl Api {
             errors_per_second: traffic.map(|traffic| rate(traffic.errors)),
             deployed: rollout.map(|rollout| instant(rollout.started)),
             deployed_by: rollout.map_or(String::new(), |rollout| rollout.user.to_string()),
-            deploying: rollout.is_some_and(|rollout| !rollout.phase.over()),
+            deploying: rollout.is_some_and(|rollout| !rollout.phase.has_ended()),
             problems: overview::problems(state, &self.0.waiting.borrow(), environment),
         }
     }

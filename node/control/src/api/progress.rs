@@ -45,7 +45,7 @@ impl progress_server::Progress for Api {
             let (lines, receiver) = mpsc::channel(QUEUE);
             tokio::spawn(routed::send_progress(
                 self.0.clone(),
-                state.generation,
+                state.route_version,
                 lines,
             ));
             return reply(Box::pin(ReceiverStream::new(receiver)));
@@ -192,7 +192,7 @@ fn waiting_line(
     };
     let (done, total) = match progress {
         Progress::Pending { done, total, .. } => (*done, *total),
-        Progress::Reached(_) | Progress::Missed(_) => (0, 0),
+        Progress::Reached(_) | Progress::Failed(_) => (0, 0),
     };
     ProgressLine {
         at: Some(instant(context.now())),
@@ -210,7 +210,7 @@ fn final_line(context: &Context, state: &State, progress: &Progress) -> Option<P
     let (outcome, text) = match progress {
         Progress::Pending { .. } => return None,
         Progress::Reached(text) => (ProgressOutcome::Ok, text),
-        Progress::Missed(reason) => (ProgressOutcome::Failed, reason),
+        Progress::Failed(reason) => (ProgressOutcome::Failed, reason),
     };
     Some(ProgressLine {
         at: Some(instant(context.now())),
@@ -225,6 +225,6 @@ fn final_line(context: &Context, state: &State, progress: &Progress) -> Option<P
 fn phase(progress: &Progress) -> &'static str {
     match progress {
         Progress::Pending { phase, .. } => phase,
-        Progress::Reached(_) | Progress::Missed(_) => "",
+        Progress::Reached(_) | Progress::Failed(_) => "",
     }
 }

@@ -164,14 +164,14 @@ fn existing_promotion<'a>(
     let is_same = |rollout: &&Rollout| {
         wanted
             .as_ref()
-            .is_some_and(|wanted| rollout.answers(wanted, environment.active.as_ref()))
+            .is_some_and(|wanted| rollout.is_promotion_of(wanted, environment.active.as_ref()))
     };
     Ok(state.rollouts.get(key).filter(is_same))
 }
 
 /// Returns the response for a promotion that is already running or complete.
 fn attached(state: &State, key: &EnvironmentKey, rollout: &Rollout) -> v1::PromoteResponse {
-    let ended = rollout.phase.over();
+    let ended = rollout.phase.has_ended();
     let notice = if ended {
         "it is already active; to restart its frontends: --force"
     } else {

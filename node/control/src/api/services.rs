@@ -122,7 +122,7 @@ fn service(
     let rolling = state
         .rollouts
         .get(&environment.key)
-        .is_some_and(|rollout| !rollout.phase.over());
+        .is_some_and(|rollout| !rollout.phase.has_ended());
     let status = match (rolling, running < desired) {
         (true, _) => ServiceStatus::Updating,
         (false, true) => ServiceStatus::Pending,

@@ -134,7 +134,7 @@ fn to_api(id: &str, token: &Token) -> v1::JoinToken {
         roles: roles_to_api(&token.roles),
         uses: token.uses,
         expires: Some(instant(token.expires)),
-        made: Some(instant(token.made)),
+        made: Some(instant(token.created)),
     }
 }
 

@@ -2,7 +2,7 @@
 
 use fleet_model::{
     Command, Rejection, State,
-    access::{MOST_RULES, Whitelist},
+    access::{MAX_RULES, Whitelist},
     command::{AccessChange, Code},
     network::Network,
 };
@@ -48,7 +48,7 @@ impl Whitelists for Api {
     async fn allow(&self, call: Request<v1::WhitelistRuleRequest>) -> WhitelistReply {
         let request = message(call);
         let name = request.name.as_str().into();
-        let network = Network::typed(&request.network).map_err(rejected)?;
+        let network = Network::parse_argument(&request.network).map_err(rejected)?;
         let change = AccessChange::Allow { name, network };
         self.change_whitelist(&request.request_id, &request.name, change)
             .await
@@ -57,7 +57,7 @@ impl Whitelists for Api {
     async fn revoke(&self, call: Request<v1::WhitelistRuleRequest>) -> WhitelistReply {
         let request = message(call);
         let name = request.name.as_str().into();
-        let network = Network::typed(&request.network).map_err(rejected)?;
+        let network = Network::parse_argument(&request.network).map_err(rejected)?;
         let change = AccessChange::Revoke { name, network };
         self.change_whitelist(&request.request_id, &request.name, change)
             .await
@@ -119,11 +119,11 @@ fn find<'a>(state: &'a State, name: &str) -> Result<&'a Whitelist, Status> {
 }
 
 fn to_api(state: &State, whitelist: &Whitelist) -> v1::Whitelist {
-    let users = state.admitted_by(&whitelist.name);
+    let users = state.environments_with_whitelist(&whitelist.name);
     v1::Whitelist {
         name: whitelist.name.clone(),
         rules: strings(&whitelist.rules),
-        most_rules: MOST_RULES as u32,
+        most_rules: MAX_RULES as u32,
         read_only: whitelist.read_only,
         environments: users.map(ToString::to_string).collect(),
         created: Some(instant(whitelist.created)),

@@ -54,7 +54,7 @@ pub(crate) fn state(service: &str) -> State {
         size: 10,
         manifest: manifest.clone(),
         status: BuildStatus::Complete,
-        holders: imbl::OrdSet::new(),
+        replicas: imbl::OrdSet::new(),
         created: now,
         updated: now,
         revision: 1,

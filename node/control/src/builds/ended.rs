@@ -98,7 +98,7 @@ fn is_awaited(context: &Context, report: &BuildReport) -> bool {
     let due = state
         .builds
         .get(&report.build)
-        .and_then(|build| build.due());
+        .and_then(|build| build.pending_step());
     let attempt_of = |step: &BuildStep| (step.node, step.attempt);
     due.is_some_and(|step| attempt_of(step) == (Some(report.node), report.attempt))
 }
@@ -127,7 +127,7 @@ fn parse(context: &Context, node: NodeId, ended: BuildEnded) -> Option<BuildRepo
         build: BuildId::parse(&ended.build_id)?,
         node,
         attempt: ended.attempt,
-        holder: context.id(),
+        replica: context.id(),
         log: ended.log.and_then(object_of),
         end,
         images: ended

@@ -103,7 +103,7 @@ fn read_chunk(mut file: File, offset: u64) -> std::io::Result<Vec<u8>> {
 
 /// Returns whether the build has a step, and therefore a log.
 pub(crate) fn is_logged(build: &Build) -> bool {
-    build.due().is_some() || build.log.is_some()
+    build.pending_step().is_some() || build.log.is_some()
 }
 
 /// Returns the complete lines of `data`, which starts at offset `begin`.

@@ -36,7 +36,7 @@ impl Told {
         let steps: Vec<(&Build, &BuildStep)> = state
             .builds
             .values()
-            .filter_map(|build| Some((build, build.due()?)))
+            .filter_map(|build| Some((build, build.pending_step()?)))
             .filter(|(_, step)| step.node == Some(node))
             .collect();
         let now = Self(Some(
@@ -65,7 +65,7 @@ fn order(context: &Context, state: &State, build: &Build, step: &BuildStep) -> B
         build_id: build.id.to_string(),
         attempt: step.attempt,
         app: build.app.to_string(),
-        source: Some(artefact(state, &build.digest, build.size, &build.holders)),
+        source: Some(artefact(state, &build.digest, build.size, &build.replicas)),
         commands: commands.collect(),
         created_unix_ms: build.created.0,
         images: images.collect(),

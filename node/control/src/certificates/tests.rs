@@ -10,14 +10,14 @@ use super::*;
 /// A state and its cluster key.
 struct Cluster {
     state: State,
-    seal: Seal,
+    seal: ClusterKey,
 }
 
 impl Cluster {
     fn new() -> Self {
         Self {
             state: State::genesis(),
-            seal: Seal::generate(),
+            seal: ClusterKey::generate(),
         }
     }
 
@@ -34,7 +34,7 @@ impl Cluster {
 
     /// Adds or replaces a certificate, and returns its unencrypted key.
     fn add(&mut self, name: &str) -> Vec<u8> {
-        let generated = OwnIssuer::found("shop.test", SystemTime::now()).unwrap();
+        let generated = SelfSignedIssuer::generate("shop.test", SystemTime::now()).unwrap();
         let key = generated.key.clone();
         self.change(CertificateChange::Add(NewCertificate {
             name: name.into(),
@@ -72,7 +72,7 @@ fn changed(before: &ServedTls, change: TlsChange) -> ServedTls {
 fn applying_deltas_gives_the_full_configuration() {
     let mut cluster = Cluster::new();
     let decryptor = KeyDecryptor(Some(cluster.seal.clone()));
-    let (mut applied, mut base) = (decryptor.full(&cluster.state), cluster.state.generation);
+    let (mut applied, mut base) = (decryptor.full(&cluster.state), cluster.state.route_version);
     assert!(
         applied.certificates.is_empty(),
         "the self-signed certificate does not exist yet"
@@ -97,7 +97,7 @@ fn applying_deltas_gives_the_full_configuration() {
         step(&mut cluster);
         let change = decryptor.delta(&cluster.state, base).unwrap();
         applied = changed(&applied, change);
-        base = cluster.state.generation;
+        base = cluster.state.route_version;
         let full = decryptor.full(&cluster.state);
         // The `Debug` output hides keys, but the comparison includes them.
         assert_eq!(applied, full, "after step {at}");
@@ -122,7 +122,10 @@ fn only_the_cluster_key_decrypts_stored_keys() {
     );
     let served = KeyDecryptor(Some(cluster.seal.clone())).full(&cluster.state);
     assert_eq!(served.certificates[0].key, key);
-    for wrong_key in [KeyDecryptor(Some(Seal::generate())), KeyDecryptor(None)] {
+    for wrong_key in [
+        KeyDecryptor(Some(ClusterKey::generate())),
+        KeyDecryptor(None),
+    ] {
         let served = wrong_key.full(&cluster.state);
         assert!(
             served.certificates.is_empty(),

@@ -5,7 +5,7 @@ use std::{
     sync::{Mutex, MutexGuard, PoisonError},
 };
 
-use fleet_local::clock::Boot;
+use fleet_local::clock::BootTime;
 use fleet_model::{
     State,
     ids::NodeId,
@@ -38,5 +38,5 @@ impl Monitor {
 }
 
 pub(super) fn now() -> Millis {
-    Millis(Boot::now().0)
+    Millis(BootTime::now().0)
 }

@@ -8,10 +8,10 @@ use futures::FutureExt as _;
 use super::*;
 use crate::assignments::tests::state;
 
-fn facts(applied: u64) -> IngressFacts {
-    IngressFacts {
+fn facts(applied: u64) -> IngressObservation {
+    IngressObservation {
         applied,
-        ..IngressFacts::default()
+        ..IngressObservation::default()
     }
 }
 
@@ -89,8 +89,8 @@ fn both_processes_of_a_replacement_are_waited_for() {
 fn an_ingress_killed_during_a_replacement_expires() {
     let observations = ObservationStore::default();
     let node = NodeId(1);
-    let at = |ms| IngressFacts {
-        heard: Time(ms),
+    let at = |ms| IngressObservation {
+        last_seen: Time(ms),
         ..facts(3)
     };
     observations.ingress_opened(node, 7, at(1_000));
@@ -158,7 +158,7 @@ fn only_measurements_of_autoscaled_services_wake_the_planner() {
     assert!(!wakes(), "it runs on another node");
     observations.record_usage(&state, NodeId(1), Time(2_000), &[reading(2_000)]);
     assert!(wakes());
-    let due = |data: &Load| data.signals.due().count();
+    let due = |data: &Observations| data.signals.due().count();
     assert_eq!(
         due(&observations.snapshot()),
         0,

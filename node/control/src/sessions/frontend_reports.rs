@@ -75,7 +75,7 @@ fn next_batch(state: &State, node: NodeId, pending: &mut VecDeque<Report>) -> Op
         && let Some(report) = pending.pop_front()
     {
         // `state` is out of date for a frontend that an earlier report of this batch changes.
-        if changed.contains(&report.frontend) || report.is_news(state, node) {
+        if changed.contains(&report.frontend) || report.changes_state(state, node) {
             changed.insert(report.frontend);
             bytes += report.encode().len();
             batch.push(report);

@@ -6,7 +6,7 @@ use fleet_model::{
     State,
     ids::{AppName, EnvironmentKey, EnvironmentName, FrontendId, LoadedKey, NodeId},
     node::Role,
-    plan::{Answers, IngressFacts},
+    plan::{IngressObservation, ResponseCounts},
     scaling::FrontendTraffic,
 };
 use fleet_proto::internal::{
@@ -108,11 +108,14 @@ async fn receive_reports(
         let responses = response_counts(&state, &status);
         context
             .observations
-            .record_responses(&state, responses, facts.heard);
+            .record_responses(&state, responses, facts.last_seen);
         let process_key = (node, process);
-        context
-            .observations
-            .record_traffic(&state, process_key, facts.heard, &traffic(&status));
+        context.observations.record_traffic(
+            &state,
+            process_key,
+            facts.last_seen,
+            &traffic(&status),
+        );
         context
             .observations
             .record_ingress_status(node, process, facts);
@@ -157,7 +160,7 @@ async fn send_orders(
         if routes.is_none() && now == addresses {
             continue;
         }
-        sent = state.generation;
+        sent = state.route_version;
         addresses = now;
         let next = IngressOrder {
             fence: Some(context.fence(&state)),
@@ -170,18 +173,18 @@ async fn send_orders(
     }
 }
 
-fn hello_facts(context: &Context, hello: &IngressHello) -> IngressFacts {
-    IngressFacts {
-        heard: context.now(),
+fn hello_facts(context: &Context, hello: &IngressHello) -> IngressObservation {
+    IngressObservation {
+        last_seen: context.now(),
         applied: hello.applied_generation,
         busy: hello.busy.iter().copied().map(FrontendId).collect(),
         outdated: outdated(&hello.outdated),
     }
 }
 
-fn status_facts(context: &Context, status: &IngressStatus) -> IngressFacts {
-    IngressFacts {
-        heard: context.now(),
+fn status_facts(context: &Context, status: &IngressStatus) -> IngressObservation {
+    IngressObservation {
+        last_seen: context.now(),
         applied: status.applied_generation,
         busy: status.busy.iter().copied().map(FrontendId).collect(),
         outdated: outdated(&status.outdated),
@@ -192,10 +195,10 @@ fn status_facts(context: &Context, status: &IngressStatus) -> IngressFacts {
 fn response_counts<'a>(
     state: &'a State,
     status: &'a IngressStatus,
-) -> impl Iterator<Item = (LoadedKey, Answers)> + 'a {
+) -> impl Iterator<Item = (LoadedKey, ResponseCounts)> + 'a {
     status.load.iter().filter_map(|load| {
         let frontend = state.frontends.get(&FrontendId(load.frontend_id))?;
-        let answers = Answers {
+        let answers = ResponseCounts {
             all: load.requests + load.connection_errors,
             failed: load.server_errors + load.connection_errors,
         };

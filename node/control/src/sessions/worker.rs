@@ -101,7 +101,7 @@ async fn refuse_twin(
     twin: DuplicateNode,
 ) -> Status {
     if twin.new {
-        let change = NodeChange::Twin {
+        let change = NodeChange::Duplicate {
             boot: incarnation.boot.clone(),
         };
         let command = Command::ChangeNode { node, change };
@@ -209,7 +209,10 @@ fn hear(context: &Context, node: NodeId, said: BuildOutput) {
     let Some(build) = BuildId::parse(&said.build_id) else {
         return;
     };
-    let step = state.builds.get(&build).and_then(|build| build.due());
+    let step = state
+        .builds
+        .get(&build)
+        .and_then(|build| build.pending_step());
     if step.is_some_and(|step| (step.node, step.attempt) == (Some(node), said.attempt)) {
         context.observations.append_output(Output {
             build,
@@ -219,7 +222,12 @@ fn hear(context: &Context, node: NodeId, said: BuildOutput) {
             first: said.first,
         });
     }
-    let runs = |build: &BuildId| state.builds.get(build).is_some_and(|b| b.due().is_some());
+    let runs = |build: &BuildId| {
+        state
+            .builds
+            .get(build)
+            .is_some_and(|b| b.pending_step().is_some())
+    };
     context.observations.prune_output(runs);
 }
 
@@ -247,7 +255,7 @@ async fn confirm(
 ) {
     while heartbeats.changed().await.is_ok() {
         let heard = *heartbeats.borrow_and_update();
-        match context.consensus.leads_still(term).await {
+        match context.consensus.confirm_leadership(term).await {
             Ok(()) => drop(confirmed.send_replace(heard)),
             Err(error) => tracing::debug!(%error, "a heartbeat is not confirmed"),
         }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use fleet_local::clock::Boot;
+use fleet_local::clock::BootTime;
 use fleet_model::{
     node::{SINGLETONS_KILLED_AFTER, SINGLETONS_STOP_AFTER},
     time::Millis,
@@ -31,14 +31,14 @@ fn tenured(name: &str, script: &str) -> ProcessSpec {
     spec
 }
 
-async fn renew(holder: &Holder, span: Millis) -> Boot {
-    let until = Boot::now().plus(span);
+async fn renew(holder: &Holder, span: Millis) -> BootTime {
+    let until = BootTime::now().plus(span);
     holder.client.renew(until).await.unwrap();
     until
 }
 
-fn since(moment: Boot) -> Duration {
-    Duration::from_millis(Boot::now().0.saturating_sub(moment.0))
+fn since(moment: BootTime) -> Duration {
+    Duration::from_millis(BootTime::now().0.saturating_sub(moment.0))
 }
 
 #[tokio::test]
@@ -53,7 +53,7 @@ async fn without_a_tenure_nothing_tenured_is_started() {
         (ended.status, ended.tenure_over),
         (ExitStatus::Code(4), false)
     );
-    eventually("the tenure is over", || Boot::now() > until).await;
+    eventually("the tenure is over", || BootTime::now() > until).await;
     let refused = holder.client.start(tenured("f-2", "exit 0")).await;
     assert_eq!(refused.unwrap_err().refusal(), Some(Refusal::TenureOver));
     holder.finish().await;
@@ -73,7 +73,7 @@ async fn what_is_not_renewed_ends_by_itself_and_by_force() {
     let other = other.unwrap().pid.unwrap();
 
     let polite = exited(&mut events, "f-1").await.exit.unwrap();
-    assert!(Boot::now() >= until, "it ended too early");
+    assert!(BootTime::now() >= until, "it ended too early");
     assert_eq!(polite.status, ExitStatus::Signal(15));
     let forced = exited(&mut events, "f-2").await.exit.unwrap();
     assert_eq!(forced.status, ExitStatus::Signal(9));
@@ -96,7 +96,10 @@ async fn a_holder_that_dies_prolongs_nothing() {
     holder.crash().await;
     assert!(is_alive(pid), "it outlives the holder");
     holder.recover().await;
-    assert!(is_alive(pid) || Boot::now() >= until, "its tenure goes on");
+    assert!(
+        is_alive(pid) || BootTime::now() >= until,
+        "its tenure goes on"
+    );
     eventually("its end", || !is_alive(pid)).await;
     let late = since(until);
     assert!(late < GRACE + LATE, "killed {late:?} after its tenure");
@@ -114,7 +117,7 @@ async fn a_holder_that_comes_too_late_ends_it_at_once() {
     holder.crash().await;
     eventually("the end of the grace", || since(until) > GRACE).await;
     assert!(is_alive(pid), "nobody was there to end it");
-    let back = Boot::now();
+    let back = BootTime::now();
     holder.recover().await;
     eventually("its end", || !is_alive(pid)).await;
     assert!(

@@ -63,9 +63,9 @@ impl Control {
     /// Control that has one build, whose command runs `script` in Perl.
     pub(crate) async fn start(script: &str) -> Self {
         let dir = tempfile::tempdir().unwrap();
-        let store = fleet_blobs::Store::open(dir.path(), fleet_blobs::LARGEST).unwrap();
+        let store = fleet_blobs::Store::open(dir.path(), fleet_blobs::MAX_ARTEFACT_BYTES).unwrap();
         let artefact = store.put(archive(script).as_slice()).unwrap();
-        let authority = Authority::found("c1", SystemTime::now()).unwrap();
+        let authority = Authority::generate("c1", SystemTime::now()).unwrap();
         let credentials = Arc::new(credentials(&authority));
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();

@@ -5,7 +5,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, SystemTime};
 
 use fleet_local::config::{Identity, Paths, Peers};
-use fleet_local::trust::{Certified, write_authorities};
+use fleet_local::trust::{CertificateWithKey, write_authorities};
 use fleet_trust::{Authority, NodeKey};
 use tempfile::TempDir;
 
@@ -40,7 +40,7 @@ impl Node {
             name: "n4".to_owned(),
             domain: "localhost".to_owned(),
             roles: vec!["worker".to_owned()],
-            generation: 0,
+            log_epoch: 0,
         };
         identity.write(&paths).unwrap();
         let exe = Path::new(env!("CARGO_BIN_EXE_fleetd"));
@@ -150,7 +150,7 @@ fn equip(paths: &Paths, authority: &Authority) {
     let key = NodeKey::generate().unwrap();
     let signed = authority.sign(4, ["worker"], &key.public(), SystemTime::now());
     let signed = signed.unwrap();
-    let certified = Certified {
+    let certified = CertificateWithKey {
         certificate: signed.certificate,
         key,
         begins: signed.begins,

@@ -10,7 +10,7 @@ use std::sync::mpsc::{Receiver, SyncSender, TryRecvError, sync_channel};
 use std::time::Duration;
 
 use super::log_file::LogFile;
-use crate::config::AccessLines;
+use crate::config::AccessLogMode;
 
 /// Lines that wait to be written: some megabytes, and half a second of a very busy machine.
 const QUEUE_LINES: usize = 8_192;
@@ -24,7 +24,7 @@ pub(crate) struct AccessLog(Arc<Shared>);
 #[derive(Debug)]
 struct Shared {
     queue: SyncSender<Message>,
-    lines: AccessLines,
+    lines: AccessLogMode,
     counts: Arc<Counts>,
 }
 
@@ -50,8 +50,8 @@ pub(super) struct Queue {
 
 impl AccessLog {
     /// The log in `file`, unless nothing is to be written.
-    pub(crate) fn start(lines: AccessLines, file: PathBuf) -> Option<Self> {
-        if lines == AccessLines::Off {
+    pub(crate) fn start(lines: AccessLogMode, file: PathBuf) -> Option<Self> {
+        if lines == AccessLogMode::Off {
             return None;
         }
         let (log, queue) = Self::queue(lines);
@@ -65,7 +65,7 @@ impl AccessLog {
         }
     }
 
-    pub(super) fn queue(lines: AccessLines) -> (Self, Queue) {
+    pub(super) fn queue(lines: AccessLogMode) -> (Self, Queue) {
         let (queue, messages) = sync_channel(QUEUE_LINES);
         let counts = Arc::<Counts>::default();
         let shared = Shared {
@@ -79,9 +79,9 @@ impl AccessLog {
     /// Whether the line of a request is to be written though nothing goes wrong.
     pub(super) fn sample(&self) -> bool {
         match self.0.lines {
-            AccessLines::Off => false,
-            AccessLines::All => true,
-            AccessLines::OneIn(interval) => rand::random_range(0..interval.get()) == 0,
+            AccessLogMode::Off => false,
+            AccessLogMode::All => true,
+            AccessLogMode::OneIn(interval) => rand::random_range(0..interval.get()) == 0,
         }
     }
 
@@ -166,7 +166,7 @@ mod tests {
 
     #[test]
     fn a_queue_that_nobody_empties_loses_lines_and_delays_nobody() {
-        let (log, queue) = AccessLog::queue(AccessLines::All);
+        let (log, queue) = AccessLog::queue(AccessLogMode::All);
         for line in 0..QUEUE_LINES + 10 {
             log.write(format!("{line}\n"));
         }
@@ -192,18 +192,18 @@ mod tests {
 
     #[test]
     fn a_full_disk_loses_lines_and_says_how_many() {
-        let log = AccessLog::start(AccessLines::All, "/dev/full".into()).unwrap();
+        let log = AccessLog::start(AccessLogMode::All, "/dev/full".into()).unwrap();
         log.write("one\n".to_owned());
         log.write("two\n".to_owned());
         log.flush(Duration::from_secs(20));
         assert_eq!((log.written(), log.lost()), (0, 2));
-        assert!(AccessLog::start(AccessLines::Off, "/dev/full".into()).is_none());
+        assert!(AccessLog::start(AccessLogMode::Off, "/dev/full".into()).is_none());
     }
 
     #[test]
     fn a_sample_is_about_what_was_asked_for() {
         let interval = std::num::NonZeroU32::new(10).unwrap();
-        let (log, _queue) = AccessLog::queue(AccessLines::OneIn(interval));
+        let (log, _queue) = AccessLog::queue(AccessLogMode::OneIn(interval));
         let sampled = (0..10_000).filter(|_| log.sample()).count();
         // Ten standard deviations.
         assert!((700..1_300).contains(&sampled), "{sampled}");

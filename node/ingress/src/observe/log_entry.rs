@@ -202,11 +202,11 @@ mod tests {
     use std::collections::{BTreeMap, BTreeSet};
 
     use super::*;
-    use crate::config::AccessLines;
+    use crate::config::AccessLogMode;
     use crate::observe::ReleaseLabels;
 
     fn entry(request: &Request<()>) -> LogEntry {
-        let (log, _) = AccessLog::queue(AccessLines::All);
+        let (log, _) = AccessLog::queue(AccessLogMode::All);
         let client = Client::new("[::ffff:192.0.2.7]:4000".parse().unwrap(), 443, "https");
         LogEntry::new(&log, &client, Some("TLSv1.3"), request)
     }

@@ -10,7 +10,7 @@ use super::control::MockControl;
 use super::harness::{HOST, Ingress, Setup, TIMEOUT, start_ingress, table, unbuffered};
 use super::mock_upstream::MockUpstream;
 use crate::BufferLimits;
-use crate::config::has_room;
+use crate::config::has_space;
 
 fn head(path: &str, length: usize, more: &str) -> String {
     format!("POST {path} HTTP/1.1\r\nHost: {HOST}\r\nContent-Length: {length}\r\n{more}\r\n")
@@ -135,6 +135,6 @@ fn the_disk_reserve_is_not_available_for_buffers() {
     let stat = rustix::fs::fstatvfs(&file).unwrap();
     let (total, free) = (stat.f_blocks * stat.f_frsize, stat.f_bavail * stat.f_frsize);
     let half_the_reserve = (total / 10).min(2 << 30) / 2;
-    assert!(has_room(&file, 1).unwrap());
-    assert!(!has_room(&file, free - half_the_reserve).unwrap());
+    assert!(has_space(&file, 1).unwrap());
+    assert!(!has_space(&file, free - half_the_reserve).unwrap());
 }

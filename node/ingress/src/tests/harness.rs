@@ -14,7 +14,7 @@ use tokio::task::JoinHandle;
 use super::control::MockControl;
 use super::mock_upstream::MockUpstream;
 use super::raw_connection::RawConnection;
-use crate::config::{AccessLines, Network};
+use crate::config::{AccessLogMode, Network};
 use crate::trust::testing::TestAuthority;
 use crate::{
     BufferLimits, Command, DrainOutcome, Handoff, Listeners, Options, PerIpLimits, Timeouts, serve,
@@ -49,7 +49,7 @@ pub(super) struct Setup {
     pub(super) buffers: BufferLimits,
     pub(super) balancers: Vec<Network>,
     pub(super) metrics: Option<SocketAddr>,
-    pub(super) access_log: AccessLines,
+    pub(super) access_log: AccessLogMode,
     pub(super) trusted: Vec<Network>,
     pub(super) per_ip: PerIpLimits,
     pub(super) directory: Arc<tempfile::TempDir>,
@@ -73,7 +73,7 @@ impl Setup {
             buffers: BufferLimits::default(),
             balancers: Vec::new(),
             metrics: None,
-            access_log: AccessLines::Off,
+            access_log: AccessLogMode::Off,
             trusted: Vec::new(),
             per_ip: PerIpLimits::default(),
             directory: Arc::new(tempfile::tempdir().unwrap()),

@@ -15,7 +15,7 @@ use super::control::MockControl;
 use super::harness::{HOST, Ingress, Setup, TIMEOUT, environment, pool, table};
 use super::mock_upstream::MockUpstream;
 use super::raw_connection::RawConnection;
-use crate::config::AccessLines;
+use crate::config::AccessLogMode;
 
 /// An ingress that says everything, and where.
 pub(super) struct ObservedIngress {
@@ -39,7 +39,7 @@ impl ObservedIngress {
         let free = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let metrics_address = free.local_addr().unwrap();
         let mut setup = Setup::with(&[&control]);
-        (setup.metrics, setup.access_log) = (Some(metrics_address), AccessLines::All);
+        (setup.metrics, setup.access_log) = (Some(metrics_address), AccessLogMode::All);
         prepare(&setup.directory.path().join("access.log"));
         // Until now it was nobody else's; that somebody takes it in between is borne by trying again.
         drop(free);

@@ -6,7 +6,7 @@ use std::str::FromStr;
 
 /// `off`, `all`, or `1/100`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum AccessLines {
+pub enum AccessLogMode {
     #[default]
     Off,
     All,
@@ -16,10 +16,10 @@ pub enum AccessLines {
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0:?} is not `off`, `all` or a ratio such as `1/100`")]
-pub struct AccessLinesError(String);
+pub struct AccessLogModeError(String);
 
-impl FromStr for AccessLines {
-    type Err = AccessLinesError;
+impl FromStr for AccessLogMode {
+    type Err = AccessLogModeError;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         match text {
@@ -27,14 +27,14 @@ impl FromStr for AccessLines {
             "all" => Ok(Self::All),
             share => {
                 let n = share.strip_prefix("1/").and_then(|n| n.parse().ok());
-                let wrong = || AccessLinesError(text.to_owned());
+                let wrong = || AccessLogModeError(text.to_owned());
                 n.map(Self::OneIn).ok_or_else(wrong)
             }
         }
     }
 }
 
-impl fmt::Display for AccessLines {
+impl fmt::Display for AccessLogMode {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Off => f.write_str("off"),

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use fleet_model::status::Disk;
 
 /// Whether `file` can grow by `bytes` without using the reserve of its file system (docs/disks.md).
-pub fn has_room(file: &File, bytes: u64) -> io::Result<bool> {
+pub fn has_space(file: &File, bytes: u64) -> io::Result<bool> {
     let stat = rustix::fs::fstatvfs(file)?;
     let free_bytes = stat.f_bavail.saturating_mul(stat.f_frsize);
     let afterwards = Disk {

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use super::{
-    AccessLinesError, ContainersError, EndpointError, NetworkError, RangeError, RolesError,
+    AccessLogModeError, ContainersError, EndpointError, NetworkError, RangeError, RolesError,
 };
 
 #[derive(Debug, thiserror::Error)]
@@ -55,7 +55,7 @@ pub enum SettingsError {
     #[error("metrics_listen needs a fixed port below 65535: control uses the next port")]
     MetricsPort,
     #[error("access_log is not usable")]
-    AccessLog(#[from] AccessLinesError),
+    AccessLog(#[from] AccessLogModeError),
     #[error("frontend_ports must be within 1024-65535")]
     PortRange,
     #[error("frontend_uids must not include 0, which is root, or numbers above 4294967293")]

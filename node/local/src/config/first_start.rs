@@ -21,11 +21,11 @@ pub enum FirstStart {
     Join,
     /// Continue as the only voter, with a log that starts from a recovered state.
     #[serde(rename = "anew")]
-    Anew {
+    Recovery {
         /// The log epoch that this marker applies to. An interrupted recovery leaves a marker for a
         /// log that was never created.
         #[serde(rename = "generation")]
-        generation: u64,
+        log_epoch: u64,
     },
 }
 
@@ -40,7 +40,7 @@ impl FirstStart {
     }
 
     /// Writes the marker. Call it before the identity is written.
-    pub fn announce(self, paths: &Paths) -> io::Result<()> {
+    pub fn write(self, paths: &Paths) -> io::Result<()> {
         let text = toml::to_string(&self).map_err(io::Error::other)?;
         write_atomic(&paths.first_start(), text.as_bytes(), 0o600)
     }

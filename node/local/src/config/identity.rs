@@ -25,7 +25,7 @@ pub struct Identity {
     pub roles: Vec<String>,
     /// The log epoch: how often the cluster's log was replaced by a restore or a recovery.
     #[serde(default, rename = "generation")]
-    pub generation: u64,
+    pub log_epoch: u64,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -60,7 +60,7 @@ impl Identity {
     /// Returns the cluster id that Raft uses. Each log epoch has its own, so that nodes of
     /// different epochs refuse each other's calls and stores.
     pub fn log_name(&self) -> String {
-        match self.generation {
+        match self.log_epoch {
             0 => self.cluster_id.clone(),
             generation => format!("{}~{generation}", self.cluster_id),
         }

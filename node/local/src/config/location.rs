@@ -16,7 +16,7 @@ use super::{Identity, IdentityError, Paths, write_atomic};
 /// The machine and the inode of a data directory.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Seat {
+pub struct DataDirLocation {
     /// The content of `/etc/machine-id`. It is empty if the file is missing, and then matches every
     /// machine.
     machine: String,
@@ -25,7 +25,7 @@ pub struct Seat {
 }
 
 #[derive(Debug, thiserror::Error)]
-pub enum SeatError {
+pub enum LocationError {
     #[error("could not use {path}")]
     Io { path: PathBuf, source: io::Error },
     #[error("{path} is not a valid location file")]
@@ -52,22 +52,22 @@ pub enum SeatError {
     },
 }
 
-impl Seat {
+impl DataDirLocation {
     /// Checks that the data directory is at its recorded location. An unused directory passes. If
     /// no location is recorded, this records the current one.
     ///
     /// # Errors
     /// [`SeatError::Elsewhere`] for a copy.
-    pub fn check(paths: &Paths) -> Result<(), SeatError> {
+    pub fn check(paths: &Paths) -> Result<(), LocationError> {
         let Some(identity) = Identity::read(paths)? else {
             return Ok(());
         };
-        let Some(recorded) = Self::recorded(&paths.seat())? else {
+        let Some(recorded) = Self::recorded(&paths.location())? else {
             return Self::record(paths);
         };
         match recorded.differs(&Self::here(paths.root())?) {
             None => Ok(()),
-            Some(from) => Err(SeatError::Elsewhere {
+            Some(from) => Err(LocationError::Elsewhere {
                 root: paths.root().to_owned(),
                 node: identity.node_id,
                 name: identity.name,
@@ -78,20 +78,20 @@ impl Seat {
     }
 
     /// Records the current location. Call it before the directory gets an identity.
-    pub fn record(paths: &Paths) -> Result<(), SeatError> {
-        Self::here(paths.root())?.write(&paths.seat())
+    pub fn record(paths: &Paths) -> Result<(), LocationError> {
+        Self::here(paths.root())?.write(&paths.location())
     }
 
     /// Records the current location after an operator has confirmed the move. Returns the identity
     /// of the node.
-    pub fn take(paths: &Paths) -> Result<Identity, SeatError> {
-        let empty = || SeatError::Empty(paths.root().to_owned());
+    pub fn accept_move(paths: &Paths) -> Result<Identity, LocationError> {
+        let empty = || LocationError::Empty(paths.root().to_owned());
         let identity = Identity::read(paths)?.ok_or_else(empty)?;
         Self::record(paths)?;
         Ok(identity)
     }
 
-    fn here(root: &Path) -> Result<Self, SeatError> {
+    fn here(root: &Path) -> Result<Self, LocationError> {
         let metadata = std::fs::metadata(root).map_err(failed(root))?;
         let machine = std::fs::read_to_string("/etc/machine-id").unwrap_or_default();
         Ok(Self {
@@ -100,20 +100,20 @@ impl Seat {
         })
     }
 
-    fn recorded(path: &Path) -> Result<Option<Self>, SeatError> {
+    fn recorded(path: &Path) -> Result<Option<Self>, LocationError> {
         let text = match std::fs::read_to_string(path) {
             Ok(text) => text,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             Err(error) => return Err(failed(path)(error)),
         };
-        let recorded = toml::from_str(&text).map_err(|source| SeatError::Parse {
+        let recorded = toml::from_str(&text).map_err(|source| LocationError::Parse {
             path: path.to_owned(),
             source: Box::new(source),
         })?;
         Ok(Some(recorded))
     }
 
-    fn write(&self, path: &Path) -> Result<(), SeatError> {
+    fn write(&self, path: &Path) -> Result<(), LocationError> {
         // Serialising a string and a number cannot fail.
         let text = toml::to_string(self).unwrap_or_default();
         write_atomic(path, text.as_bytes(), 0o600).map_err(failed(path))
@@ -132,9 +132,9 @@ impl Seat {
     }
 }
 
-fn failed(path: &Path) -> impl FnOnce(io::Error) -> SeatError {
+fn failed(path: &Path) -> impl FnOnce(io::Error) -> LocationError {
     let path = path.to_owned();
-    move |source| SeatError::Io { path, source }
+    move |source| LocationError::Io { path, source }
 }
 
 #[cfg(test)]
@@ -143,8 +143,8 @@ mod tests {
 
     use super::*;
 
-    fn location(machine: &str, directory: u64) -> Seat {
-        Seat {
+    fn location(machine: &str, directory: u64) -> DataDirLocation {
+        DataDirLocation {
             machine: machine.to_owned(),
             directory,
         }
@@ -171,22 +171,25 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let here = Paths::new(dir.path().join("here"));
         std::fs::create_dir(here.root()).unwrap();
-        assert!(Seat::check(&here).is_ok(), "a free directory");
-        assert!(matches!(Seat::take(&here), Err(SeatError::Empty(_))));
+        assert!(DataDirLocation::check(&here).is_ok(), "a free directory");
+        assert!(matches!(
+            DataDirLocation::accept_move(&here),
+            Err(LocationError::Empty(_))
+        ));
         identity().replace(&here).unwrap();
-        Seat::check(&here).unwrap();
-        Seat::check(&here).unwrap();
+        DataDirLocation::check(&here).unwrap();
+        DataDirLocation::check(&here).unwrap();
 
         let copy = Paths::new(dir.path().join("copy"));
         std::fs::create_dir(copy.root()).unwrap();
-        for file in [here.identity(), here.seat()] {
+        for file in [here.identity(), here.location()] {
             std::fs::copy(&file, copy.root().join(file.file_name().unwrap())).unwrap();
         }
-        let refused = Seat::check(&copy).unwrap_err().to_string();
+        let refused = DataDirLocation::check(&copy).unwrap_err().to_string();
         assert!(refused.contains("fleetd moved"), "{refused}");
-        assert_eq!(Seat::take(&copy).unwrap().node_id, 3);
-        Seat::check(&copy).unwrap();
-        Seat::check(&here).unwrap();
+        assert_eq!(DataDirLocation::accept_move(&copy).unwrap().node_id, 3);
+        DataDirLocation::check(&copy).unwrap();
+        DataDirLocation::check(&here).unwrap();
     }
 
     fn identity() -> Identity {
@@ -198,7 +201,7 @@ mod tests {
             name: "n3".to_owned(),
             domain: "localhost".to_owned(),
             roles: vec!["worker".to_owned()],
-            generation: 0,
+            log_epoch: 0,
         }
     }
 }

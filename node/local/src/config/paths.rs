@@ -22,7 +22,7 @@ impl Paths {
     }
 
     /// The location of this directory, by which a copy of it is detected.
-    pub fn seat(&self) -> PathBuf {
+    pub fn location(&self) -> PathBuf {
         self.root.join("seat.toml")
     }
 
@@ -52,7 +52,7 @@ impl Paths {
     }
 
     /// The authority of a cluster that is being created on this node, with its key sealed.
-    pub fn founding(&self) -> PathBuf {
+    pub fn initial_authority(&self) -> PathBuf {
         self.trust().join("founding.toml")
     }
 
@@ -163,7 +163,7 @@ impl Paths {
         self.run().join("agent.lock")
     }
 
-    pub fn holder_lock(&self) -> PathBuf {
+    pub fn supervisor_lock(&self) -> PathBuf {
         self.run().join("holder.lock")
     }
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use super::file::{File, RaftFile};
 use super::{
-    AccessLines, Containers, Endpoint, Flags, IngressTimeouts, Network, Paths, Range, Roles,
+    AccessLogMode, Containers, Endpoint, Flags, IngressTimeouts, Network, Paths, Range, Roles,
     SettingsError,
 };
 
@@ -40,7 +40,7 @@ pub struct Settings {
     pub ssh_listen: Option<SocketAddr>,
     /// The ingress serves its metrics here, and control on the next port. `None` disables both.
     pub metrics_listen: Option<SocketAddr>,
-    pub access_log: AccessLines,
+    pub access_log: AccessLogMode,
     pub access_log_file: PathBuf,
     /// Applies only to a cluster that is created on this node.
     pub domain: String,

@@ -26,7 +26,7 @@ fn defaults_bind_the_api_to_loopback() {
     assert_eq!(settings.ssh_listen, "0.0.0.0:2222".parse().ok());
     assert!(!settings.api_is_exposed());
     assert_eq!(settings.metrics_listen, None);
-    assert_eq!(settings.access_log, AccessLines::Off);
+    assert_eq!(settings.access_log, AccessLogMode::Off);
     let log = "/var/lib/fleet/ingress/access.log";
     assert_eq!(settings.access_log_file.to_str(), Some(log));
     assert_eq!(settings.roles, Roles::default());
@@ -221,7 +221,7 @@ fn the_first_start_marker_is_written_and_removed() {
     let dir = tempfile::tempdir().unwrap();
     let paths = Paths::new(dir.path());
     assert_eq!(FirstStart::pending(&paths).unwrap(), None);
-    FirstStart::Bootstrap.announce(&paths).unwrap();
+    FirstStart::Bootstrap.write(&paths).unwrap();
     assert_eq!(
         FirstStart::pending(&paths).unwrap(),
         Some(FirstStart::Bootstrap)
@@ -248,7 +248,7 @@ fn the_registered_name_and_roles_override_the_settings() {
         Node::load(settings.clone()),
         Err(NodeError::Trust(_))
     ));
-    TestAuthority::new("c1").equip(&settings.paths(), 7, &["control", "worker"]);
+    TestAuthority::new("c1").write_node_files(&settings.paths(), 7, &["control", "worker"]);
     let node = Node::load(settings).unwrap();
     assert_eq!(
         (
@@ -292,6 +292,6 @@ fn identity(node_id: u64) -> Identity {
         name: "n1".into(),
         domain: "localhost".into(),
         roles: vec!["control".into(), "worker".into()],
-        generation: 0,
+        log_epoch: 0,
     }
 }

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use fleet_trust::{
-    CertificateDer, CredentialsError, NodeKey, Seal, SealError, certificates_from_pem,
+    CertificateDer, ClusterKey, CredentialsError, NodeKey, SealError, certificates_from_pem,
     certificates_to_pem, key_from_pem, key_to_pem,
 };
 use serde::{Deserialize, Serialize};
@@ -37,7 +37,7 @@ pub enum TrustError {
 
 /// A certificate with its key, in one file, so that one is never replaced without the other.
 #[derive(Debug)]
-pub struct Certified {
+pub struct CertificateWithKey {
     pub certificate: CertificateDer<'static>,
     pub key: NodeKey,
     pub begins: SystemTime,
@@ -53,7 +53,7 @@ struct CertifiedFile {
     key: String,
 }
 
-impl Certified {
+impl CertificateWithKey {
     pub fn read(paths: &Paths) -> Result<Self, FilesError> {
         let path = paths.certificate();
         let form = || FilesError::Form {
@@ -84,13 +84,13 @@ impl Certified {
 /// The authority of a new cluster, until it is part of the replicated state.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Founding {
+pub struct InitialAuthority {
     certificate: String,
     /// The sealed key in hexadecimal. The key is never stored unencrypted.
     sealed_key: String,
 }
 
-impl Founding {
+impl InitialAuthority {
     #[must_use]
     pub fn new(certificate: &CertificateDer<'static>, sealed_key: &[u8]) -> Self {
         Self {
@@ -100,12 +100,12 @@ impl Founding {
     }
 
     pub fn write(&self, paths: &Paths) -> Result<(), FilesError> {
-        write_toml(&paths.founding(), self, paths)
+        write_toml(&paths.initial_authority(), self, paths)
     }
 
     /// Returns the certificate and the sealed key, or `None` if no cluster is being created.
     pub fn read(paths: &Paths) -> Result<Option<(CertificateDer<'static>, Vec<u8>)>, FilesError> {
-        let path = paths.founding();
+        let path = paths.initial_authority();
         let form = || FilesError::Form {
             path: path.clone(),
             what: "an authority",
@@ -147,15 +147,15 @@ pub(super) fn read_authorities(paths: &Paths) -> Result<Vec<CertificateDer<'stat
     })
 }
 
-pub fn write_cluster_key(paths: &Paths, key: &Seal) -> Result<(), FilesError> {
+pub fn write_cluster_key(paths: &Paths, key: &ClusterKey) -> Result<(), FilesError> {
     write(&paths.cluster_key(), &format!("{}\n", key.reveal()), paths)
 }
 
 /// # Errors
 /// Also on a node without the control role, which has no cluster key.
-pub fn read_cluster_key(paths: &Paths) -> Result<Seal, FilesError> {
+pub fn read_cluster_key(paths: &Paths) -> Result<ClusterKey, FilesError> {
     let path = paths.cluster_key();
-    Seal::parse(&read(&path)?).map_err(|source| FilesError::ClusterKey { path, source })
+    ClusterKey::parse(&read(&path)?).map_err(|source| FilesError::ClusterKey { path, source })
 }
 
 pub fn write_operator_token(paths: &Paths, token: &str) -> Result<(), FilesError> {

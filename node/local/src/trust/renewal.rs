@@ -9,7 +9,7 @@ use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Status};
 
 use super::files::{read_or_create_key, unix_ms};
-use super::{Certified, FilesError, TrustError, write_authorities};
+use super::{CertificateWithKey, FilesError, TrustError, write_authorities};
 use crate::config::Node;
 
 #[derive(Debug, thiserror::Error)]
@@ -61,7 +61,7 @@ pub(super) async fn renew(
 /// Replaces an expired certificate, authenticated by the key that is committed for this node.
 pub(super) async fn renew_expired(node: &Node, control: &Endpoint) -> Result<(), RenewError> {
     let paths = node.paths();
-    let current = Certified::read(&paths)?;
+    let current = CertificateWithKey::read(&paths)?;
     let expired = wire::NodeCertificate {
         certificate: current.certificate.to_vec().into(),
         begins_unix_ms: unix_ms(current.begins),
@@ -128,7 +128,7 @@ fn install(
     certificate: Option<wire::NodeCertificate>,
     key: NodeKey,
 ) -> Result<(), RenewError> {
-    let certified = Certified::from_wire(certificate.ok_or(RenewError::Unusable)?, key);
+    let certified = CertificateWithKey::from_wire(certificate.ok_or(RenewError::Unusable)?, key);
     let credentials = node.trust.credentials();
     if !credentials.accepts(&certified.certificate, SystemTime::now()) {
         return Err(RenewError::Unusable);
@@ -142,7 +142,7 @@ fn install(
     Ok(())
 }
 
-impl Certified {
+impl CertificateWithKey {
     /// Combines a received certificate with the key that it was requested for.
     #[must_use]
     pub fn from_wire(wire: wire::NodeCertificate, key: NodeKey) -> Self {

@@ -41,7 +41,7 @@ struct ClusterSync<'a> {
 }
 
 /// Runs until dropped. `refused` receives the reason if an expired certificate cannot be renewed.
-pub async fn keep(node: &Node, refused: &watch::Sender<Option<String>>) {
+pub async fn sync_with_cluster(node: &Node, refused: &watch::Sender<Option<String>>) {
     let mut sync = ClusterSync {
         node,
         refused,

@@ -9,7 +9,7 @@ use std::time::SystemTime;
 use arc_swap::ArcSwap;
 use fleet_trust::{Authority, NodeKey};
 
-use super::{Certified, Loaded, Trust, write_authorities};
+use super::{CertificateWithKey, Loaded, Trust, write_authorities};
 use crate::config::Paths;
 
 /// An in-memory authority.
@@ -19,12 +19,12 @@ pub struct TestAuthority(Arc<Authority>);
 impl TestAuthority {
     pub fn new(cluster: &str) -> Self {
         Self(Arc::new(
-            Authority::found(cluster, SystemTime::now()).unwrap(),
+            Authority::generate(cluster, SystemTime::now()).unwrap(),
         ))
     }
 
     /// Writes the files of the node `id`.
-    pub fn equip(&self, paths: &Paths, id: u64, roles: &[&str]) {
+    pub fn write_node_files(&self, paths: &Paths, id: u64, roles: &[&str]) {
         write_authorities(paths, &[self.0.certificate().clone()]).unwrap();
         self.certify(id, roles).write(paths).unwrap();
     }
@@ -36,12 +36,12 @@ impl TestAuthority {
         Trust(Arc::new(ArcSwap::from_pointee(loaded)))
     }
 
-    fn certify(&self, id: u64, roles: &[&str]) -> Certified {
+    fn certify(&self, id: u64, roles: &[&str]) -> CertificateWithKey {
         let key = NodeKey::generate().unwrap();
         let roles = roles.iter().copied();
         let signed = self.0.sign(id, roles, &key.public(), SystemTime::now());
         let signed = signed.unwrap();
-        Certified {
+        CertificateWithKey {
             certificate: signed.certificate,
             key,
             begins: signed.begins,

@@ -80,7 +80,7 @@ pub(super) fn read(key: &Key, node: &Node, report: &mut Report) -> Result<Servic
             .get("nodeAffinityLabels")
             .map(affinity)
             .unwrap_or_default(),
-        later: unsupported::keys(node, port.as_ref()),
+        unsupported_keys: unsupported::keys(node, port.as_ref()),
         port,
     })
 }
@@ -129,7 +129,7 @@ fn run(fields: &Fields<'_>, name: &str) -> Result<Option<Run>, ManifestError> {
 fn items(
     fields: &Fields<'_>,
     name: &str,
-    check: fn(&str) -> Result<(), manifest::Doubt>,
+    check: fn(&str) -> Result<(), manifest::Requirement>,
 ) -> Result<Vec<String>, ManifestError> {
     let items = fields
         .get(name)

@@ -139,7 +139,11 @@ fn all_keys_of_a_web_service_are_parsed() {
             value: "a".to_owned()
         }]
     );
-    assert!(web.sticky && web.later.is_empty(), "{:?}", web.later);
+    assert!(
+        web.sticky && web.unsupported_keys.is_empty(),
+        "{:?}",
+        web.unsupported_keys
+    );
     assert_eq!(manifest.unsupported(), None);
 }
 
@@ -196,7 +200,10 @@ fn unsupported_keys_are_recorded() {
     let web = service(&manifest, "web");
     assert_eq!(web.resources, ["main", "cache"]);
     assert_eq!(web.command, None);
-    let later: Vec<_> = service(&manifest, "worker").later.iter().collect();
+    let later: Vec<_> = service(&manifest, "worker")
+        .unsupported_keys
+        .iter()
+        .collect();
     assert_eq!(
         later,
         [

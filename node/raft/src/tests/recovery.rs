@@ -4,7 +4,10 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use super::harness::{Journal, Node, NodeFixture, until};
-use crate::{Consensus, OpenError, Options, Position, StateMachine as _, begin_with, read_remains};
+use crate::{
+    Consensus, OpenError, Options, Position, StateMachine as _, create_from_state,
+    read_stored_state,
+};
 
 /// Returns the names and contents of the files in a directory.
 fn read_files(dir: &Path) -> BTreeMap<String, Vec<u8>> {
@@ -52,12 +55,12 @@ async fn a_surviving_node_recovers_its_whole_log() {
     );
 
     let mut found = Journal::default();
-    let stored = read_remains(&fixture.options(), &mut found).unwrap();
+    let stored = read_stored_state(&fixture.options(), &mut found).unwrap();
     assert_eq!(found.lines(), lines);
     assert_eq!(stored.voters, BTreeMap::from([(1, fixture.address())]));
     assert!(stored.last.index >= lines.last().unwrap().index);
     let options = next_epoch(&fixture);
-    begin_with(&options, stored.last, stored.term, found.view().as_ref()).unwrap();
+    create_from_state(&options, stored.last, stored.term, found.view().as_ref()).unwrap();
     let after = (
         read_files(&fixture.log_dir()),
         read_files(&fixture.snapshot_dir()),
@@ -80,7 +83,7 @@ async fn a_surviving_node_recovers_its_whole_log() {
     node.kill().await;
     // The new store survives a restart and can be recovered again.
     let mut again = Journal::default();
-    read_remains(&options, &mut again).unwrap();
+    read_stored_state(&options, &mut again).unwrap();
     assert_eq!(again.lines(), lines);
     let journal = Journal::default();
     let consensus = Consensus::open(options, journal.clone()).await;
@@ -98,11 +101,11 @@ async fn the_two_logs_refuse_each_others_stores() {
     node.propose("one").await;
     node.shutdown().await;
     let mut found = Journal::default();
-    let stored = read_remains(&fixture.options(), &mut found).unwrap();
+    let stored = read_stored_state(&fixture.options(), &mut found).unwrap();
     let options = next_epoch(&fixture);
-    begin_with(&options, stored.last, stored.term, found.view().as_ref()).unwrap();
+    create_from_state(&options, stored.last, stored.term, found.view().as_ref()).unwrap();
     // A complete store is not created again.
-    let twice = begin_with(&options, stored.last, stored.term, found.view().as_ref());
+    let twice = create_from_state(&options, stored.last, stored.term, found.view().as_ref());
     assert!(
         matches!(twice, Err(OpenError::NotEmpty { .. })),
         "{twice:?}"
@@ -127,7 +130,7 @@ async fn a_log_starts_from_the_state_of_another_node() {
         term: 4,
         leader: 7,
     };
-    begin_with(&fixture.options(), at, 4, view.as_ref()).unwrap();
+    create_from_state(&fixture.options(), at, 4, view.as_ref()).unwrap();
     let node = fixture.open().await;
     node.wait_until_leader().await;
     let next = node.propose("here").await;
@@ -139,6 +142,6 @@ async fn a_log_starts_from_the_state_of_another_node() {
 #[test]
 fn a_missing_store_is_an_error() {
     let fixture = NodeFixture::new(1);
-    let none = read_remains(&fixture.options(), &mut Journal::default());
+    let none = read_stored_state(&fixture.options(), &mut Journal::default());
     assert!(matches!(none, Err(OpenError::Wiped { .. })), "{none:?}");
 }

@@ -6,7 +6,7 @@ use tonic::Code;
 
 use super::harness::{Journal, NodeFixture, TIMEOUT, until};
 use crate::transport::{Credentials, Pool, Purpose};
-use crate::{Consensus, MAX_PROPOSAL_BYTES, OpenError, ProposeError, Rocks, read_remains};
+use crate::{Consensus, MAX_PROPOSAL_BYTES, OpenError, ProposeError, Rocks, read_stored_state};
 
 async fn refused(fixture: &NodeFixture) -> OpenError {
     fixture.try_open().await.err().expect("it was not refused")
@@ -125,7 +125,7 @@ async fn a_single_node_with_a_damaged_snapshot_is_recovered_once_it_is_put_back(
     assert_nothing_intact(&fixture).await;
     std::fs::write(&path, intact).unwrap();
     let mut recovered = Journal::default();
-    read_remains(&fixture.options(), &mut recovered).unwrap();
+    read_stored_state(&fixture.options(), &mut recovered).unwrap();
     assert_eq!(recovered.lines(), before);
 }
 
@@ -134,7 +134,7 @@ async fn assert_nothing_intact(fixture: &NodeFixture) {
     let node = fixture.open().await;
     assert!(!node.handle.may_lead());
     node.shutdown().await;
-    let error = read_remains(&fixture.options(), &mut Journal::default()).unwrap_err();
+    let error = read_stored_state(&fixture.options(), &mut Journal::default()).unwrap_err();
     assert!(matches!(error, OpenError::NothingIntact { .. }), "{error}");
 }
 

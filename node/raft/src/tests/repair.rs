@@ -9,7 +9,7 @@ use openraft::async_runtime::watch::WatchReceiver as _;
 
 use super::harness::{Cluster, Journal, Node, NodeFixture, until};
 use crate::transport::Purpose;
-use crate::{LogIo as _, Mark, Op, OpenError, Rocks, codec, read_remains};
+use crate::{LogIo as _, Mark, Op, OpenError, Rocks, codec, read_stored_state};
 
 const MARK: &str = "durable-mark";
 
@@ -183,7 +183,7 @@ async fn a_single_node_continues_after_damage_beyond_the_mark() {
     repaired(&node).await;
     assert_eq!(node.journal.texts(), ["first"]);
     node.shutdown().await;
-    let remains = read_remains(&fixture.options(), &mut Journal::default());
+    let remains = read_stored_state(&fixture.options(), &mut Journal::default());
     assert_eq!(remains.unwrap().damage, None);
 }
 
@@ -193,7 +193,7 @@ async fn recovery_reports_the_loss_before_during_and_after_a_rebuild() {
     damage_victim(&fixture, victim + 1);
     let check = || {
         let mut journal = Journal::default();
-        let remains = read_remains(&fixture.options(), &mut journal).unwrap();
+        let remains = read_stored_state(&fixture.options(), &mut journal).unwrap();
         assert_eq!(journal.texts(), ["first"]);
         assert_eq!(remains.last.index, victim - 1);
         let damage = remains.damage.unwrap();

@@ -15,7 +15,7 @@ use super::{
     },
     connections::Connections,
 };
-use fleet_local::clock::Boot;
+use fleet_local::clock::BootTime;
 
 /// Most lines of one tail; with the longest line each, they fit a message.
 const MOST_LINES: u32 = 1000;
@@ -116,7 +116,7 @@ fn answer_to(
             Ok(Some(answer::Result::Usages(answer::Usages { usages })))
         }
         ask::Request::Renew(renew) => {
-            table.renew(Boot(renew.until_boot_ms), now)?;
+            table.renew(BootTime(renew.until_boot_ms), now)?;
             done()
         }
         ask::Request::ShutDown(shut_down) => {

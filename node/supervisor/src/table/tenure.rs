@@ -6,11 +6,11 @@ use super::{
     super::{clock::Now, spec::ProcessId, tenure::Verdict},
     Refusal, Refused, Table, refuse,
 };
-use fleet_local::clock::Boot;
+use fleet_local::clock::BootTime;
 
 impl Table {
     /// Lets tenured processes run on until then.
-    pub(in super::super) fn renew(&mut self, until: Boot, now: Now) -> Result<(), Refused> {
+    pub(in super::super) fn renew(&mut self, until: BootTime, now: Now) -> Result<(), Refused> {
         self.tenure.renew(until, now.boot).map_err(|error| {
             let text = format!("the timer of the tenure cannot be set: {error}");
             refuse(Refusal::Internal, text)

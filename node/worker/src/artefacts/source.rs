@@ -21,7 +21,7 @@ pub(crate) struct Holders {
 impl Holders {
     /// Archives on their way are kept in `directory`, artefacts will be unpacked below `artefacts`.
     pub(crate) fn open(trust: &Trust, directory: &Path, artefacts: &Path) -> anyhow::Result<Self> {
-        let archives = fleet_blobs::Store::open(directory, fleet_blobs::LARGEST)?;
+        let archives = fleet_blobs::Store::open(directory, fleet_blobs::MAX_ARTEFACT_BYTES)?;
         // Left by an agent that was killed before it could unpack them.
         for object in archives.list()? {
             archives.remove(&object.digest)?;

@@ -49,7 +49,7 @@ use super::{
     Program, Running, Runtime, Step, Usage,
 };
 use crate::exec::{Error as SessionError, Sessions};
-use fleet_local::clock::Boot;
+use fleet_local::clock::BootTime;
 use fleet_supervisor::{
     Capabilities, Client, EventKind, ProcessId, ProcessInfo, ProcessSpec, Refusal,
 };
@@ -345,7 +345,7 @@ impl Runtime for ProcessRuntime {
         Ok(())
     }
 
-    async fn renew(&self, until: Boot) -> Result<(), Error> {
+    async fn renew(&self, until: BootTime) -> Result<(), Error> {
         self.holder.renew(until).await.map_err(unavailable)
     }
 

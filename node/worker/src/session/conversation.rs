@@ -20,7 +20,7 @@ use crate::builds::{self, BuildOrder};
 use crate::machine::chain;
 use crate::order::Order;
 use crate::supervisor::{ObeyError, View};
-use fleet_local::clock::Boot;
+use fleet_local::clock::BootTime;
 use fleet_local::config::{Endpoint, Peers};
 
 /// Each second (design, section 6); the lease is lost after 15.
@@ -197,7 +197,7 @@ async fn tell(
                 Report::Capabilities(wire::WorkerCapabilities { capabilities })
             }
             _ = heartbeat.tick() => {
-                let sequence = locked(beats).next(Boot::now());
+                let sequence = locked(beats).next(BootTime::now());
                 Report::Heartbeat(wire::WorkerHeartbeat { sequence })
             }
         };

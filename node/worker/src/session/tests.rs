@@ -21,7 +21,7 @@ use super::{Introduction, Session};
 use crate::assignment::Assignment;
 use crate::builds::testing;
 use crate::supervisor::tests::fake::{Place, run};
-use fleet_local::clock::Boot;
+use fleet_local::clock::BootTime;
 use fleet_local::config::{Endpoint, Paths, Peers};
 use fleet_local::trust::testing::TestAuthority;
 
@@ -353,7 +353,7 @@ async fn a_confirmed_heartbeat_lets_singletons_run_for_ten_seconds() {
     let worker = Worker::start(&authority, &[&control]).await;
     let (mut opened, _) = control.accept().await;
     let mut tenure = worker.place.machine.tenure.subscribe();
-    let before = Boot::now();
+    let before = BootTime::now();
     let beat = loop {
         if let Report::Heartbeat(beat) = opened.next().await {
             break beat.sequence;
@@ -375,11 +375,11 @@ async fn a_confirmed_heartbeat_lets_singletons_run_for_ten_seconds() {
     // A heartbeat that was never sent confirms nothing.
     opened.orders.send(Ok(order(Some(77)))).await.unwrap();
     opened.until(1, Phase::Starting).await;
-    assert_eq!(*tenure.borrow_and_update(), Boot::default());
+    assert_eq!(*tenure.borrow_and_update(), BootTime::default());
     opened.orders.send(Ok(order(Some(beat)))).await.unwrap();
     soon(tenure.changed()).await.unwrap();
     let until = *tenure.borrow_and_update();
-    let after = Boot::now();
+    let after = BootTime::now();
     let ten_seconds = SINGLETONS_STOP_AFTER;
     assert!(before.plus(ten_seconds) <= until && until < after.plus(ten_seconds));
     opened.until(1, Phase::Healthy).await;

@@ -5,7 +5,8 @@ use fleet_model::{
     environment::Loaded,
     ids::{LoadedKey, ServiceName},
     scaling::{
-        self, Cause, Decision, Explanation, Heard, Point, PolicyKind, Reading, Signal, Step, Target,
+        self, Cause, Coverage, Decision, Explanation, Point, PolicyKind, Reading, Signal, Step,
+        Target,
     },
     time::Millis,
 };
@@ -101,7 +102,7 @@ fn with_target(explanation: &Explanation, reading: &Reading, now: Time) -> v1::A
 /// The frontends or ingresses that report a signal.
 #[derive(Clone, Copy)]
 struct Source {
-    reporters: Heard,
+    reporters: Coverage,
     last: Option<Time>,
 }
 
@@ -139,7 +140,7 @@ impl Source {
             window_seconds: seconds(window),
             age_ms: self.last.map(|last| now.since(last).0),
             heard: self.reporters.fresh,
-            expected: self.reporters.of,
+            expected: self.reporters.expected,
             ..v1::AutoscalingSignal::default()
         }
     }

@@ -35,7 +35,7 @@ pub(super) async fn follow(
         return Ok(Box::pin(futures::stream::iter([Ok(all)])));
     }
     // Only the leader receives the output of a running step.
-    if build.due().is_some()
+    if build.pending_step().is_some()
         && let Some(peer) = forward::leader(context).await?
     {
         let lines = BuildsClient::new(peer).logs(request).await?.into_inner();
@@ -79,7 +79,10 @@ async fn read(
     loop {
         output_changes.borrow_and_update();
         let state = states.borrow_and_update().clone();
-        let running = state.builds.get(&build).is_some_and(|b| b.due().is_some());
+        let running = state
+            .builds
+            .get(&build)
+            .is_some_and(|b| b.pending_step().is_some());
         let lines = reader.next(&state).await;
         let message = match lines.last() {
             Some(last) => Some(response(&lines, last.end)),

@@ -67,11 +67,11 @@ pub(super) fn to_api(state: &State, certificate: &Certificate) -> Option<v1::Acm
     let managed = certificate.managed.as_deref()?;
     let account = state.accounts.get(&managed.directory);
     let (progress, next_order) = match state.progress(certificate)? {
-        Progress::Unasked => (v1::AcmeState::Unasked, None),
+        Progress::NoDomains => (v1::AcmeState::Unasked, None),
         Progress::Due(at) => (v1::AcmeState::Due, Some(instant(at.max(state.now)))),
         Progress::Placing => (v1::AcmeState::Placing, None),
-        Progress::Telling => (v1::AcmeState::Telling, None),
-        Progress::Looked => (v1::AcmeState::Looked, None),
+        Progress::PublishingChallenges => (v1::AcmeState::Telling, None),
+        Progress::Validating => (v1::AcmeState::Looked, None),
     };
     let method = match managed.method {
         Method::Http => v1::AcmeMethod::Http,

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use fleet_blobs::Object;
 use fleet_model::{
     State,
-    backup::{KEPT, Schedule},
+    backup::{DEFAULT_KEPT, Schedule},
     build::{Build, BuildStatus},
     time::Millis,
 };
@@ -80,7 +80,7 @@ pub(super) async fn take(context: &Arc<Context>, with_artefacts: bool) -> Result
 /// Copies every object that a build refers to onto this node, and returns the list.
 async fn fetch_artefacts(context: &Context, state: &State) -> Result<Vec<Object>, Status> {
     let usable = |build: &&Build| !matches!(build.status, BuildStatus::Failed { .. });
-    let kept = state.builds.values().filter(usable).flat_map(Build::kept);
+    let kept = state.builds.values().filter(usable).flat_map(Build::blobs);
     let mut objects: Vec<Object> = kept
         .map(|(digest, size, _)| Object {
             digest: digest.clone(),
@@ -165,7 +165,7 @@ pub(super) fn schedule(schedule: v1::BackupSchedule) -> Schedule {
     Schedule {
         every: Millis(schedule.every_ms),
         keep: match schedule.keep {
-            0 => KEPT,
+            0 => DEFAULT_KEPT,
             keep => keep,
         },
         directory: non_empty(schedule.directory),
@@ -175,7 +175,7 @@ pub(super) fn schedule(schedule: v1::BackupSchedule) -> Schedule {
 pub(super) fn list(state: &State) -> v1::ListBackupsResponse {
     let backups = &state.backups;
     let last = backups.last.as_ref();
-    let taken = |taken: &fleet_model::backup::Taken| v1::TakenBackup {
+    let taken = |taken: &fleet_model::backup::BackupFile| v1::TakenBackup {
         index: taken.index,
         taken: Some(instant(taken.at)),
         node_id: taken.node.0,

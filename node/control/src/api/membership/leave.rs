@@ -89,7 +89,7 @@ impl Service {
                 match goal.progress(&states.borrow_and_update(), &[]) {
                     Progress::Pending { .. } => {}
                     Progress::Reached(_) => return Ok(()),
-                    Progress::Missed(reason) => {
+                    Progress::Failed(reason) => {
                         let hint = "run fleet node leave again";
                         return Err(with_reason(tonic::Code::Aborted, "UNDRAINED", reason, hint));
                     }
@@ -102,7 +102,7 @@ impl Service {
         match tokio::time::timeout(DRAIN_TIMEOUT, drained).await {
             Ok(outcome) => outcome,
             Err(_) => {
-                let left = drain::left(&self.context.snapshot(), node);
+                let left = drain::remaining(&self.context.snapshot(), node);
                 let left = strings::<Vec<_>>(left).join("; ");
                 let hint = "stop the remaining frontends after a deadline: fleet node drain NODE --deadline 60";
                 let message = format!("not empty after {DRAIN_TIMEOUT:?}: {left}");

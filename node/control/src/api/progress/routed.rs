@@ -59,14 +59,18 @@ fn current_line(context: &Context, generation: u64) -> ProgressLine {
     };
     let nodes = ingresses.unconfirmed(generation);
     if !nodes.is_empty() {
-        let text = Reason::Unconfirmed { generation, nodes }.to_string();
+        let text = Reason::Unconfirmed {
+            route_version: generation,
+            nodes,
+        }
+        .to_string();
         return ProgressLine {
             waiting_for: vec![text.clone()],
             text,
             ..line
         };
     }
-    let unresponsive = ingresses.holding(generation);
+    let unresponsive = ingresses.silent_unconfirmed(generation);
     let unresponsive: Vec<&str> = unresponsive.iter().map(|node| node.name.as_str()).collect();
     let text = match unresponsive.is_empty() {
         true => "every ingress has confirmed it".to_owned(),

@@ -65,7 +65,7 @@ impl Target {
         let Goal::Drained(node) = self.goal else {
             return None;
         };
-        let left = fleet_model::plan::drain::left(state, node);
+        let left = fleet_model::plan::drain::remaining(state, node);
         Some(left.iter().map(ToString::to_string).collect())
     }
 
@@ -86,7 +86,7 @@ impl Target {
     pub(super) fn progress(&self, state: &State, waiting: &[Waiting]) -> Progress {
         let progress = self.goal.progress(state, waiting);
         match (self.mode, &self.goal, progress) {
-            (Mode::AnyEnd, _, Progress::Missed(reason)) => Progress::Reached(reason),
+            (Mode::AnyEnd, _, Progress::Failed(reason)) => Progress::Reached(reason),
             (Mode::Restart, Goal::CountReached(key), Progress::Reached(text)) => {
                 restarting(state, key).unwrap_or(Progress::Reached(text))
             }

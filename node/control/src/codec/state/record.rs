@@ -23,7 +23,7 @@ use fleet_model::{
     release::Release,
     rollout::Rollout,
     ssh::SshKey,
-    state::{Answered, Cluster},
+    state::{CachedResponse, Cluster},
     timer::Timers,
     trust::Trust,
 };
@@ -66,7 +66,7 @@ pub(in crate::codec) enum Record {
     #[wire(12)]
     Event(Event),
     #[wire(13)]
-    Request(#[wire(1)] RequestId, #[wire(flatten)] Arc<Answered>),
+    Request(#[wire(1)] RequestId, #[wire(flatten)] Arc<CachedResponse>),
     #[wire(14)]
     RouteChange(#[wire(1)] EnvironmentKey, #[wire(2)] u64),
     #[wire(15)]
@@ -121,7 +121,7 @@ impl Header {
             cluster: state.cluster.clone(),
             index: state.index,
             now: state.now,
-            generation: state.generation,
+            generation: state.route_version,
             next_frontend: state.next_frontend,
             next_event: state.next_event,
             trust: state.trust.clone(),
@@ -142,7 +142,7 @@ impl Header {
         state.cluster = self.cluster;
         state.index = self.index;
         state.now = self.now;
-        state.generation = self.generation;
+        state.route_version = self.generation;
         state.next_frontend = self.next_frontend;
         state.next_event = self.next_event;
         state.trust = self.trust;

@@ -20,8 +20,8 @@ use std::sync::Arc;
 use fleet_model::{
     Command, Detail, Outcome, Rejection,
     command::{
-        Action, Advance, Code, NewBuild, Placement, Registration, Report, Scale, Step,
-        VariableChange, Verdict,
+        Action, Advance, Code, LoadResult, NewBuild, Placement, Registration, Report, Scale, Step,
+        VariableChange,
     },
     environment::Limits,
     frontend::{Exit, Phase},
@@ -101,7 +101,7 @@ fn app_command() -> impl Strategy<Value = Command> {
                     digit,
                     size,
                     manifest,
-                    holder,
+                    replica,
                     key,
                     description,
                     (images, layers),
@@ -113,7 +113,7 @@ fn app_command() -> impl Strategy<Value = Command> {
                         digest: digest(digit),
                         size,
                         manifest: Arc::new(manifest),
-                        holder,
+                        replica,
                         environment: key.map(|key| key.name),
                         description,
                         images,

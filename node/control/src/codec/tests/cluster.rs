@@ -10,7 +10,7 @@ use fleet_model::{
     job::{JobOptions, JobSpec, Origin},
     manifest::{Manifest, Port, Run, Scheme, Service},
     node::Role,
-    plan::{IngressFacts, Load},
+    plan::{IngressObservation, Observations},
 };
 
 use super::arbitrary::{app, digest, environment, service};
@@ -48,7 +48,7 @@ pub(super) fn beginning() -> Vec<Command> {
             services: [(service("web"), web())].into(),
             ..Manifest::default()
         }),
-        holder: NodeId(1),
+        replica: NodeId(1),
         environment: None,
         description: None,
         images: Vec::new(),
@@ -84,20 +84,20 @@ pub(super) fn beginning() -> Vec<Command> {
 }
 
 /// Everybody is heard, and has confirmed the newest table.
-pub(super) fn load(state: &State) -> Load {
-    let facts = IngressFacts {
-        heard: state.now,
-        applied: state.generation,
-        ..IngressFacts::default()
+pub(super) fn load(state: &State) -> Observations {
+    let facts = IngressObservation {
+        last_seen: state.now,
+        applied: state.route_version,
+        ..IngressObservation::default()
     };
-    Load {
+    Observations {
         workers: state.nodes.keys().map(|id| (*id, state.now)).collect(),
         ingresses: state
             .nodes
             .keys()
             .map(|id| (*id, [(1, facts.clone())].into()))
             .collect(),
-        ..Load::default()
+        ..Observations::default()
     }
 }
 
@@ -106,7 +106,7 @@ pub(super) fn progress(state: &State) -> Vec<Command> {
     let report = |frontend: &fleet_model::frontend::Frontend| {
         let phase = match (frontend.desired, frontend.observed.phase) {
             (Desired::Run, Phase::Assigned | Phase::Fetching | Phase::Starting) => Phase::Healthy,
-            (Desired::Stop, phase) if !phase.over() => Phase::Stopped,
+            (Desired::Stop, phase) if !phase.has_ended() => Phase::Stopped,
             _ => return None,
         };
         let report = Report {

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use tokio::runtime::Handle;
 use tokio::task::{JoinHandle, spawn_blocking};
 
-use crate::config::has_room;
+use crate::config::has_space;
 use crate::limit::quota::Share;
 
 /// Bytes that are read at once.
@@ -49,7 +49,7 @@ impl Spool {
         let (file, directory, copy) = (self.file.clone(), directory.to_owned(), data.clone());
         let written = spawn_blocking(move || {
             let file = file.map_or_else(|| tempfile::tempfile_in(directory).map(Arc::new), Ok)?;
-            if !has_room(&file, length)? {
+            if !has_space(&file, length)? {
                 return Err(io::ErrorKind::StorageFull.into());
             }
             file.write_all_at(&copy, offset).map(|()| file)

@@ -67,7 +67,7 @@ impl AcmeChallenges {
         if let Some(identity) = certificates.get(host) {
             return Some(identity.clone());
         }
-        let identity = Identity::answering(host, proof)
+        let identity = Identity::acme_challenge(host, proof)
             .inspect_err(|error| tracing::warn!(%error, host, "an authority is not answered"))
             .ok()?;
         certificates.insert(host.to_owned(), identity.clone());

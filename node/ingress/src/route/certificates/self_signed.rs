@@ -5,18 +5,18 @@ use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use fleet_proto::internal as wire;
-use fleet_trust::{AuthorityError, Identity, OwnIssuer};
+use fleet_trust::{AuthorityError, Identity, SelfSignedIssuer};
 
 /// Hosts that are remembered. A wildcard has any number, so that this must have an end; signing anew
 /// costs what a handshake costs anyway.
 const MAX_HOSTS: usize = 4_096;
 
-/// Signed anew after a third of the life that [`OwnIssuer`] gives.
+/// Signed anew after a third of the life that [`SelfSignedIssuer`] gives.
 const RENEW_AFTER: Duration = Duration::from_secs(30 * 86_400);
 
 /// The cluster's own certificate, and those made of it so far.
 pub(super) struct SelfSignedIssuer {
-    issuer: OwnIssuer,
+    issuer: SelfSignedIssuer,
     /// `None`: for clients that ask for no host, or for one that no environment has.
     issued: Mutex<HashMap<Option<String>, (SystemTime, Identity)>>,
 }
@@ -28,7 +28,7 @@ impl SelfSignedIssuer {
     ) -> Result<Self, AuthorityError> {
         let certificate = message.chain.first().map_or(&[][..], |der| der.as_ref());
         Ok(Self {
-            issuer: OwnIssuer::restore(domain, certificate, &message.key)?,
+            issuer: SelfSignedIssuer::restore(domain, certificate, &message.key)?,
             issued: Mutex::default(),
         })
     }
@@ -78,9 +78,9 @@ mod tests {
     #[test]
     fn a_certificate_is_signed_again_after_a_clock_step() {
         let now = SystemTime::now();
-        let ca = OwnIssuer::found("shop.test", now).unwrap();
+        let ca = SelfSignedIssuer::generate("shop.test", now).unwrap();
         let hosts = SelfSignedIssuer {
-            issuer: OwnIssuer::restore("shop.test", &ca.chain[0], &ca.key).unwrap(),
+            issuer: SelfSignedIssuer::restore("shop.test", &ca.chain[0], &ca.key).unwrap(),
             issued: Mutex::default(),
         };
         let [first, cached, ahead, corrected] =

@@ -55,7 +55,7 @@ impl Handshaker {
         tcp: TcpStream,
     ) -> io::Result<Option<WebStream>> {
         let mut stream = self.accept_within(client, tcp, HANDSHAKE_TIMEOUT).await?;
-        if !stream.is_over() {
+        if !stream.is_acme_challenge() {
             return Ok(Some(stream));
         }
         stream.shutdown().await?;
@@ -91,14 +91,14 @@ impl Handshaker {
 mod tests {
     use std::sync::Arc;
 
-    use fleet_trust::{Identity, Shows, TicketKeys};
+    use fleet_trust::{CertResolver, Identity, TicketKeys};
     use tokio::net::TcpListener;
 
     use super::*;
 
     struct NoCertificates;
 
-    impl Shows for NoCertificates {
+    impl CertResolver for NoCertificates {
         fn identity(&self, _: Option<&str>) -> Option<Identity> {
             None
         }

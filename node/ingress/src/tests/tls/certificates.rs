@@ -3,7 +3,7 @@
 use std::time::SystemTime;
 
 use fleet_proto::internal as wire;
-use fleet_trust::OwnIssuer;
+use fleet_trust::SelfSignedIssuer;
 use rcgen::{CertificateParams, DistinguishedName, DnType, IsCa, KeyPair};
 
 /// A certificate as an operator brings it, signed by itself.
@@ -45,7 +45,7 @@ pub(super) struct ClusterCa {
 }
 
 pub(super) fn cluster_ca() -> ClusterCa {
-    let ca = OwnIssuer::found("shop.test", SystemTime::now()).unwrap();
+    let ca = SelfSignedIssuer::generate("shop.test", SystemTime::now()).unwrap();
     ClusterCa {
         der: ca.chain[0].clone(),
         message: wire::ServedCertificate {

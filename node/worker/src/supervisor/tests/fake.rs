@@ -17,7 +17,7 @@ use crate::order::{Change, Fence, Item, Order};
 use crate::runtime::Step;
 use crate::supervisor::observed::{Observed, Phase};
 use crate::supervisor::{Exit, Found, Premises, Supervisor};
-use fleet_local::clock::Boot;
+use fleet_local::clock::BootTime;
 use fleet_local::config::Range;
 
 pub(crate) fn exit(code: i32) -> Exit {
@@ -39,7 +39,7 @@ pub(crate) struct Machine {
     pub(crate) ledger_at_start: Mutex<Vec<bool>>,
     pub(crate) ledger: Mutex<Option<Ledger>>,
     /// Until when singletons may run.
-    pub(crate) tenure: watch::Sender<Boot>,
+    pub(crate) tenure: watch::Sender<BootTime>,
     /// While it is a number, starts are asked for and never arrive; so many were lost.
     pub(crate) lost_starts: watch::Sender<Option<usize>>,
     /// How often unused artefacts were let go.
@@ -205,7 +205,7 @@ impl Hands for FakeHands {
         Ok(exit(0))
     }
 
-    async fn renew(&self, until: Boot) -> Result<(), String> {
+    async fn renew(&self, until: BootTime) -> Result<(), String> {
         self.0.tenure.send_replace(until);
         Ok(())
     }

@@ -10,7 +10,7 @@ use crate::supervisor::Exit;
 use crate::supervisor::observed::Phase;
 use crate::supervisor::resume::{Found, resume};
 use crate::supervisor::stage::{Stage, StopAttempt};
-use fleet_local::clock::Boot;
+use fleet_local::clock::BootTime;
 
 #[tokio::test]
 async fn a_new_agent_takes_over_what_runs() {
@@ -241,8 +241,8 @@ fn alone(id: u64) -> Assignment {
     }
 }
 
-fn in_a_minute() -> Boot {
-    Boot::now().plus(Millis::seconds(60))
+fn in_a_minute() -> BootTime {
+    BootTime::now().plus(Millis::seconds(60))
 }
 
 #[tokio::test]
@@ -258,12 +258,12 @@ async fn a_singleton_waits_until_control_confirms_this_node() {
         (None, 1)
     );
     // Too late: the confirmation of a heartbeat that was sent before a long sleep.
-    supervisor.confirm(Boot(1));
+    supervisor.confirm(BootTime(1));
     place
         .machine
         .tenure
         .subscribe()
-        .wait_for(|told| *told == Boot(1))
+        .wait_for(|told| *told == BootTime(1))
         .await
         .unwrap();
     assert_eq!(place.machine.starts.lock().unwrap().len(), 1);

@@ -60,7 +60,11 @@ pub(super) fn environment() -> impl Strategy<Value = Command> {
             certificate: name.clone(),
             whitelist: name.clone(),
         };
-        Command::CreateEnvironment { app, name, wishes }
+        Command::CreateEnvironment {
+            app,
+            name,
+            options: wishes,
+        }
     })
 }
 

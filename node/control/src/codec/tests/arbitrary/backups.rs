@@ -19,18 +19,18 @@ pub(super) fn command() -> impl Strategy<Value = Command> {
         btree_set((0..3_u8).prop_map(digest), 0..3),
     );
     prop_oneof![
-        restored.prop_map(|(id, generation, taken, founder, held)| {
+        restored.prop_map(|(id, log_epoch, taken, first_node, artefacts)| {
             Command::RestoreCluster(Restored {
                 id,
-                generation,
+                log_epoch,
                 taken: Time(taken),
-                founder,
-                held,
+                first_node,
+                artefacts,
             })
         }),
-        (0..3_u64, node()).prop_map(|(generation, survivor)| {
+        (0..3_u64, node()).prop_map(|(log_epoch, survivor)| {
             Command::RecoverCluster(Recovered {
-                generation,
+                log_epoch,
                 survivor,
             })
         }),

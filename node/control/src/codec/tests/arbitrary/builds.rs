@@ -45,11 +45,11 @@ fn report() -> impl Strategy<Value = BuildReport> {
         vec(kept(), 0..3),
     )
         .prop_map(
-            |(build, node, attempt, holder, log, end, images, layers)| BuildReport {
+            |(build, node, attempt, replica, log, end, images, layers)| BuildReport {
                 build,
                 node,
                 attempt,
-                holder,
+                replica,
                 log,
                 end,
                 images,

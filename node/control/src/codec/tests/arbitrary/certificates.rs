@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use fleet_model::{
     Command, Time,
-    acme::{Answer, Method},
+    acme::{ChallengeResponse, Method},
     certificate::Issued,
     command::{AcmeChange, AcmeFailed, CertificateChange, NewCertificate, NewManaged, PlacedOrder},
 };
@@ -28,7 +28,7 @@ pub(super) fn command() -> impl Strategy<Value = Command> {
         1 => (key(), any::<bool>())
             .prop_map(|(environment, on)| CertificateChange::Redirect { environment, on }),
         1 => (text(), issued(), 0..9_u64).prop_map(|(domain, issued, assumed)| {
-            CertificateChange::Own {
+            CertificateChange::SelfSigned {
                 domain,
                 issued,
                 assumed,
@@ -66,19 +66,19 @@ fn acme() -> impl Strategy<Value = AcmeChange> {
             let [generation, start, end] = numbers;
             let (start, end) = (Time(start), Time(end));
             let window = fleet_model::acme::renewal_info::RenewalWindow { start, end };
-            AcmeChange::SetRenewalWindow { name, generation, window, explanation }
+            AcmeChange::SetRenewalWindow { name, route_version: generation, window, explanation }
         }),
-        1 => (name(), order()).prop_map(|(name, order)| AcmeChange::Open { name, order }),
+        1 => (name(), order()).prop_map(|(name, order)| AcmeChange::MarkReady { name, order }),
         1 => (name(), order(), issued())
             .prop_map(|(name, order, issued)| AcmeChange::Issue { name, order, issued }),
         1 => (name(), order(), text(), option::of(any::<u64>()), any::<bool>()).prop_map(
-            |(name, order, problem, not_before, stranger)| AcmeChange::Fail(AcmeFailed {
+            |(name, order, problem, not_before, unknown_account)| AcmeChange::Fail(AcmeFailed {
                 name,
                 order,
                 refused: Some(problem.clone()).into_iter().collect(),
                 problem,
                 not_before: not_before.map(Time),
-                stranger,
+                unknown_account,
             })
         ),
     ]
@@ -107,15 +107,15 @@ fn managed() -> impl Strategy<Value = NewManaged> {
 }
 
 fn placed() -> impl Strategy<Value = PlacedOrder> {
-    let answer = (text(), text()).prop_map(|(token, proof)| Answer {
+    let answer = (text(), text()).prop_map(|(token, key_authorization)| ChallengeResponse {
         host: "shop.test".to_owned(),
         token,
-        proof,
+        key_authorization,
     });
-    (text(), bytes(), vec(answer, 0..3)).prop_map(|(url, sealed_key, answers)| PlacedOrder {
+    (text(), bytes(), vec(answer, 0..3)).prop_map(|(url, sealed_key, challenges)| PlacedOrder {
         url,
         sealed_key,
-        answers,
+        challenges,
     })
 }
 

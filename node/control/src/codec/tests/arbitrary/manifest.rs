@@ -118,7 +118,7 @@ fn service() -> impl Strategy<Value = Service> {
                 let (scale, requests, limits, targets, deployment) = counted;
                 let [internal, singleton, agent, sticky, init] = flags;
                 let (init_step, lifecycle, grace, drain, timeout) = ended;
-                let (node_selector, node_affinity, later) = placed;
+                let (node_selector, node_affinity, unsupported_keys) = placed;
                 Service {
                     command,
                     image,
@@ -148,7 +148,7 @@ fn service() -> impl Strategy<Value = Service> {
                     resources: texts[2].clone(),
                     node_selector,
                     node_affinity,
-                    later,
+                    unsupported_keys,
                     runtime,
                 }
             },

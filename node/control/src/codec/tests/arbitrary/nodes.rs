@@ -24,15 +24,15 @@ pub(super) fn change() -> impl Strategy<Value = NodeChange> {
         text().prop_map(NodeChange::Address),
         Just(NodeChange::Leave),
         any::<bool>().prop_map(|force| NodeChange::Remove { force }),
-        any::<bool>().prop_map(NodeChange::Mute),
-        text().prop_map(|boot| NodeChange::Twin { boot }),
+        any::<bool>().prop_map(NodeChange::Unreachable),
+        text().prop_map(|boot| NodeChange::Duplicate { boot }),
     ]
 }
 
 pub(super) fn moves() -> impl Strategy<Value = Command> {
     prop_oneof![
         (frontend(), 0..40_u64).prop_map(|(frontend, assumed)| Command::Move { frontend, assumed }),
-        (0..700_u32).prop_map(|per_minute| Command::SetMoves { per_minute }),
+        (0..700_u32).prop_map(|per_minute| Command::SetRebalanceRate { per_minute }),
         (0..40_u64).prop_map(|last| Command::RaiseFormatLevel {
             level: FormatLevel::LATEST,
             confirmed: (0..last).map(NodeId).collect(),

@@ -23,9 +23,9 @@ pub(super) fn command() -> impl Strategy<Value = Command> {
         action,
     });
     let verdict = prop_oneof![
-        Just(Verdict::Running),
-        Just(Verdict::Gone),
-        text().prop_map(|reason| Verdict::Failed { reason }),
+        Just(LoadResult::Running),
+        Just(LoadResult::Gone),
+        text().prop_map(|reason| LoadResult::Failed { reason }),
     ];
     let advance = prop_oneof![
         Just(Advance::Switch),

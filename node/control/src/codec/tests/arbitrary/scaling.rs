@@ -67,7 +67,7 @@ fn decision() -> impl Strategy<Value = Decision> {
         vec(reading(), 0..3),
     )
         .prop_map(
-            |((at, from, to), cause, policy, bounds, (ready, unheard), readings)| Decision {
+            |((at, from, to), cause, policy, bounds, (ready, unreported), readings)| Decision {
                 at: Time(at),
                 from,
                 to,
@@ -75,7 +75,7 @@ fn decision() -> impl Strategy<Value = Decision> {
                 policy,
                 bounds,
                 ready,
-                unheard,
+                unreported,
                 readings,
             },
         )
@@ -86,13 +86,19 @@ fn cause() -> impl Strategy<Value = Cause> {
     let hold = prop_oneof![
         Just(Hold::Steady),
         Just(Hold::AtMaximum),
-        millis().prop_map(|rest| Hold::Grace { rest }),
+        millis().prop_map(|rest| Hold::Grace { remaining: rest }),
         Just(Hold::Rollout),
-        millis().prop_map(|rest| Hold::Warm { rest }),
-        millis().prop_map(|rest| Hold::Filling { rest }),
-        heard().prop_map(|(heard, of)| Hold::UnheardFrontends { heard, of }),
-        heard().prop_map(|(heard, of)| Hold::UnheardIngresses { heard, of }),
-        millis().prop_map(|rest| Hold::Gap { rest }),
+        millis().prop_map(|rest| Hold::Warm { remaining: rest }),
+        millis().prop_map(|rest| Hold::Filling { remaining: rest }),
+        heard().prop_map(|(heard, of)| Hold::MissingFrontendReports {
+            reported: heard,
+            expected: of
+        }),
+        heard().prop_map(|(heard, of)| Hold::MissingIngressReports {
+            reported: heard,
+            expected: of
+        }),
+        millis().prop_map(|rest| Hold::Gap { remaining: rest }),
         Just(Hold::NothingReady),
         Just(Hold::NoTarget),
     ];
@@ -112,12 +118,12 @@ fn reading() -> impl Strategy<Value = Reading> {
         any::<u64>(),
         any::<u32>(),
     )
-        .prop_map(|(signal, window, value, limit, asks)| Reading {
+        .prop_map(|(signal, window, value, limit, desired)| Reading {
             signal,
             window,
             value,
             limit,
-            asks,
+            desired,
         })
 }
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use fleet_model::{
     Command, Time,
-    command::{NewAuthority, NewToken, Presented, TrustChange},
+    command::{NewAuthority, NewToken, PresentedToken, TrustChange},
     node::Role,
     time::Millis,
     trust::Stage,
@@ -16,7 +16,7 @@ use super::{digest, node, registration, text};
 pub(super) fn command() -> impl Strategy<Value = Command> {
     let stage = select(vec![Stage::Dual, Stage::Reissue]);
     let change = prop_oneof![
-        1 => (authority(), 0..3_u8).prop_map(|(authority, digit)| TrustChange::Found {
+        1 => (authority(), 0..3_u8).prop_map(|(authority, digit)| TrustChange::Init {
             authority,
             operator: digest(digit),
         }),
@@ -25,7 +25,7 @@ pub(super) fn command() -> impl Strategy<Value = Command> {
         3 => (registration(), id(), 0..3_u8, 0..3_u8, any::<u64>()).prop_map(
             |(registration, id, secret, key, expires)| TrustChange::Join {
                 registration,
-                token: Presented {
+                token: PresentedToken {
                     id,
                     digest: digest(secret),
                 },
@@ -41,8 +41,8 @@ pub(super) fn command() -> impl Strategy<Value = Command> {
         3 => (node(), 0..40_u64, vec(0..40_u64, 0..3)).prop_map(|(node, shown, believes)| {
             TrustChange::Confirm {
                 node,
-                shown,
-                believes: believes.into_iter().collect(),
+                issuer: shown,
+                trusted_authorities: believes.into_iter().collect(),
             }
         }),
         1 => authority().prop_map(|authority| TrustChange::Rotate { authority }),

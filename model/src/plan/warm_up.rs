@@ -17,12 +17,12 @@ use crate::{
 
 /// How many of the frontends a loaded release should have are healthy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Warmth {
+pub struct WarmUpProgress {
     pub healthy: u32,
     pub wanted: u32,
 }
 
-impl Warmth {
+impl WarmUpProgress {
     #[must_use]
     pub fn is_warm(self) -> bool {
         self.healthy >= self.wanted
@@ -32,8 +32,8 @@ impl Warmth {
 /// How warm a loaded release is. A service with more healthy frontends than wanted does not make up
 /// for another with fewer.
 #[must_use]
-pub fn of(state: &State, key: &LoadedKey) -> Warmth {
-    let mut warmth = Warmth {
+pub fn of(state: &State, key: &LoadedKey) -> WarmUpProgress {
+    let mut warmth = WarmUpProgress {
         healthy: 0,
         wanted: 0,
     };
@@ -125,7 +125,7 @@ fn healthy(state: &State, key: &LoadedKey, service: &ServiceName) -> u32 {
 fn slowest(state: &State, key: &LoadedKey, service: &ServiceName) -> Option<String> {
     let group = state.group(key, service)?;
     let frontend = group
-        .ailing()
+        .not_healthy()
         .filter_map(|id| state.frontends.get(&id))
         .find(|f| f.holds_slot())?;
     let node = state

@@ -15,24 +15,24 @@ use crate::{
 };
 
 /// Workers lost within this span are lost together.
-pub const TOGETHER: Millis = Millis::seconds(60);
+pub const DETECTION_WINDOW: Millis = Millis::seconds(60);
 
 /// For how long after the last of them replacements are limited.
-pub const LASTS: Millis = Millis::seconds(600);
+pub const THROTTLE_DURATION: Millis = Millis::seconds(600);
 
-/// So many frontends are placed in each [`SPAN`] meanwhile.
-pub const REPLACEMENTS: u32 = 10;
-pub const SPAN: Millis = Millis::seconds(10);
+/// So many frontends are placed in each [`PLACEMENT_INTERVAL`] meanwhile.
+pub const PLACEMENTS_PER_INTERVAL: u32 = 10;
+pub const PLACEMENT_INTERVAL: Millis = Millis::seconds(10);
 
 /// More than a third of the workers were lost together, and are lost still.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Storm {
+pub struct MassFailure {
     pub lost: u32,
     pub workers: u32,
     pub until: Time,
 }
 
-impl Storm {
+impl MassFailure {
     #[must_use]
     pub fn of(state: &State, now: Time) -> Option<Self> {
         let workers = || state.nodes_with(Role::Worker);
@@ -41,13 +41,13 @@ impl Storm {
         let mut moments: Vec<Time> = lost.map(|node| node.lease_since).collect();
         moments.sort_unstable();
         let together = |first: &Time| {
-            let within = |at: &&Time| **at >= *first && at.since(*first) <= TOGETHER;
+            let within = |at: &&Time| **at >= *first && at.since(*first) <= DETECTION_WINDOW;
             let last = moments.iter().filter(within).max().copied()?;
             let count = moments.iter().filter(within).count();
             let storm = Self {
                 lost: count as u32,
                 workers: known as u32,
-                until: last.plus(LASTS),
+                until: last.plus(THROTTLE_DURATION),
             };
             // One of two is more than a third, and no more than one.
             (count > 1 && 3 * count > known && now < storm.until).then_some(storm)
@@ -57,29 +57,29 @@ impl Storm {
 
     /// When the last of them was lost.
     fn since(&self) -> Time {
-        Time(self.until.0.saturating_sub(LASTS.0))
+        Time(self.until.0.saturating_sub(THROTTLE_DURATION.0))
     }
 
     /// How many frontends may be placed now.
     #[must_use]
-    pub fn room(state: &State, now: Time) -> u32 {
-        REPLACEMENTS.saturating_sub(recent(state, now).count() as u32)
+    pub fn placement_budget(state: &State, now: Time) -> u32 {
+        PLACEMENTS_PER_INTERVAL.saturating_sub(recent(state, now).count() as u32)
     }
 }
 
 /// When frontends were placed of late.
 fn recent(state: &State, now: Time) -> impl Iterator<Item = Time> {
     let placed = state.frontends.values().map(|frontend| frontend.placed);
-    placed.filter(move |placed| now.since(*placed) < SPAN)
+    placed.filter(move |placed| now.since(*placed) < PLACEMENT_INTERVAL)
 }
 
-impl fmt::Display for Storm {
+impl fmt::Display for MassFailure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { lost, workers, .. } = self;
         write!(
             f,
-            "{lost} of {workers} workers were lost within {TOGETHER}: until they are back, for \
-             {LASTS} at most, {REPLACEMENTS} frontends are placed every {SPAN}"
+            "{lost} of {workers} workers were lost within {DETECTION_WINDOW}: until they are back, for \
+             {THROTTLE_DURATION} at most, {PLACEMENTS_PER_INTERVAL} frontends are placed every {PLACEMENT_INTERVAL}"
         )
     }
 }
@@ -87,7 +87,7 @@ impl fmt::Display for Storm {
 /// What a storm holds back of a plan.
 #[derive(Debug)]
 pub(super) struct Restraint {
-    storm: Storm,
+    storm: MassFailure,
     room: u32,
     /// When there is more room; `None`: that does not depend on the time.
     next: Option<Time>,
@@ -96,10 +96,12 @@ pub(super) struct Restraint {
 
 impl Restraint {
     pub(super) fn of(state: &State, now: Time) -> Option<Self> {
-        Storm::of(state, now).map(|storm| Self {
+        MassFailure::of(state, now).map(|storm| Self {
             storm,
-            room: Storm::room(state, now),
-            next: recent(state, now).min().map(|placed| placed.plus(SPAN)),
+            room: MassFailure::placement_budget(state, now),
+            next: recent(state, now)
+                .min()
+                .map(|placed| placed.plus(PLACEMENT_INTERVAL)),
             held_back: 0,
         })
     }
@@ -120,8 +122,8 @@ impl Restraint {
             environment: None,
             release: None,
             since: self.storm.since(),
-            reason: Reason::Storm {
-                storm: self.storm,
+            reason: Reason::MassFailure {
+                failure: self.storm,
                 held_back: self.held_back,
             },
         });

@@ -1,4 +1,4 @@
-//! Bodies on their way through. Unless a request is buffered, what one side has not taken stops the other.
+//! Request bodies. Unless a body is buffered, it is read only as fast as the upstream accepts it.
 
 pub(crate) mod buffering;
 pub(crate) mod http2_reader;
@@ -21,7 +21,6 @@ use crate::net::shared_conn::RequestBodyReader;
 use crate::observe::ByteCounter;
 use crate::protocol::headers::trailers_to_upstream;
 
-/// A request body on its way to a frontend.
 #[derive(Debug, Default)]
 pub(crate) enum RequestBody {
     #[default]
@@ -33,41 +32,40 @@ pub(crate) enum RequestBody {
     Buffered(Box<Buffered>),
 }
 
-/// Where a request's body comes from.
+/// The reader of a streamed body.
 #[derive(Debug)]
 pub(crate) enum Source {
     Hyper(Incoming),
-    /// A stream of HTTP/2.
     Http2(Http2BodyReader),
     Http1(RequestBodyReader),
 }
 
-/// A request's body came to no proper end.
+/// Why a request body could not be read to its end.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum BodyError {
     #[error(transparent)]
     Hyper(#[from] hyper::Error),
     #[error(transparent)]
     Io(#[from] io::Error),
-    #[error("its length is not what was said")]
+    #[error("the body does not match its declared length")]
     Length,
     #[error(transparent)]
     Http2(#[from] h2::Error),
-    #[error("it is longer than its environment allows")]
+    #[error("the body exceeds the environment's size limit")]
     TooLarge,
 }
 
-/// How far a request body has come, seen by who does not hold it.
+/// The progress of a request body, for code that does not own the body.
 #[derive(Debug)]
 pub(crate) struct Progress {
     started_at: Instant,
-    /// See [`Progress::moved`]; in milliseconds since then.
+    /// Milliseconds since `started_at`.
     last_activity_ms: AtomicU64,
     stage: AtomicU8,
     bytes: AtomicU64,
-    /// The most that there may be; 0: any number.
+    /// The size limit in bytes. 0 means unlimited.
     max: AtomicU64,
-    /// The frontend's side has asked for more than the client has sent.
+    /// The last poll found no data from the client.
     waiting_for_client: AtomicBool,
 }
 
@@ -94,35 +92,32 @@ impl Progress {
         self.stage.load(Ordering::Acquire) == DONE
     }
 
-    /// The client broke it off, or it was no proper body.
+    /// Returns whether the client aborted the body or sent an invalid one.
     pub(crate) fn has_failed(&self) -> bool {
         self.stage.load(Ordering::Acquire) == FAILED
     }
 
-    /// There was more of it than may be.
     pub(crate) fn is_too_large(&self) -> bool {
         self.stage.load(Ordering::Acquire) == TOO_LARGE
     }
 
-    /// Counts what has come; false once it is too much.
+    /// Adds received bytes. Returns false if the body exceeds its limit.
     fn count(&self, bytes: u64) -> bool {
         let sum = self.bytes.fetch_add(bytes, Ordering::Relaxed) + bytes;
         let max = self.max.load(Ordering::Relaxed);
         max == 0 || sum <= max
     }
 
-    /// Whether it is the client for whom everybody waits.
     pub(crate) fn waits_for_client(&self) -> bool {
         self.waiting_for_client.load(Ordering::Acquire) && !self.is_done()
     }
 
-    /// When something of it moved last, or its turn came.
+    /// Returns when data last arrived, or when the wait for the client began.
     pub(crate) fn last_activity(&self) -> Instant {
         self.started_at + Duration::from_millis(self.last_activity_ms.load(Ordering::Acquire))
     }
 
-    /// Records a poll of the body. Time runs from when something moved, and from when the client was first
-    /// waited for.
+    /// Records a poll of the body. Repeated polls without data do not restart the timeout.
     pub(crate) fn record_poll(&self, waits: bool) {
         if !waits || !self.waiting_for_client.load(Ordering::Relaxed) {
             self.last_activity_ms
@@ -143,7 +138,7 @@ impl ByteCounter for Progress {
 }
 
 impl RequestBody {
-    /// That of a request which the engine has read.
+    /// The body of a request that hyper has parsed.
     pub(crate) fn new(incoming: Incoming) -> Self {
         match incoming.is_end_stream() {
             true => Self::Absent,
@@ -151,12 +146,11 @@ impl RequestBody {
         }
     }
 
-    /// That of an HTTP/2 stream.
     pub(crate) fn http2(stream: Http2BodyReader) -> Self {
         Self::streamed(Source::Http2(stream))
     }
 
-    /// One that is read from a client's connection.
+    /// The body of a request on the HTTP/1.1 fast path.
     pub(crate) fn http1(reader: RequestBodyReader) -> Self {
         Self::streamed(Source::Http1(reader))
     }
@@ -166,7 +160,7 @@ impl RequestBody {
         Self::Streamed { source, progress }
     }
 
-    /// Lets no more than so many bytes pass. False when it is known to be longer.
+    /// Limits the body to `max` bytes. Returns false if it is already known to be longer.
     pub(crate) fn limit(&self, max: u64) -> bool {
         if let Self::Streamed { progress, .. } = self {
             progress.max.store(max, Ordering::Relaxed);
@@ -174,12 +168,12 @@ impl RequestBody {
         self.size_hint().lower() <= max
     }
 
-    /// Whether all of it is known to be in memory already.
+    /// Returns whether the whole body is known to be in memory already.
     pub(crate) fn has_arrived(&self) -> bool {
         matches!(self, Self::Streamed { source: Source::Http1(reader), .. } if reader.has_arrived())
     }
 
-    /// The eye on it.
+    /// Returns `None` if there is no body.
     pub(crate) fn progress(&self) -> Option<Arc<Progress>> {
         match self {
             Self::Absent => None,
@@ -212,8 +206,8 @@ impl Body for RequestBody {
                     progress.set(TOO_LARGE);
                     return Poll::Ready(Some(Err(BodyError::TooLarge)));
                 }
-                // With a known length the engine does not ask again after the last byte, and nothing follows
-                // trailers.
+                // If the length is known, hyper does not poll again after the last byte. Nothing
+                // follows trailers.
                 let last = frame.is_trailers() || source.is_end_stream();
                 progress.set(if last { DONE } else { OPEN });
             }

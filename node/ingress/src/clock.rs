@@ -1,6 +1,7 @@
-//! The time, read once for each step of a connection.
+//! The current time, cached for each poll of a connection.
 //!
-//! A request wants to know it some seven times, and takes two or three steps, each of some microseconds.
+//! A request reads the time about seven times, but needs only two or three polls of a few
+//! microseconds each.
 
 use std::cell::Cell;
 use std::time::{Duration, Instant};
@@ -9,12 +10,12 @@ thread_local! {
     static CACHED: Cell<Option<Instant>> = const { Cell::new(None) };
 }
 
-/// When the present step began; outside of any, the time.
+/// Returns the time at which the current poll began, or the actual time outside of a poll.
 pub(crate) fn now() -> Instant {
     CACHED.get().unwrap_or_else(Instant::now)
 }
 
-/// Takes a step for which the time stands still.
+/// Runs `poll` while [`now`] returns a fixed time.
 pub(crate) fn with_cached_time<T>(poll: impl FnOnce() -> T) -> T {
     struct Reset;
     impl Drop for Reset {
@@ -27,7 +28,7 @@ pub(crate) fn with_cached_time<T>(poll: impl FnOnce() -> T) -> T {
     poll()
 }
 
-/// Milliseconds by the ingress's own clock.
+/// Returns the milliseconds since `started`.
 pub(crate) fn now_ms(started: Instant) -> u64 {
     millis(now().duration_since(started))
 }
@@ -36,7 +37,7 @@ pub(crate) fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// Nanoseconds by the same clock.
+/// Returns the nanoseconds since `started`.
 pub(crate) fn now_ns(started: Instant) -> u64 {
     let elapsed = now().duration_since(started);
     u64::try_from(elapsed.as_nanos()).unwrap_or(u64::MAX)
@@ -47,7 +48,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_stands_still_for_a_step() {
+    fn the_time_is_fixed_during_a_poll() {
         let before = now();
         let (first, last) = with_cached_time(|| {
             let first = now();

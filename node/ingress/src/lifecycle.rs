@@ -1,41 +1,41 @@
-//! From serving to gone, without cutting anybody off.
+//! The phases of a graceful shutdown.
 //!
-//! An idle HTTP/1.1 connection cannot be closed safely: a request may be on its way, and its
-//! client cannot know whether it was taken. So clients are first told with the next response,
-//! and only what stays silent is closed after a while.
+//! An idle HTTP/1.1 connection cannot be closed safely: a request may already be in transit, and
+//! the client cannot know whether it was processed. So the next response announces the close, and
+//! only connections that stay idle are closed after a grace period.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use tokio::sync::watch;
 
-/// Where the process stands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Phase {
     Serving,
-    /// No new connections. HTTP/1.1 answers say `connection: close`, HTTP/2 gets GOAWAY.
+    /// No new connections are accepted. HTTP/1.1 responses have `Connection: close`, and HTTP/2
+    /// connections get GOAWAY.
     Draining,
-    /// Whoever still says nothing is closed.
+    /// Connections that are still idle are closed.
     ClosingIdle,
-    /// Upgraded connections are ended. Requests under way have longer.
+    /// Upgraded connections are closed. Requests in flight get more time.
     ClosingTunnels,
-    /// Those too have had their time.
+    /// All remaining connections are aborted.
     Aborting,
-    /// Nothing is left but to say goodbye to control.
+    /// Only the final report to the control plane remains.
     Stopped,
 }
 
-/// Shared by everything that has to know.
+/// The current phase, shared by all tasks.
 #[derive(Debug)]
 pub(crate) struct Lifecycle {
     phase: watch::Sender<Phase>,
-    /// The same for every request, without a lock that all processors share.
+    /// Lets each request check the phase without taking a shared lock.
     closing: AtomicBool,
-    /// Another process serves.
+    /// Another process has taken over the listeners.
     replaced: AtomicBool,
 }
 
-/// The longest that silent connections are waited for.
+/// The longest wait before idle connections are closed.
 const MAX_IDLE_GRACE: Duration = Duration::from_secs(5);
 
 impl Lifecycle {
@@ -70,18 +70,18 @@ impl Lifecycle {
     }
 }
 
-/// Returns when the process is in `phase` or beyond.
+/// Waits until the process is in `phase` or a later one.
 pub(crate) async fn reached(receiver: &mut watch::Receiver<Phase>, phase: Phase) {
-    // The sender lives as long as the process; without it there is nothing to wait for.
+    // The sender lives as long as the process, so an error also means that the wait is over.
     let _ = receiver.wait_for(|now| *now >= phase).await;
 }
 
-/// The same for who cannot keep what is watched.
+/// Like [`reached`], but owns the receiver.
 pub(crate) async fn reached_owned(mut receiver: watch::Receiver<Phase>, phase: Phase) {
     reached(&mut receiver, phase).await;
 }
 
-/// How long a drain of this length waits for silent clients before it closes them.
+/// Returns how long a drain of this length waits before it closes idle connections.
 pub(crate) fn idle_grace_period(drain: Duration) -> Duration {
     (drain / 2).min(MAX_IDLE_GRACE)
 }

@@ -1,4 +1,7 @@
-//! What one client may take. What operators can change are settings of the node and of environments.
+//! Limits on the resources that clients and upstreams can use.
+//!
+//! This file has the fixed limits. The configurable ones are settings of the node or of an
+//! environment.
 
 pub(crate) mod allowlist;
 pub(crate) mod connection_limits;
@@ -12,27 +15,28 @@ use std::time::Duration;
 
 use crate::config::IngressTimeouts;
 
-/// Bytes of a request head; beyond it 431.
+/// A larger request head gets 431.
 pub(crate) const MAX_HEAD_BYTES: usize = 64 << 10;
-/// Headers of a request; beyond it 431. A frontend's response has no more either.
+/// A request with more headers gets 431. The limit also applies to responses.
 pub(crate) const MAX_HEADERS: usize = 100;
-/// From a head's first byte to its last. Slower is an attack or a broken path.
+/// From the first byte of a request head to its last. A slower client is an attack or has a broken
+/// network.
 pub(crate) const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
-/// Between two pieces of a request's body, while its frontend waits for them: a phone that loses
-/// its network for a moment comes back within it.
+/// Between two reads of a request body. A phone that briefly loses its network recovers within this
+/// time.
 pub(crate) const BODY_TIMEOUT: Duration = Duration::from_secs(30);
-/// Between two pieces of a response, while they wait for the client: nginx's `send_timeout`.
+/// Between two writes to a client, like nginx's `send_timeout`.
 pub(crate) const SEND_TIMEOUT: Duration = Duration::from_secs(60);
-/// How long clients are waited for that owe something; tests wait less long.
+/// The client timeouts. Tests use shorter ones.
 #[derive(Clone, Copy, Debug)]
 pub struct Timeouts {
-    /// Between two pieces of a request's body.
+    /// Between two reads of a request body.
     pub body: Duration,
-    /// Between two pieces of a response.
+    /// Between two writes of a response.
     pub send: Duration,
-    /// A client connection without requests.
+    /// For a client connection without requests.
     pub idle: Duration,
-    /// The same for a trusted proxy.
+    /// For a trusted proxy's connection without requests.
     pub proxy_idle: Duration,
     /// From failing health checks to closing the listeners.
     pub stop_delay: Duration,
@@ -56,7 +60,7 @@ impl From<IngressTimeouts> for Timeouts {
     }
 }
 
-/// Bytes of all buffered request bodies together.
+/// The total bytes of all buffered request bodies.
 #[derive(Clone, Copy, Debug)]
 pub struct BufferLimits {
     pub memory: u64,
@@ -74,72 +78,78 @@ impl Default for BufferLimits {
 
 /// A longer request body is buffered on disk.
 pub(crate) const MAX_BODY_IN_MEMORY: u64 = 256 << 10;
-/// A longer one is not buffered, so that one upload cannot take all the space.
+/// A longer request body is not buffered, so that one upload cannot take all the space.
 pub(crate) const MAX_BODY_ON_DISK: u64 = 1 << 30;
 
-/// A client that waits for events in silence is asked by the kernel whether it is there, this often after so
-/// long, and given up when it has not said so to that many questions: it lost its network.
+/// TCP keepalive for clients. It detects an idle client, such as one that waits for events, that
+/// has lost its network.
 pub(crate) const CLIENT_KEEPALIVE_IDLE: Duration = Duration::from_secs(75);
 pub(crate) const CLIENT_KEEPALIVE_INTERVAL: Duration = Duration::from_secs(15);
 pub(crate) const CLIENT_KEEPALIVE_PROBES: u32 = 4;
-/// A client that has hung up and is sent nothing for so long is gone, though bytes of his are left to read.
+/// A client that has closed its side is dropped after this time without traffic, even if it has
+/// unread input.
 pub(crate) const HALF_CLOSED_TIMEOUT: Duration = Duration::from_secs(30);
-/// Client connections at once, over all listeners. More wait in the backlog.
+/// For all listeners together. Further connections wait in the backlog.
 pub(crate) const MAX_CLIENT_CONNECTIONS: usize = 50_000;
 
-/// HTTP/2 streams of one client at once, and the initial windows of each and of all.
+/// The concurrent HTTP/2 streams of a connection, and the initial stream and connection windows.
 pub(crate) const MAX_STREAMS: u32 = 100;
 pub(crate) const STREAM_WINDOW: u32 = 64 << 10;
 pub(crate) const CONNECTION_WINDOW: u32 = 1 << 20;
-/// What a stream's window can grow to: the most that Linux lets a TCP sender have in flight by default.
+/// The limit for a stream's window. It is the most that Linux lets a TCP sender have in flight by
+/// default.
 pub(crate) const MAX_STREAM_WINDOW: u32 = 4 << 20;
-/// What the windows of all connections together can grow by.
+/// The total number of bytes by which the windows of all connections can grow.
 pub(crate) const MAX_WINDOW_GROWTH: u64 = 256 << 20;
-/// Streams reset by a client before we looked at them; beyond it GOAWAY (rapid reset).
+/// Streams that a client resets before they are accepted. More cause GOAWAY (Rapid Reset attack).
 pub(crate) const MAX_PENDING_RESETS: usize = MAX_STREAMS as usize;
-/// Streams we reset ourselves because the client provoked it (MadeYouReset).
+/// Streams that the server resets because of client errors (MadeYouReset attack).
 pub(crate) const MAX_LOCAL_RESETS: usize = 1024;
-/// Frames of one connection that are looked at before the others have their turn: small ones, which is
-/// what floods are made of, take some milliseconds. The runtime counts reads, of which each may hold
-/// hundreds of them.
+/// The frames that one connection reads before it yields. tokio's cooperative budget counts reads,
+/// and one read can contain hundreds of small frames, which would take milliseconds.
 pub(crate) const FRAMES_PER_YIELD: u32 = 64;
-/// A silent HTTP/2 client is asked whether it is alive this often, and has as long to answer.
+/// The interval of pings to an idle HTTP/2 client, and the timeout for its reply.
 pub(crate) const PING_INTERVAL: Duration = Duration::from_secs(20);
 
-/// Requests in flight have this long to end once their frontend has to go, where the manifest says nothing, and
-/// WebSockets to last then or once this process has to go.
+/// How long WebSockets stay open after their upstream is withdrawn, unless the manifest sets
+/// another time, and after this process begins to drain.
 pub(crate) const DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
-/// Requests in flight have this long once this process has to go. Another one serves meanwhile: what it costs to
-/// let a download or an event stream end is some memory.
+/// How long a replaced process waits for requests in flight. The new process serves meanwhile, so
+/// letting downloads and event streams finish only costs memory.
 pub(crate) const RETIRE_TIMEOUT: Duration = Duration::from_secs(3_600);
-/// For the last words to both sides of a WebSocket that has to end, and what they say to that.
+/// How long a closing connection waits for its peer: for a lingering close, and for the WebSocket
+/// closing handshake.
 pub(crate) const LINGER_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// To a frontend. It is near and listens, or it is as good as gone.
+/// For connecting to an upstream. Upstreams are on the local network, so a slower one is considered
+/// down.
 pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// A request that may be repeated and has waited so long is worth a look whether the frontend's
-/// machine still acknowledges anything. Nearly all are answered before.
+/// After this time, a retryable request starts to check whether the upstream's machine is
+/// reachable. Nearly all responses arrive sooner.
 pub(crate) const SLOW_RESPONSE: Duration = Duration::from_millis(500);
-/// How long that machine may acknowledge nothing, before such a request is sent elsewhere: three or
-/// four retransmissions. A busy machine acknowledges all the same; only one that is gone does not.
+/// How long that machine may acknowledge nothing before the request is retried elsewhere: three or
+/// four retransmissions. A machine that is only busy still acknowledges.
 pub(crate) const TCP_USER_TIMEOUT: Duration = Duration::from_secs(3);
-/// An unused connection to a frontend. Shorter than the 5 s after which the servers of Node.js
-/// and uvicorn close theirs: a request that meets a close can be lost if it is not idempotent.
+/// For an idle upstream connection. It is below the 5 s of Node.js and uvicorn, because a
+/// non-idempotent request fails if the upstream closes the connection at the same time.
 pub(crate) const UPSTREAM_IDLE_TIMEOUT: Duration = Duration::from_secs(4);
-/// The shortest that this time becomes for a frontend that closes sooner. Busy connections are still reused.
+/// The lower bound of that timeout for upstreams that close sooner. Busy connections are still
+/// reused.
 pub(crate) const MIN_UPSTREAM_IDLE_TIMEOUT: Duration = Duration::from_millis(100);
-/// Of a frontend's response, what is read before the client has taken some: bounds the head, and
-/// what each of many streams of one client can hold.
+/// The response bytes that are read ahead of the client. This bounds the response head, and the
+/// memory of each stream.
 pub(crate) const UPSTREAM_BUFFER: usize = 64 << 10;
-/// Heads (1xx) that only say that there will be a response to one request; with this many there is none.
+/// An upstream that sends this many 1xx responses to one request is treated as failed.
 pub(crate) const MAX_INTERIM_RESPONSES: u8 = 32;
-/// What all streams of a connection to a frontend may hold together: each has its own bound, and clients who
-/// take nothing shall not stop the others. The largest there is (RFC 9113, 6.9.1), because the library also
-/// measures small frames that wait to be read by it, and ends the connection of all when they are too many.
+/// The connection window for HTTP/2 upstreams. Each stream has its own limit, and stalled clients
+/// must not block the others. It is the largest possible value (RFC 9113, 6.9.1), because h2 also
+/// derives its limit on queued small frames from it, and closes the connection when that is
+/// exceeded.
 pub(crate) const UPSTREAM_WINDOW: u32 = (1 << 31) - 1;
-/// How much of a request body is kept until the response begins, in case an HTTP/2 upstream refuses the stream.
+/// How much of a request body is kept until the response begins, in case an HTTP/2 upstream refuses
+/// the stream.
 pub(crate) const MAX_REPLAYED_BODY: usize = 256 << 10;
-/// How long the machine of a frontend may acknowledge nothing on a connection that many share.
+/// How long an upstream's machine may acknowledge nothing on a shared HTTP/2 connection.
 pub(crate) const HTTP2_TCP_USER_TIMEOUT: Duration = Duration::from_secs(30);
-/// Unused connections kept per frontend.
+/// Per upstream.
 pub(crate) const MAX_IDLE_CONNECTIONS: usize = 256;

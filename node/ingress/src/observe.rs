@@ -1,15 +1,14 @@
-//! What the ingress says of its work: an account of each request, sums of them, lines.
+//! Metrics and the access log.
 //!
-//! An [`Account`] is opened before a request is looked at and settled when the last of its response
-//! has gone, or nobody wants it any more; whatever way it ends, it is counted once. It is told what
-//! happens in words of its own (chosen, lost, answered, ended), so the engine can be another one.
+//! A [`RequestRecord`] is created before a request is processed, and finished when it is dropped.
+//! Each request is therefore counted exactly once, however it ends.
 //!
-//! Counting takes no lock and touches cache lines of one core only: a [`tally`] has a cell per shard,
-//! and an account holds the cell, not the tally, so that not even the count of holders is shared.
-//! With the access log off a request pays for one branch of it.
+//! Counting takes no lock and touches only cache lines of the current core. [`RequestStats`] has
+//! one set of counters per shard, and a record references only its shard, so that even the
+//! reference count is not shared. A disabled access log costs one branch.
 //!
-//! A release has figures of its own for as long as the table or a request knows it. The sums over all
-//! requests of this process are kept apart, for they may never shrink (`ledger`).
+//! A release has its own series while the table or a request refers to it. The process totals are
+//! kept separately, because they must never decrease (see `registry`).
 
 mod access_log;
 mod connection_stats;
@@ -34,11 +33,11 @@ pub(crate) use self::metrics::{ReleaseMetrics, RouteMetrics, render};
 pub(crate) use self::registry::StatsRegistry;
 pub(crate) use self::request_record::{ByteCounter, RequestRecord};
 pub(crate) use self::request_stats::{ReleaseLabels, RequestStats};
-/// Who keeps the accounts of one ingress.
+/// The counters and the access log of one ingress.
 #[derive(Debug)]
 pub(crate) struct Observer {
     pub(crate) counters: ConnectionStats,
-    /// Of requests that led to no environment.
+    /// For requests that match no environment.
     unrouted: RequestStats,
     log: Option<AccessLog>,
 }
@@ -52,7 +51,7 @@ impl Observer {
         })
     }
 
-    /// Opens the account of a request; `tls` is the version it came by.
+    /// Creates the record of a request. `tls` is the TLS version of its connection.
     pub(crate) fn start_request<B>(
         &self,
         client: &Client,
@@ -64,7 +63,8 @@ impl Observer {
         RequestRecord::start(self.unrouted.shard(), entry)
     }
 
-    /// Notes the head of the response. A page of ours is counted where its host leads.
+    /// Records the response head. An error page counts towards the release that its host is routed
+    /// to.
     pub(crate) fn record_response<B>(
         &self,
         record: &mut RequestRecord,

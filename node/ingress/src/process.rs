@@ -1,4 +1,4 @@
-//! The process: its start by the last table, its service, its end.
+//! Starts the ingress from its stored table, runs it, and drains it.
 
 pub(crate) mod inherited;
 pub(crate) mod signals;
@@ -44,70 +44,66 @@ use crate::server::tls::cert_resolver::CertResolver;
 use crate::server::tls::handshake::Handshaker;
 use crate::trust::Trust;
 
-/// How long a start waits for control to say whether the table on disk is still right. The
-/// sockets' backlog keeps clients meanwhile.
+/// How long startup waits for the control plane to confirm or replace the stored table. Clients
+/// wait in the listen backlog meanwhile.
 const TABLE_REFRESH_TIMEOUT: Duration = Duration::from_secs(3);
-/// The same when there is no table at all, and nothing could be answered but 503.
+/// The same wait without a stored table, when every response would be 503.
 const FIRST_TABLE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How long what is cut may take to let go of its frontends: moments.
+/// How long aborted connections may take to release their upstreams.
 const ABORT_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// How long the last report may take on its way.
 const FINAL_REPORT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// How long lines of the access log may take on theirs.
 const LOG_FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// What an ingress has to know.
+/// The configuration of an ingress.
 #[derive(Clone, Debug)]
 pub struct Options {
     pub cluster_id: String,
     pub node_id: u64,
     pub trust: Trust,
-    /// API addresses (host:port) of control nodes; those learnt before are remembered beside it.
+    /// The API addresses (host:port) of control nodes. Those in the stored table are added.
     pub control: Vec<String>,
     /// Provides further addresses of control nodes when a session fails.
     pub node: Option<Node>,
-    /// The file of the last table.
+    /// The path of the stored route table.
     pub table: PathBuf,
     pub handoff: Handoff,
-    /// Whose connections begin with a PROXY header.
+    /// Connections from these networks must begin with a PROXY header.
     pub balancers: Vec<Network>,
-    /// Proxies whose `X-Forwarded-*` is believed.
+    /// The proxies whose `X-Forwarded-*` headers are trusted.
     pub trusted: Vec<Network>,
     pub per_ip: PerIpLimits,
-    /// Where clients find HTTPS, if not where this process serves it.
+    /// The public HTTPS port, if it differs from the listener's.
     pub https_port: Option<NonZeroU16>,
-    /// How long clients are waited for that owe something.
     pub timeouts: Timeouts,
     /// Request bodies are buffered in the directory of `table`.
     pub buffers: BufferLimits,
-    /// From the order to stop until WebSockets are ended.
+    /// The time from the stop command until WebSockets are closed.
     pub drain: Duration,
-    /// And from then until requests are cut, if another process serves.
+    /// The further time until requests are aborted, if another process has taken over.
     pub retire_timeout: Duration,
-    /// Where metrics are shown, if at all.
+    /// The listen address for metrics, if they are enabled.
     pub metrics: Option<SocketAddr>,
     pub access_log: AccessLogMode,
     pub access_log_file: PathBuf,
-    /// How long to wait for the first table of all before answering 503 to everybody.
+    /// How long to wait for the first table before all requests get 503.
     pub first_table_timeout: Duration,
 }
 
-/// How a drain ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DrainOutcome {
-    /// Connections (upgraded ones included) that had to be cut.
+    /// The connections that had to be aborted, including upgraded ones.
     pub aborted: usize,
 }
 
-/// Runs the ingress of a node until a signal ends it (see [`Order`]), then drains.
+/// Runs the ingress of a node until a signal arrives (see [`Command`]), and then drains it.
 ///
-/// Public sockets are those that the holder passed under the names `http` and `https`; without any,
-/// they are bound to the node's `http_listen` and `https_listen`.
+/// It uses the sockets named `http` and `https` that the supervisor has passed. Without any, it
+/// binds the node's `http_listen` and `https_listen`.
 pub async fn run(node: &Node) -> anyhow::Result<()> {
-    let mut inherited = Inherited::take().context("failed taking over sockets")?;
+    let mut inherited = Inherited::take().context("failed to take over the sockets")?;
     descriptors::raise_limit();
     let mut listeners = std::mem::take(&mut inherited.listeners);
     if listeners.http.is_empty() && listeners.https.is_empty() {
@@ -146,25 +142,25 @@ pub async fn run(node: &Node) -> anyhow::Result<()> {
         first_table_timeout: FIRST_TABLE_TIMEOUT,
     };
     let (commands, _signal_task) =
-        signals::watch_signals().context("failed watching for signals")?;
+        signals::watch_signals().context("failed to install signal handlers")?;
     let ready = move || {
         if let Err(error) = inherited.ready() {
-            tracing::warn!(%error, "could not tell the holder that this process is ready");
+            tracing::warn!(%error, "failed to notify the supervisor of readiness");
         }
     };
     let renewed = tokio::spawn(node.trust.clone().watch(paths));
     let outcome = serve(options, listeners, ready, commands).await;
     renewed.abort();
     let outcome = outcome?;
-    tracing::info!(aborted = outcome.aborted, "ingress stops");
+    tracing::info!(aborted = outcome.aborted, "ingress stopped");
     Ok(())
 }
 
-/// Serves on `listeners`: calls `ready` once it accepts, and drains when it is ordered to.
+/// Serves on `listeners`. Calls `ready` once it accepts connections, and drains on command.
 ///
 /// # Errors
-/// When a listener cannot be used. A table that cannot be read is no error: it is said, and the
-/// ingress waits for control as if there had been none.
+/// If a listener cannot be used. An unreadable stored table is only logged, and is treated as
+/// absent.
 pub async fn serve(
     options: Options,
     listeners: impl Into<Listeners>,
@@ -189,7 +185,7 @@ pub async fn serve(
     };
     if !stopped_early {
         ingress.accept(listeners.into(), https_port)?;
-        tracing::info!(had_table, control_status = ?*control_status.borrow(), "ingress accepts connections");
+        tracing::info!(had_table, control_status = ?*control_status.borrow(), "ingress is accepting connections");
         ready();
         commanded(&mut commands, Command::Retire).await;
     }
@@ -204,7 +200,8 @@ pub async fn serve(
     }
     let outcome = ingress.drain(drain, retire_timeout, commands).await;
     ingress.proxy.lifecycle.enter(Phase::Stopped);
-    // Without a goodbye control would have to wait for the lease of this process to run out.
+    // Without a final report, the control plane would have to wait for this process's lease to
+    // expire.
     let ended = session.abort_handle();
     if tokio::time::timeout(FINAL_REPORT_TIMEOUT, session)
         .await
@@ -251,8 +248,7 @@ impl Ingress {
         Self { proxy, server }
     }
 
-    /// Shows metrics until the process begins to close: then the address belongs to the one that takes
-    /// its place.
+    /// Serves metrics until the process begins to drain, which frees the address for its successor.
     fn serve_metrics(&self, address: SocketAddr) -> AbortOnDropHandle<()> {
         let (process, server) = (fleet_metrics::Process::start(), Arc::clone(&self.server));
         let proxy = Arc::clone(&self.proxy);
@@ -267,7 +263,7 @@ impl Ingress {
             )
         };
         let router = Arc::clone(&self.proxy.router);
-        // An ingress serves its last table without the control plane, so that is no condition.
+        // Readiness does not depend on the control plane, because the last table works without it.
         let unready = move || match router.has_table() {
             true => Vec::new(),
             false => vec!["no route table yet".to_owned()],
@@ -280,7 +276,7 @@ impl Ingress {
         }))
     }
 
-    /// Loads the last table, and prepares the session that will bring newer ones.
+    /// Loads the stored table, and prepares the session that receives newer ones.
     fn session(&self, options: Options) -> (Session, watch::Receiver<ControlStatus>) {
         let last = load_table(&options, &self.proxy.router);
         let mut control = options.control;
@@ -308,8 +304,7 @@ impl Ingress {
         (session, status_receiver)
     }
 
-    /// Every listener is accepted from until the process closes. Clients find HTTPS at `https_port`, if that is
-    /// another than the listener's.
+    /// Starts an accept loop for each listener. `https_port` overrides the public HTTPS port.
     fn accept(&self, listeners: Listeners, https_port: Option<NonZeroU16>) -> io::Result<()> {
         let port =
             |listener: &TcpListener| listener.local_addr().map_or(0, |address| address.port());
@@ -340,7 +335,7 @@ impl Ingress {
         Ok(())
     }
 
-    /// Lets everything under way end; see `lifecycle`.
+    /// Goes through the shutdown phases until all connections have ended (see `lifecycle`).
     async fn drain(
         &self,
         drain: Duration,
@@ -368,7 +363,7 @@ impl Ingress {
                 let deadline = async {
                     let stop = commanded(&mut commands, Command::Stop);
                     let _ = tokio::time::timeout(retire_timeout, stop).await;
-                    // WebSockets have as long for their last words.
+                    // WebSockets need this long for their closing handshake.
                     tokio::time::sleep(limit::LINGER_TIMEOUT * 5 / 4).await;
                 };
                 tokio::select! {
@@ -381,7 +376,8 @@ impl Ingress {
         if aborted > 0 {
             self.proxy.lifecycle.enter(Phase::Aborting);
             let released = async {
-                // Anew: somebody may have been accepted when the first wait was over.
+                // Wait again, because a connection may have been accepted after the first wait
+                // ended.
                 connections.wait().await;
                 tunnels.wait().await;
                 wait_until_idle(&self.proxy.router).await;
@@ -392,7 +388,7 @@ impl Ingress {
     }
 }
 
-/// Returns when no frontend is asked for anything. Streams of HTTP/2 end a moment after their connection.
+/// Waits until no upstream is busy. HTTP/2 streams end shortly after their connection.
 async fn wait_until_idle(router: &Router<ConnectionPool>) {
     let mut every = tokio::time::interval(Duration::from_millis(10));
     while !router.in_flight().busy.is_empty() {
@@ -402,9 +398,10 @@ async fn wait_until_idle(router: &Router<ConnectionPool>) {
 
 fn nonblocking(listener: TcpListener) -> io::Result<tokio::net::TcpListener> {
     listener.set_nonblocking(true)?;
-    // As many wait to be accepted as the kernel allows (`somaxconn`), also where no holder made the socket.
+    // Use the largest backlog that the kernel allows (`somaxconn`), also for sockets that did not
+    // come from the supervisor.
     rustix::net::listen(&listener, i32::MAX)?;
-    // Connections inherit these.
+    // Accepted connections inherit these options.
     sockopt::set_tcp_nodelay(&listener, true)?;
     sockopt::set_socket_keepalive(&listener, true)?;
     sockopt::set_tcp_keepidle(&listener, limit::CLIENT_KEEPALIVE_IDLE)?;
@@ -413,7 +410,7 @@ fn nonblocking(listener: TcpListener) -> io::Result<tokio::net::TcpListener> {
     tokio::net::TcpListener::from_std(listener)
 }
 
-/// Puts the table on disk to use, if there is one of this node.
+/// Applies the stored table if it belongs to this node. Returns the other stored fields.
 fn load_table(options: &Options, router: &Router<ConnectionPool>) -> DurableTable {
     let mut stored = match TableStore::new(options.table.clone()).load() {
         Ok(stored) => stored.unwrap_or_default(),
@@ -437,7 +434,7 @@ fn load_table(options: &Options, router: &Router<ConnectionPool>) -> DurableTabl
     stored
 }
 
-/// Returns when it is as clear as it will be which table is right.
+/// Waits until the control plane has sent a table, or until waiting longer is pointless.
 async fn wait_for_table(
     control_status: &mut watch::Receiver<ControlStatus>,
     had_table: bool,
@@ -456,7 +453,7 @@ async fn wait_for_table(
     let _ = tokio::time::timeout(limit, control_status.wait_for(decided)).await;
 }
 
-/// Closes connections to frontends that nobody has used for a while.
+/// Periodically closes idle upstream connections.
 async fn sweep(router: Arc<Router<ConnectionPool>>) {
     let mut every = tokio::time::interval(Duration::from_secs(1));
     loop {

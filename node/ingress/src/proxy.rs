@@ -26,23 +26,22 @@ use crate::limit::quota::Quota;
 use crate::observe::Observer;
 use crate::route::router::Router;
 
-/// What every connection's requests share.
+/// The state that all requests share.
 #[derive(Debug)]
 pub(crate) struct Proxy {
     pub(crate) router: Arc<Router<ConnectionPool>>,
     pub(crate) lifecycle: Arc<Lifecycle>,
     pub(crate) health: Health,
     pub(crate) observer: Arc<Observer>,
-    /// Tunnels, which outlive the connections they came from.
+    /// Tunnels, which outlive their HTTP connections.
     pub(crate) tasks: TaskTracker,
     pub(crate) timeouts: Timeouts,
-    /// What HTTP/2 receive windows can grow by.
+    /// The quota for growing HTTP/2 receive windows.
     pub(crate) windows: Quota,
     pub(crate) buffers: Buffers,
     pub(crate) handoff: Handoff,
     pub(crate) webhooks: WebhookRelay,
-    /// What is counted of each client address.
     pub(crate) per_ip: Arc<PerIpTable>,
-    /// Zero of the clock that ejection counts in.
+    /// The origin of the clock for ejection and rate limits.
     pub(crate) started: Instant,
 }

@@ -1,18 +1,18 @@
-//! Cells that threads do not fight over: one per shard, each on cache lines of its own.
+//! Per-thread shards, each on its own cache lines, so that threads do not contend for counters.
 
 use std::cell::Cell;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// More shards than this cost memory and buy nothing: neighbours collide rarely already.
+/// More shards would cost memory with little gain, because collisions are already rare.
 const MAX_SHARDS: usize = 8;
 
-/// A value alone on its cache lines. 128 and not 64: x86 prefetches lines in pairs.
+/// A value on its own cache lines. The alignment is 128 because x86 prefetches lines in pairs.
 #[derive(Debug, Default)]
 #[repr(align(128))]
 pub(crate) struct Padded<T>(pub(crate) T);
 
-/// A value per shard.
+/// One value per shard.
 #[derive(Debug)]
 pub(crate) struct Sharded<T>(Box<[Padded<T>]>);
 
@@ -21,7 +21,7 @@ impl<T: Default> Sharded<T> {
         Self((0..count()).map(|_| Padded(T::default())).collect())
     }
 
-    /// The cell of the calling thread.
+    /// Returns the value of the calling thread's shard.
     pub(crate) fn local(&self) -> &T {
         &self.0[current_shard()].0
     }
@@ -39,7 +39,7 @@ impl<T: Default> Sharded<T> {
     }
 }
 
-/// Shards of every sharded value of this process.
+/// Returns the number of shards, which is the same for all values.
 fn count() -> usize {
     static COUNT: OnceLock<usize> = OnceLock::new();
     *COUNT.get_or_init(|| {
@@ -48,7 +48,7 @@ fn count() -> usize {
     })
 }
 
-/// The shard of the calling thread, given out in turn.
+/// Returns the calling thread's shard. Shards are assigned round-robin.
 pub(crate) fn current_shard() -> usize {
     static NEXT: AtomicUsize = AtomicUsize::new(0);
     thread_local! {

@@ -1,4 +1,4 @@
-//! The ingress as its neighbours see it: real sockets, a frontend and a control of our own.
+//! Tests of the whole ingress, with real sockets, mock upstreams and a mock control plane.
 
 mod access_control;
 mod affinity;

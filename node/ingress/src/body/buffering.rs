@@ -1,6 +1,8 @@
-//! Reads a request body before an upstream is chosen, so that a slow client occupies no worker of the app.
+//! Reads a request body before an upstream is chosen, so that a slow client occupies no worker of
+//! the app.
 //!
-//! A lack of space never fails a request: what was buffered is sent first, and the rest is streamed.
+//! A lack of space never fails a request: what was buffered is sent first, and the rest is
+//! streamed.
 
 mod spool;
 
@@ -20,10 +22,10 @@ use super::{BodyError, Progress, RequestBody};
 use crate::limit::quota::{Quota, Share};
 use crate::limit::{self, BufferLimits};
 
-/// Bytes that are written to disk at once.
+/// The bytes per write to disk.
 const WRITE_SIZE: usize = 64 << 10;
 
-/// The space for all bodies.
+/// The memory and disk quotas for all buffered bodies.
 #[derive(Debug)]
 pub(crate) struct Buffers {
     directory: PathBuf,
@@ -31,7 +33,7 @@ pub(crate) struct Buffers {
     disk: Quota,
 }
 
-/// A body whose beginning, or all of it, was read. Its parts are sent in the order of the fields.
+/// A body that is partly or fully buffered. Its parts are sent in the order of the fields.
 #[derive(Debug)]
 pub(crate) struct Buffered {
     spool: Option<Spool>,
@@ -58,7 +60,8 @@ impl Buffers {
         }
     }
 
-    /// Reads `body` to its end, or until there is no more space. `timeout` is between two pieces.
+    /// Reads `body` to its end, or until there is no more space. `timeout` applies between two
+    /// reads.
     pub(crate) async fn fill(
         &self,
         mut body: RequestBody,
@@ -93,7 +96,7 @@ impl Buffers {
             if !progress.is_done() && (!fits || (large && pending.len() >= WRITE_SIZE)) {
                 let spool = spool.get_or_insert_with(|| Spool::new(self.disk.share()));
                 if let Err(error) = spool.append(&self.directory, &mut pending).await {
-                    tracing::debug!(%error, "the rest of a request body is not buffered");
+                    tracing::debug!(%error, "cannot buffer the rest of a request body");
                     break;
                 }
             }
@@ -118,7 +121,7 @@ fn unfinished(body: RequestBody, progress: &Progress) -> RequestBody {
 }
 
 impl Buffered {
-    /// `rest`, preceded by what was already taken from it.
+    /// Returns `rest`, preceded by the bytes and trailers that were already read from it.
     pub(crate) fn replay(
         bytes: Bytes,
         trailers: Option<HeaderMap>,

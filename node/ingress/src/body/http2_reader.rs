@@ -8,15 +8,17 @@ use bytes::Bytes;
 use h2::RecvStream;
 use http_body::{Frame, SizeHint};
 
-/// Smaller DATA frames do not make the window grow: h2 closes a connection on which too many of them wait.
+/// Smaller DATA frames do not make the window grow, because h2 closes a connection that has too
+/// many of them queued.
 const LARGE_FRAME: usize = 1 << 10;
 
-/// Counters of the streams of one connection. `Guarded` resets the first two when it reads them.
+/// Counters for all streams of one connection. `ValidatingStream` resets the first two when it
+/// reads them.
 #[derive(Debug, Default)]
 pub(crate) struct Http2Counters {
     /// Response heads sent.
     pub(crate) responses: AtomicU64,
-    /// Pieces of response bodies sent, however many frames the client's window made of each.
+    /// Response body chunks sent, regardless of how many frames each was split into.
     pub(crate) pieces: AtomicU64,
     /// Requests and DATA frames received.
     pub(crate) received: AtomicU64,
@@ -24,7 +26,6 @@ pub(crate) struct Http2Counters {
     pub(crate) uploaded: AtomicU64,
 }
 
-/// The body of a request.
 #[derive(Debug)]
 pub(crate) struct Http2BodyReader {
     stream: RecvStream,

@@ -1,19 +1,19 @@
-//! Which control node to ask next. Pure: it remembers and decides, the session asks.
+//! Decides which control node to contact next, and how long to back off.
 
 use std::time::Duration;
 
-/// The addresses known, the one that is said to lead first.
+/// The known addresses of control nodes, which are tried in turn.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ControlAddresses {
     known: Vec<String>,
-    /// Said to lead by one that does not; asked before anyone else, once.
+    /// The leader according to a follower's hint. It is tried next, once.
     leader: Option<String>,
     next: usize,
-    /// Asked without success since the last success.
+    /// Failures since the last success.
     failures: usize,
 }
 
-/// Waits after a round in which nobody helped.
+/// The wait after the first round in which all addresses failed.
 const INITIAL_BACKOFF: Duration = Duration::from_millis(100);
 const MAX_BACKOFF: Duration = Duration::from_secs(2);
 
@@ -29,7 +29,7 @@ impl ControlAddresses {
         &self.known
     }
 
-    /// Replaces the addresses by what control said; true if that is news.
+    /// Replaces the addresses with those from the control plane. Returns whether they changed.
     pub(crate) fn update(&mut self, addresses: Vec<String>) -> bool {
         let changed = !addresses.is_empty() && addresses != self.known;
         if changed {
@@ -45,7 +45,7 @@ impl ControlAddresses {
         }
     }
 
-    /// Whom to ask now; None when no address is known.
+    /// Returns the address to try next, or `None` if none is known.
     pub(crate) fn next(&mut self) -> Option<String> {
         if let Some(leader) = self.leader.take() {
             return Some(leader);
@@ -55,7 +55,7 @@ impl ControlAddresses {
         Some(address)
     }
 
-    /// The one asked leads: it is the first to be asked again when the session breaks.
+    /// Records that `address` is the leader. It is tried first when the session breaks.
     pub(crate) fn succeeded(&mut self, address: &str) {
         self.failures = 0;
         if let Some(index) = self.known.iter().position(|known| known == address) {
@@ -63,11 +63,11 @@ impl ControlAddresses {
         }
     }
 
-    /// The one asked did not help; it may have named another. Returns how long to wait.
+    /// Records a failure, possibly with a hint at the leader. Returns how long to wait.
     ///
-    /// A hint is followed at once, but two nodes that point at each other do not make this spin:
-    /// hints count as failures like any other answer. Whoever is named is asked in turn from then on: all that were
-    /// known may have been replaced meanwhile.
+    /// A hint is followed immediately. It still counts as a failure, so two nodes that point at
+    /// each other cannot cause a busy loop. The hinted address is remembered, because all known
+    /// nodes may have been replaced.
     pub(crate) fn failed(&mut self, leader: Option<String>) -> Duration {
         self.failures += 1;
         if let Some(leader) = &leader {
@@ -83,7 +83,7 @@ impl ControlAddresses {
         doubled.min(MAX_BACKOFF)
     }
 
-    /// Whether everybody known was asked in vain.
+    /// Returns whether all known addresses have failed.
     pub(crate) fn exhausted(&self) -> bool {
         self.failures > self.known.len()
     }
@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn everyone_is_asked_in_turn_with_growing_pauses() {
+    fn addresses_are_tried_in_turn_with_backoff() {
         let mut addresses = addresses(&["a", "b"]);
         let mut waits = Vec::new();
         let mut tried = Vec::new();
@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn a_hint_is_followed_at_once_and_a_leader_is_returned_to() {
+    fn a_hint_is_followed_immediately_and_the_leader_is_tried_first() {
         let mut addresses = addresses(&["a", "b", "c"]);
         assert_eq!(addresses.next().as_deref(), Some("a"));
         assert_eq!(addresses.failed(Some("c".to_owned())), Duration::ZERO);
@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn nodes_that_point_at_each_other_do_not_make_it_spin() {
+    fn circular_hints_do_not_cause_a_busy_loop() {
         let mut addresses = addresses(&["a", "b"]);
         let total: Duration = (0..100)
             .map(|_| {
@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_that_was_not_known_is_asked_however_long_it_takes() {
+    fn a_hinted_address_is_remembered_after_many_failures() {
         let mut addresses = addresses(&["a", "b"]);
         for _ in 0..20 {
             addresses.next();
@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn without_addresses_there_is_nobody() {
+    fn next_returns_none_without_addresses() {
         let mut addresses = addresses(&[]);
         assert_eq!(addresses.next(), None);
         assert!(!addresses.update(Vec::new()));

@@ -1,8 +1,7 @@
-//! The conversation with control: orders down, reports up.
+//! The session with the control plane, which sends orders and receives status reports.
 //!
-//! Routing never waits for it. Without control the last table goes on serving; with it, a new
-//! table is in use first, then durable, then acknowledged: what was acknowledged is not forgotten
-//! by a crash.
+//! Routing never waits for the session. A new table is first applied, then stored, and only then
+//! acknowledged, so an acknowledged table survives a crash.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -29,27 +28,26 @@ use crate::proxy::upstream::ConnectionPool;
 use crate::route::router::Router;
 use crate::trust::Trust;
 
-/// Renewal of the lease (docs/architecture.md).
+/// The interval of status reports, which renew the lease.
 const HEARTBEAT: Duration = Duration::from_secs(1);
-/// For a connection, and for control to take a report or begin to answer.
+/// For connecting, for the start of the session, and for sending a report.
 const TIMEOUT: Duration = Duration::from_secs(3);
-/// The largest order: a full table of some hundred thousand frontends.
+/// Enough for a full table with several hundred thousand upstreams.
 const MAX_ORDER_BYTES: usize = 64 << 20;
-/// Metadata in which a control node that does not lead names the one that does.
+/// The gRPC metadata key in which a follower returns the leader's address.
 const LEADER_METADATA: &str = "fleet-leader";
 
-/// What is known of control.
+/// Whether the control plane is reachable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ControlStatus {
-    /// Nobody has answered or refused yet.
+    /// No attempt has finished yet.
     Unknown,
-    /// Everybody known was asked in vain.
+    /// All known addresses have failed.
     Unreachable,
-    /// Orders come, and the first table of this contact is in use.
+    /// A session is open, and a table is in use.
     Connected,
 }
 
-/// Who this ingress is, and what the session works on.
 pub(crate) struct Session {
     pub(crate) cluster_id: String,
     pub(crate) node_id: u64,
@@ -62,19 +60,19 @@ pub(crate) struct Session {
     pub(crate) connections: TaskTracker,
     pub(crate) control_status: watch::Sender<ControlStatus>,
     pub(crate) started: Instant,
-    /// The highest fence obeyed.
+    /// The highest fence of any applied order.
     pub(crate) fence: wire::Fence,
     pub(crate) report_state: ReportState,
 }
 
-/// What reports carry from one to the next.
+/// The state that is carried from one report to the next.
 #[derive(Debug)]
 pub(crate) struct ReportState {
     nonce: u64,
     sequence: u64,
     wants_full: bool,
     reason: String,
-    /// The disk has not taken the table that is in use.
+    /// The current table could not be stored.
     unsaved: bool,
 }
 
@@ -90,25 +88,25 @@ impl Default for ReportState {
     }
 }
 
-/// How a session ended.
+/// Why a session ended.
 #[derive(Debug, thiserror::Error)]
 enum SessionEnd {
-    #[error("reaching control")]
+    #[error("cannot reach the control plane")]
     Unreachable(#[from] tonic::transport::Error),
-    #[error("control ended the session")]
+    #[error("the control plane ended the session with an error")]
     Refused(#[from] Box<tonic::Status>),
-    #[error("control ended the session without a word")]
+    #[error("the control plane closed the session")]
     Closed,
-    #[error("control did not answer in time")]
+    #[error("the control plane did not respond in time")]
     TimedOut(#[from] tokio::time::error::Elapsed),
-    #[error("an order came from a leader that has been replaced")]
+    #[error("received an order from a deposed leader")]
     Superseded,
-    #[error("this process has said goodbye")]
+    #[error("this process has sent its final report")]
     Stopped,
 }
 
 impl Session {
-    /// Holds a session with whoever leads, until it has said goodbye.
+    /// Keeps a session with the leader open until the final report has been sent.
     pub(crate) async fn run(mut self) {
         loop {
             // The agent may have stored new addresses.
@@ -125,7 +123,7 @@ impl Session {
                 return;
             }
             let leader = end.leader();
-            tracing::info!(%address, error = %error_chain(&end), ?leader, "no session with control");
+            tracing::info!(%address, error = %error_chain(&end), ?leader, "not connected to the control plane");
             let wait = self.addresses.failed(leader);
             if self.addresses.exhausted() {
                 self.control_status.send_replace(ControlStatus::Unreachable);
@@ -134,7 +132,7 @@ impl Session {
         }
     }
 
-    /// One session, from hello to its end.
+    /// Runs one session until it ends.
     async fn run_session(&mut self, address: &str) -> Result<std::convert::Infallible, SessionEnd> {
         let endpoint = Endpoint::from_shared(format!("https://{address}"))?
             .connect_timeout(TIMEOUT)
@@ -147,7 +145,7 @@ impl Session {
             IngressSessionsClient::new(channel).max_decoding_message_size(MAX_ORDER_BYTES);
         let (reports_sender, reports) = mpsc::channel(4);
         let hello = Report::Hello(self.hello());
-        // The channel is empty and its reader at hand, so this cannot fail.
+        // The channel is empty and its receiver exists, so this cannot fail.
         let _ = reports_sender.try_send(wire::IngressReport {
             report: Some(hello),
         });
@@ -166,9 +164,11 @@ impl Session {
                     let order = order.map_err(Box::new)?.ok_or(SessionEnd::Closed)?;
                     let is_full = matches!(order.routes, Some(RouteUpdate::Full(_)));
                     self.apply_order(order).await?;
-                    // Not before: who leads no more is not to be asked first again.
+                    // Only after the fence check, so that a deposed leader is not tried first
+                    // again.
                     self.addresses.succeeded(address);
-                    // Asked for at once, a table that makes no sense would come back at once.
+                    // Wait for the next heartbeat, because an immediate request would return the
+                    // same invalid table in a busy loop.
                     if is_full && self.report_state.wants_full {
                         continue;
                     }
@@ -188,7 +188,7 @@ impl Session {
                 .map_err(|_| SessionEnd::Closed)?;
             if *phase.borrow() == Phase::Stopped {
                 drop(reports_sender);
-                // Control ends its side once it has read ours to the end.
+                // The control plane closes its stream after it has read all reports.
                 let rest = async { while let Ok(Some(_)) = orders.message().await {} };
                 tokio::time::timeout(TIMEOUT, rest).await?;
                 return Err(SessionEnd::Stopped);
@@ -196,8 +196,8 @@ impl Session {
         }
     }
 
-    /// Does what an order says. An order that makes no sense is answered by asking for a full
-    /// table; only one from the past ends the session.
+    /// Applies an order. Invalid routes cause a request for a full table. Only an outdated fence
+    /// ends the session.
     async fn apply_order(&mut self, order: wire::IngressOrder) -> Result<(), SessionEnd> {
         let order_fence = order.fence.unwrap_or_default();
         if (order_fence.term, order_fence.index) < (self.fence.term, self.fence.index) {
@@ -220,7 +220,7 @@ impl Session {
             }
             Some(Err(error)) => {
                 let reason = error.to_string();
-                tracing::warn!(reason, "asking control for a full table");
+                tracing::warn!(reason, "requesting a full route table");
                 self.report_state.wants_full = true;
                 self.report_state.reason = reason;
                 false
@@ -235,9 +235,9 @@ impl Session {
         Ok(())
     }
 
-    /// A table that cannot be stored is still the right one to route by: said, not refused.
+    /// Stores the current table. A failure is reported, but the table stays in use.
     ///
-    /// A process that was replaced leaves the file to the other.
+    /// A process that has been replaced leaves the file to its successor.
     async fn save(&mut self) {
         if self.lifecycle.is_replaced() {
             return;
@@ -262,9 +262,12 @@ impl Session {
             Err(panicked) => error_chain(&panicked),
         };
         if !std::mem::replace(&mut self.report_state.unsaved, true) {
-            tracing::error!(error = problem, "the route table is in use but not durable");
+            tracing::error!(
+                error = problem,
+                "the route table is in use but could not be stored"
+            );
         }
-        self.report_state.reason = format!("the table is not durable: {problem}");
+        self.report_state.reason = format!("the route table could not be stored: {problem}");
     }
 
     fn hello(&self) -> wire::IngressHello {
@@ -302,7 +305,7 @@ impl Session {
 }
 
 impl SessionEnd {
-    /// The node that leads, as one that does not says.
+    /// Returns the leader's address if a follower has sent it.
     fn leader(&self) -> Option<String> {
         let Self::Refused(status) = self else {
             return None;

@@ -1,4 +1,4 @@
-//! The table on disk, by which an ingress starts when no control answers.
+//! Stores the route table on disk, so that the ingress can start without the control plane.
 
 use std::fs::File;
 use std::io;
@@ -9,11 +9,10 @@ use prost::Message as _;
 
 use crate::config::write_atomic;
 
-/// "FLIT", the format, the crc32c of the rest.
+/// The file starts with "FLIT", the format version, and the CRC-32C of the rest.
 const MAGIC: &[u8; 5] = b"FLIT\x01";
 const HEADER: usize = MAGIC.len() + 4;
 
-/// Where the table lies.
 #[derive(Clone, Debug)]
 pub(crate) struct TableStore {
     path: PathBuf,
@@ -21,18 +20,18 @@ pub(crate) struct TableStore {
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Error {
-    #[error("reading {path}")]
+    #[error("failed to read {path}")]
     Read { path: PathBuf, source: io::Error },
-    #[error("{path} is not a route table of this format")]
+    #[error("{path} is not a route table in a supported format")]
     Format { path: PathBuf },
-    #[error("{path} fails its checksum")]
+    #[error("{path} has a wrong checksum")]
     Checksum { path: PathBuf },
-    #[error("decoding {path}")]
+    #[error("failed to decode {path}")]
     Decode {
         path: PathBuf,
         source: prost::DecodeError,
     },
-    #[error("writing {path}")]
+    #[error("failed to write {path}")]
     Write { path: PathBuf, source: io::Error },
 }
 
@@ -41,7 +40,7 @@ impl TableStore {
         Self { path }
     }
 
-    /// The table stored last, if there is one.
+    /// Returns the stored table, or `None` if there is no file.
     pub(crate) fn load(&self) -> Result<Option<DurableTable>, Error> {
         let path = || self.path.clone();
         let bytes = match std::fs::read(&self.path) {
@@ -68,7 +67,7 @@ impl TableStore {
         })
     }
 
-    /// Replaces it: a crash at any moment leaves the old one or the new one.
+    /// Replaces the file atomically.
     pub(crate) fn save(&self, table: &DurableTable) -> Result<(), Error> {
         let body = table.encode_to_vec();
         let mut bytes = Vec::with_capacity(HEADER + body.len());
@@ -83,7 +82,7 @@ impl TableStore {
 
     fn replace(&self, bytes: &[u8]) -> io::Result<()> {
         self.path.parent().map_or(Ok(()), std::fs::create_dir_all)?;
-        // While one process takes the place of another, both are told the same and write it.
+        // While one ingress process replaces another, both receive the same table and write it.
         let lock = File::create(self.path.with_extension("lock"))?;
         lock.lock()?;
         write_atomic(&self.path, bytes, 0o600)
@@ -95,10 +94,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_damaged_is_not_loaded() {
+    fn a_damaged_file_is_rejected() {
         let directory = tempfile::tempdir().expect("a directory");
         let store = TableStore::new(directory.path().join("ingress/table.pb"));
-        assert!(store.load().expect("nothing there").is_none());
+        assert!(store.load().expect("no file").is_none());
 
         let table = DurableTable {
             cluster_id: "c1".to_owned(),
@@ -115,10 +114,10 @@ mod tests {
             std::fs::write(&store.path, &damaged).expect("write");
             assert!(
                 store.load().is_err(),
-                "byte {at} changed and nobody noticed"
+                "a change of byte {at} was not detected"
             );
             std::fs::write(&store.path, &valid[..at]).expect("write");
-            assert!(store.load().is_err(), "cut at {at} and nobody noticed");
+            assert!(store.load().is_err(), "truncation at {at} was not detected");
         }
     }
 }

@@ -1,21 +1,21 @@
-//! Whose clients are let in: networks as sets of addresses that are fast to ask.
+//! Client allowlists.
 //!
-//! Networks become ranges, those that touch or overlap one; the ranges are disjoint and ascending, so a
-//! binary search finds the only one that an address may lie in: six comparisons for fifty rules.
+//! Networks are merged into disjoint, sorted ranges, so a lookup is a binary search: six
+//! comparisons for fifty rules.
 
 use std::net::IpAddr;
 use std::sync::Arc;
 
 use crate::config::Network;
 
-/// A set of addresses.
+/// A set of IP addresses.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct IpSet {
     v4: Arc<[(u32, u32)]>,
     v6: Arc<[(u128, u128)]>,
 }
 
-/// Everything that must let a client in; nothing at all lets everybody in.
+/// A client must be in every one of these sets. Without any set, all clients are allowed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Allowlist(Vec<IpSet>);
 
@@ -54,7 +54,7 @@ impl Allowlist {
     }
 }
 
-/// Ranges in order, with those that touch or overlap made one. `next` is what follows a number.
+/// Sorts ranges and merges those that touch or overlap. `next` returns the successor of a number.
 fn merge_ranges<N: Copy + Ord>(
     mut ranges: Vec<(N, N)>,
     next: impl Fn(N) -> Option<N>,
@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn everything_that_is_said_must_let_a_client_in() {
+    fn a_client_must_be_in_every_list() {
         let office = networks(&["10.0.0.0/8", "2001:db8::/32"]);
         let guests = networks(&["10.1.0.0/16"]);
         let table: [(&[&Vec<Network>], &str, bool); 9] = [
@@ -107,12 +107,12 @@ mod tests {
         for (lists, address, expected) in table {
             let admission = Allowlist::new(lists.iter().copied());
             let allows = admission.allows(address.parse().unwrap());
-            assert_eq!(allows, expected, "{address} by {lists:?}");
+            assert_eq!(allows, expected, "{address} with {lists:?}");
         }
     }
 
     #[test]
-    fn all_there_is_is_one_range_of_each_family() {
+    fn adjacent_networks_merge_into_one_range_per_family() {
         let halves = ["0.0.0.0/1", "128.0.0.0/1", "10.0.0.0/8", "::/1", "8000::/1"];
         let all = IpSet::new(&networks(&halves));
         assert_eq!(
@@ -122,9 +122,9 @@ mod tests {
     }
 
     proptest! {
-        /// Networks of few bits within few addresses, so that they nest, touch and repeat.
+        /// The networks are small and close together, so that they nest, touch and repeat.
         #[test]
-        fn it_is_the_same_as_asking_every_network(
+        fn a_lookup_matches_a_linear_search(
             generated in proptest::collection::vec((any::<bool>(), 0..64_u32, 0..7_u8), 0..50),
             probe in 0..80_u32,
         ) {

@@ -1,7 +1,7 @@
-//! What one address may open: connections at once, and handshakes of TLS a second.
+//! Limits per client address on open connections and on TLS handshakes per second.
 //!
-//! A connection belongs to no environment before it asks for something, so these are settings of the
-//! node. Trusted proxies and balancers are exempt: they come for everybody, and tell for whom.
+//! A connection belongs to no environment before its first request, so these are node settings.
+//! Trusted proxies and load balancers are exempt, because they connect on behalf of many clients.
 
 use std::io;
 use std::net::IpAddr;
@@ -15,22 +15,22 @@ use super::rate_limit::RateLimit;
 use crate::clock::now_ns;
 use crate::config::Network;
 
-/// What an address may open; what is absent is without limit.
+/// Limits for one client address. `None` means unlimited.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct PerIpLimits {
-    /// Connections at once.
+    /// Concurrent connections.
     pub connections: Option<NonZeroU32>,
-    /// Handshakes of TLS a second, and as many at once after a silence.
+    /// TLS handshakes per second. This is also the burst size.
     pub handshakes: Option<NonZeroU32>,
 }
 
-/// Counts what comes.
+/// Enforces [`PerIpLimits`] on new connections.
 #[derive(Debug)]
 pub(crate) struct ConnectionLimiter {
     per_ip: Arc<PerIpTable>,
     trusted: Vec<Network>,
     limits: PerIpLimits,
-    /// Zero of the clock that handshakes are paced by.
+    /// The origin of the rate limit's clock.
     started: Instant,
 }
 
@@ -49,11 +49,11 @@ impl ConnectionLimiter {
         }
     }
 
-    /// Counts a connection in, until what is answered is dropped.
+    /// Counts a connection until the returned permit is dropped.
     ///
     /// # Errors
-    /// When its client has opened too much. It is closed without a word: an answer would cost more than
-    /// the connection.
+    /// If the client exceeds a limit. The connection is then closed without a response, which would
+    /// cost more than the connection did.
     pub(crate) fn acquire(&self, client: IpAddr, tls: bool) -> io::Result<Option<IpPermit>> {
         let PerIpLimits {
             connections,
@@ -67,7 +67,7 @@ impl ConnectionLimiter {
         let now = now_ns(self.started);
         let acquire = |scope, max, rate| {
             let permit = self.per_ip.acquire(scope, client, max, rate, now);
-            permit.map_err(|_| io::Error::other("its address has opened too many"))
+            permit.map_err(|_| io::Error::other("the client address exceeds its connection limit"))
         };
         let ip_permit = match connections {
             None => None,
@@ -86,7 +86,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_address_has_so_many_connections_and_handshakes_and_proxies_have_all() {
+    fn connections_and_handshakes_are_limited_except_for_trusted_proxies() {
         let trusted = vec!["10.0.0.0/8".parse().unwrap()];
         let limits = PerIpLimits {
             connections: NonZeroU32::new(2),
@@ -97,8 +97,8 @@ mod tests {
         let acquire =
             |address: &str, tls| connection_limiter.acquire(address.parse().unwrap(), tls);
         let first = acquire("192.0.2.1", true).unwrap();
-        acquire("192.0.2.1", true).expect_err("a second handshake at once");
-        // The connection that was refused is not counted.
+        acquire("192.0.2.1", true).expect_err("a second handshake within a second");
+        // The rejected connection is not counted.
         let second = acquire("192.0.2.1", false).unwrap();
         acquire("192.0.2.1", false).expect_err("a third connection");
         drop(first);

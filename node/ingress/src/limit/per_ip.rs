@@ -1,14 +1,13 @@
-//! What each client address has in flight and when its next request is due, in memory of one size.
+//! Per-address counters for concurrency and rate limits, in a fixed amount of memory.
 //!
-//! A table of a fixed number of places, in buckets of eight: an address has its bucket by a keyed hash, so
-//! that nobody can choose addresses that meet in one. Who has nothing in flight and is not early has
-//! nothing to be remembered, so his place is anybody's. When all places of a bucket are taken, the one
-//! without anything in flight that would be forgotten first is given away; when all have something in
-//! flight, whoever comes is let in uncounted. So a flood of addresses can make the table forget, never
-//! grow, and refuses nobody who has done nothing; against floods there are the limits of all together.
+//! The table has buckets of eight entries. A keyed hash selects the bucket, so an attacker cannot
+//! choose addresses that collide. When a bucket is full, the entry that has nothing in flight and
+//! expires first is evicted. If all entries have something in flight, the new client is admitted
+//! without being counted. A flood of addresses can therefore evict entries, but cannot grow the
+//! table or get other clients rejected. The environment-wide limits protect against such floods.
 //!
-//! Of IPv6 a /64 counts as one address: it is the least that a subscriber is given (RFC 6177), and all of
-//! it is his to come from.
+//! An IPv6 /64 counts as one address, because that is the smallest prefix that a subscriber gets
+//! (RFC 6177).
 
 use std::hash::{BuildHasher as _, Hash, RandomState};
 use std::net::IpAddr;
@@ -16,12 +15,10 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use super::rate_limit::{RateLimit, RetryAfter};
 
-/// Places of a bucket.
 const BUCKET_SIZE: usize = 8;
-/// With [`PLACES`] and 24 bytes for each, 1.6 MiB; taken when the first address is counted.
+/// 1.6 MiB at 24 bytes per entry, allocated on first use.
 const BUCKETS: usize = 8_192;
 
-/// The addresses of an ingress.
 #[derive(Debug, Default)]
 pub(crate) struct PerIpTable {
     hasher: RandomState,
@@ -32,26 +29,26 @@ type Bucket = [Entry; BUCKET_SIZE];
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Entry {
-    /// Hash of whose it is; 0: nobody's.
+    /// The hash of the scope and the address. 0 means that the entry is free.
     tag: u64,
-    /// Nanoseconds by the clock of the ingress at which the next one is due.
+    /// When the next request is due, in nanoseconds since the ingress started.
     due: u64,
     in_flight: u32,
 }
 
-/// Counts one in flight until it is dropped.
+/// Counts a request or connection as in flight until it is dropped.
 #[derive(Debug)]
 pub(crate) struct IpPermit {
     table: Arc<PerIpTable>,
-    /// 0: not counted.
+    /// 0 if nothing was counted.
     tag: u64,
 }
 
 impl PerIpTable {
-    /// Counts one of an address in, within a purpose that keeps its counts apart.
+    /// Counts a request or connection of `address`. Each `scope` has separate counters.
     ///
     /// # Errors
-    /// When there are too many, or it is too early; then nothing is counted.
+    /// If `max` or `rate` is exceeded. Nothing is counted then.
     pub(crate) fn acquire(
         self: &Arc<Self>,
         scope: u64,
@@ -100,7 +97,7 @@ impl PerIpTable {
     }
 }
 
-/// What counts as one address.
+/// Returns the part of an address that identifies a client.
 pub(crate) fn client_key(address: IpAddr) -> impl Hash {
     match address.to_canonical() {
         IpAddr::V4(address) => (true, u64::from(address.to_bits())),
@@ -108,7 +105,8 @@ pub(crate) fn client_key(address: IpAddr) -> impl Hash {
     }
 }
 
-/// The place of a tag, which is its own from now on; `None` when all are held by others.
+/// Returns the entry for `tag`, evicting another if necessary. Returns `None` if all entries have
+/// something in flight.
 fn find_or_evict(bucket: &mut Bucket, tag: u64) -> Option<&mut Entry> {
     let own = bucket.iter().position(|entry| entry.tag == tag);
     let evict = || {
@@ -133,7 +131,7 @@ impl Drop for IpPermit {
             return;
         }
         let mut bucket = self.table.bucket(self.tag);
-        // Who has something in flight keeps its place.
+        // An entry with something in flight is never evicted.
         if let Some(entry) = bucket.iter_mut().find(|entry| entry.tag == self.tag) {
             entry.in_flight -= 1;
         }
@@ -155,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn each_address_has_its_own_count_and_of_ipv6_each_64() {
+    fn each_ipv4_address_and_ipv6_prefix_is_counted_separately() {
         let table = Arc::new(PerIpTable::default());
         let acquire = |client: &str| table.acquire(1, address(client), Some(2), None, 0);
         let held = [acquire("192.0.2.1").unwrap(), acquire("192.0.2.1").unwrap()];
@@ -163,7 +161,7 @@ mod tests {
         assert_eq!(acquire("::ffff:192.0.2.1").unwrap_err(), RetryAfter(0));
         drop(acquire("192.0.2.2").unwrap());
         let other = table.acquire(2, address("192.0.2.1"), Some(2), None, 0);
-        drop(other.expect("another purpose"));
+        drop(other.expect("another scope"));
         drop(held);
         drop(acquire("192.0.2.1").unwrap());
 
@@ -176,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_too_early_is_told_for_how_long_and_nothing_is_counted() {
+    fn a_rate_limited_request_gets_a_retry_time_and_is_not_counted() {
         let table = Arc::new(PerIpTable::default());
         let client = address("192.0.2.1");
         let acquire = |now| table.acquire(1, client, Some(9), slow(), now);
@@ -193,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn a_flood_of_addresses_makes_it_forget_and_never_grow() {
+    fn a_flood_of_addresses_evicts_only_idle_entries() {
         let table = Arc::new(PerIpTable::default());
         let steady = address("192.0.2.1");
         let mut held: Vec<IpPermit> = (0..3)
@@ -203,15 +201,16 @@ mod tests {
         for number in 0..flood {
             let v6 = IpAddr::V6(Ipv6Addr::from_bits(number << 64));
             let ip_permit = table.acquire(1, v6, None, slow(), 7);
-            assert!(ip_permit.is_ok(), "{number} has done nothing yet");
+            assert!(ip_permit.is_ok(), "new client {number} was rejected");
         }
-        // Who has something in flight is never forgotten.
+        // An entry with something in flight is never evicted.
         assert!(table.acquire(1, steady, Some(3), None, 0).is_err());
         held.pop();
         held.push(table.acquire(1, steady, Some(3), None, 0).unwrap());
         assert!(table.acquire(1, steady, Some(3), None, 0).is_err());
 
-        // Everybody holds something, and there is no place left: let in, uncounted, and nothing breaks.
+        // When all entries have something in flight, further clients are admitted without being
+        // counted.
         let permits: Vec<IpPermit> = (0..flood)
             .map(|number| {
                 let v4 = IpAddr::V4(Ipv4Addr::from_bits(number as u32));

@@ -21,7 +21,7 @@ impl Quota {
         Self { free }
     }
 
-    /// An empty share.
+    /// Returns an empty share.
     pub(crate) fn share(&self) -> Share {
         let quota = self.clone();
         Share { quota, bytes: 0 }
@@ -29,7 +29,8 @@ impl Quota {
 }
 
 impl Share {
-    /// Grows to at least `bytes`. Returns false, and stays as it is, if the quota has too little left.
+    /// Grows to at least `bytes`. Returns false, and stays as it is, if the quota has too little
+    /// left.
     pub(crate) fn grow_to(&mut self, bytes: u64) -> bool {
         let more = bytes.saturating_sub(self.bytes);
         let take = |free: u64| free.checked_sub(more);

@@ -1,23 +1,22 @@
-//! How fast something may come, and how much of it may be there at once. Pure: times in, verdicts out.
+//! Rate limiting with the generic cell rate algorithm (ITU-T I.371, annex A, virtual scheduling).
 
-/// So many a second in the long run, and some at once after a silence.
+/// A sustained rate with a burst allowance.
 ///
-/// The generic cell rate algorithm (ITU-T I.371, annex A, virtual scheduling): all that is remembered is
-/// when the next one would be due if they came evenly. Who comes before that by more than the burst
-/// allows is refused, and costs nothing.
+/// The only state is the time at which the next request would be due at an even rate. A request
+/// that is earlier than the burst allows is rejected, and does not change that state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct RateLimit {
-    /// Nanoseconds from one to the next.
+    /// Nanoseconds between two requests.
     interval: u64,
-    /// Nanoseconds by which one may come before it is due.
+    /// Nanoseconds by which a request may be early.
     tolerance: u64,
 }
 
-/// Too early: nanoseconds until it will not be.
+/// A request exceeds a limit. Contains the nanoseconds until it would be admitted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct RetryAfter(pub(crate) u64);
 
-/// By so many nanoseconds threads may differ about what time it is.
+/// The tolerated difference between the cached clocks of two threads, in nanoseconds.
 const CLOCK_SKEW: u64 = 1_000_000_000;
 
 impl RateLimit {
@@ -31,9 +30,9 @@ impl RateLimit {
         })
     }
 
-    /// When the next one is due if one comes now; `due` is when this one was, 0 for the first.
+    /// Admits a request at `now`, and returns the new due time. `due` is 0 for the first request.
     pub(crate) fn admit(self, due: u64, now: u64) -> Result<u64, RetryAfter> {
-        // Further ahead than this pace lets anybody come: left by a slower one, before the limit was changed.
+        // A due time beyond this was left by a lower rate, before the limit was changed.
         let max = now.saturating_add(self.tolerance + self.interval + CLOCK_SKEW);
         let due = match due > max {
             true => now + self.tolerance,
@@ -47,7 +46,7 @@ impl RateLimit {
 }
 
 impl RetryAfter {
-    /// Whole seconds after which to try again; at least one.
+    /// Returns the value for the `Retry-After` header, which is at least 1.
     pub(crate) fn seconds(self) -> u32 {
         u32::try_from(self.0.div_ceil(1_000_000_000))
             .unwrap_or(u32::MAX)
@@ -66,11 +65,11 @@ mod tests {
     }
 
     #[test]
-    fn a_faster_pace_does_not_wait_for_what_a_slower_one_has_left() {
+    fn a_raised_limit_takes_effect_immediately() {
         let (slow, fast) = (rate_limit(1, 1_000), rate_limit(500, 1_000));
         let due = (0..1_000).fold(0, |due, _| slow.admit(due, 0).unwrap());
-        let due = fast.admit(due, 1).expect("let in");
-        // And the next one after its own interval.
+        let due = fast.admit(due, 1).expect("admitted");
+        // The next request is admitted after the new interval.
         assert!(fast.admit(due, 1).is_err());
         assert!(fast.admit(due, 2_000_001).is_ok());
     }
@@ -78,7 +77,7 @@ mod tests {
     const SECOND: u64 = 1_000_000_000;
 
     #[test]
-    fn a_burst_and_then_evenly() {
+    fn a_burst_is_followed_by_the_sustained_rate() {
         let limit = rate_limit(10, 3);
         let mut due = 0;
         for _ in 0..3 {
@@ -88,7 +87,7 @@ mod tests {
         let later = SECOND + SECOND / 10;
         due = limit.admit(due, later).unwrap();
         assert!(limit.admit(due, later).is_err());
-        // After a silence the burst is whole again, and no more than that.
+        // After an idle period, exactly one full burst is available.
         let mut admitted = 0;
         while let Ok(next) = limit.admit(due, 100 * SECOND) {
             (due, admitted) = (next, admitted + 1);
@@ -99,10 +98,10 @@ mod tests {
     }
 
     proptest! {
-        /// In no stretch of time do more come than the rate and one burst allow, and who comes evenly at
-        /// the rate is never refused.
+        /// No interval admits more than the rate plus one burst, and evenly spaced requests at the
+        /// rate are never rejected.
         #[test]
-        fn no_more_than_was_promised_and_no_less(
+        fn exactly_the_rate_and_burst_are_admitted(
             per_second in 1..2_000_u32,
             burst in 1..50_u32,
             gaps in proptest::collection::vec(0..SECOND / 50, 1..300),

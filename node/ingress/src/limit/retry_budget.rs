@@ -3,36 +3,36 @@
 
 use std::sync::atomic::{AtomicI64, Ordering};
 
-/// Repeats are at most a fifth of requests, plus a reserve so that a quiet environment can lose
-/// a frontend without losing a request.
+/// Allows retries for a fifth of all requests. A reserve lets an environment with little traffic
+/// lose an upstream without failing requests.
 #[derive(Debug)]
 pub(crate) struct RetryBudget {
-    /// In fifths of a repeat.
     tokens: AtomicI64,
 }
 
-/// A repeat costs this many fifths; a request brings one.
+/// The tokens that a retry costs. Each request adds one.
 const RETRY_COST: i64 = 5;
 
-/// The most that is saved: what a frontend with some hundred requests in flight takes with it.
+/// Enough for the failure of an upstream with 200 requests in flight.
 const MAX_TOKENS: i64 = 200 * RETRY_COST;
 
 impl RetryBudget {
-    /// A full one.
+    /// Returns a full budget.
     pub(crate) fn new() -> Self {
         Self {
             tokens: AtomicI64::new(MAX_TOKENS),
         }
     }
 
-    /// A request came. Racing requests may overshoot the cap by one each, which is nothing.
+    /// Adds the token of one request. Concurrent requests may each exceed the maximum by one, which
+    /// is harmless.
     pub(crate) fn deposit(&self) {
         if self.tokens.load(Ordering::Relaxed) < MAX_TOKENS {
             self.tokens.fetch_add(1, Ordering::Relaxed);
         }
     }
 
-    /// Pays for one repeat, or refuses it.
+    /// Takes the tokens for one retry. Returns false if there are too few.
     pub(crate) fn withdraw(&self) -> bool {
         let pay = |tokens: i64| (tokens >= RETRY_COST).then_some(tokens - RETRY_COST);
         self.tokens
@@ -46,7 +46,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_fifth_is_the_most_in_the_long_run() {
+    fn sustained_retries_are_limited_to_a_fifth_of_requests() {
         let budget = RetryBudget::new();
         let reserve = (0..).take_while(|_| budget.withdraw()).count();
         assert_eq!(reserve, 200);

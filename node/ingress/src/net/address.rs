@@ -1,4 +1,4 @@
-//! Where a frontend listens, as its worker said it.
+//! The address of an upstream, as its worker reported it.
 
 use std::fmt;
 use std::io;
@@ -7,8 +7,8 @@ use std::str::FromStr;
 
 use crate::config::Endpoint;
 
-/// An IP address or the name of a node, and a port. A name is looked up for each connection: a
-/// node may change its address, and connections are made seldom.
+/// An IP address or a node's host name, with a port. A name is resolved for each new connection,
+/// because a node may change its address and new connections are rare.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Address {
     Ip(SocketAddr),
@@ -36,7 +36,7 @@ impl fmt::Display for Address {
 }
 
 impl Address {
-    /// A connection to it; the first of a name's addresses that answers.
+    /// Connects to the first resolved address that accepts.
     pub(crate) async fn connect(&self) -> io::Result<tokio::net::TcpStream> {
         match self {
             Self::Ip(address) => tokio::net::TcpStream::connect(address).await,

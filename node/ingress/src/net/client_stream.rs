@@ -1,4 +1,4 @@
-//! A client's connection, plain or behind TLS.
+//! A client socket, with or without TLS.
 
 use std::io;
 use std::mem::MaybeUninit;
@@ -13,11 +13,11 @@ use tokio::net::TcpStream;
 
 use super::write_timeout::PeerClosed;
 
-/// What is read at once from a client. On the stack: it costs nothing until something comes.
+/// The read buffer is on the stack, so an idle connection needs no memory for it.
 const READ_SIZE: usize = 32 << 10;
 
-/// Reads what there is, and takes no more room for it than it needs: there are many connections, and most
-/// have nothing to say. Tells how much it was.
+/// Appends the available bytes to `into`, and allocates only as much as they need, because most
+/// connections are idle. Returns the number of bytes read.
 pub(crate) fn poll_read_unbuffered(
     from: &mut (impl AsyncRead + Unpin),
     cx: &mut Context<'_>,
@@ -30,16 +30,15 @@ pub(crate) fn poll_read_unbuffered(
     Poll::Ready(Ok(read.filled().len()))
 }
 
-/// Bytes of a client, whatever they came through.
 #[derive(Debug)]
 pub(crate) enum ClientStream {
     Plain(TcpStream),
-    /// Boxed: a session is a kilobyte, and most plain connections need none.
+    /// Boxed, because a TLS session takes a kilobyte that plain connections do not need.
     Tls(Box<WebStream>),
 }
 
 impl ClientStream {
-    /// The version of TLS, where there is any.
+    /// Returns the TLS version, or `None` for plain HTTP.
     pub(crate) fn tls(&self) -> Option<&'static str> {
         match self {
             Self::Plain(_) => None,
@@ -62,7 +61,7 @@ impl PeerClosed for ClientStream {
 }
 
 impl ClientStream {
-    /// Ready when there is something to read that the kernel knows of, or the end.
+    /// Returns `Ready` when the TCP socket is readable or closed.
     pub(crate) fn poll_read_ready(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match self {
             Self::Plain(stream) => stream.poll_read_ready(cx),
@@ -71,7 +70,7 @@ impl ClientStream {
     }
 }
 
-/// Does the same with either.
+/// Evaluates an expression for either variant.
 macro_rules! either {
     ($stream:expr, $inner:ident => $body:expr) => {
         match $stream {

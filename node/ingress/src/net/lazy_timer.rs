@@ -1,20 +1,20 @@
-//! A timer that is seldom set.
+//! A timer that is rarely reset.
 //!
-//! Every request is waited for so long and no longer, and nearly every one is answered long before. To
-//! set a timer of the runtime and to take it back costs a lock each. So an alarm that would ring too
-//! early is left as it is: when it rings, it is set to what is due by then.
+//! Every request has a timeout, and nearly every request finishes long before it. Setting and
+//! cancelling a runtime timer each take a lock. So a timer that is set too early is left running,
+//! and is only reset to the current deadline when it fires.
 
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use tokio::time::{Instant, Sleep};
 
-/// Rings for one waiter after another.
+/// A timer that successive requests reuse.
 #[derive(Debug, Default)]
 pub(crate) struct LazyTimer(Option<Pin<Box<Sleep>>>);
 
 impl LazyTimer {
-    /// Ready from `at` on.
+    /// Returns `Ready` once `at` has passed.
     pub(crate) fn poll(&mut self, at: Instant, cx: &mut Context<'_>) -> Poll<()> {
         let sleep = self
             .0
@@ -40,10 +40,10 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn it_rings_when_it_should_whatever_it_was_set_to_before() {
+    async fn the_timer_fires_at_the_latest_requested_deadline() {
         let (mut timer, started_at) = (LazyTimer::default(), Instant::now());
         let due = |millis| started_at + Duration::from_millis(millis);
-        // Asked for and not waited for: later, sooner, and later again.
+        // Poll without waiting: a late deadline, an earlier one, and a late one again.
         for millis in [60_000, 200, 30_000] {
             let polled = poll_fn(|cx| Poll::Ready(timer.poll(due(millis), cx)));
             assert!(polled.await.is_pending());
@@ -52,6 +52,6 @@ mod tests {
             poll_fn(|cx| timer.poll(due(millis), cx)).await;
             assert!(Instant::now() >= due(millis), "{millis} ms too early");
         }
-        assert!(Instant::now() < due(20_000), "it did not ring");
+        assert!(Instant::now() < due(20_000), "the timer did not fire");
     }
 }

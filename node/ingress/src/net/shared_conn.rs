@@ -14,25 +14,24 @@ use super::write_timeout::WriteTimeout;
 use crate::limit;
 use crate::protocol::http1::head;
 
-/// A client's connection. The request's body is read from it by whoever sends that on, and the response
-/// written to it, so both hold it; never for longer than one step.
+/// Both the reader and the writer hold the connection. Each locks it for a single poll.
 #[derive(Debug)]
 pub(crate) struct SharedConn(Mutex<ConnState>);
 
 #[derive(Debug)]
 pub(crate) struct ConnState {
-    /// None when the engine has it.
+    /// `None` after the connection was closed or handed over to hyper.
     stream: Option<WriteTimeout<ClientStream>>,
     pub(crate) unread: BytesMut,
-    /// Of the present request's body, what nobody has taken.
+    /// The bytes of the current request body that have not been consumed.
     body_remaining: u64,
-    /// Who waits for more of that body in a task of his own.
+    /// Wakes a body reader that runs in another task.
     body_waker: Option<Waker>,
-    /// Requests until now: who still holds the body of an earlier one gets nothing of a later one.
+    /// Prevents the reader of an earlier request from reading the body of a later one.
     request_number: u64,
 }
 
-/// A request's body, to be read from its client's connection.
+/// Reads a request body with a known length from the client connection.
 #[derive(Debug)]
 pub(crate) struct RequestBodyReader {
     conn: Arc<SharedConn>,
@@ -40,18 +39,19 @@ pub(crate) struct RequestBodyReader {
     remaining: u64,
 }
 
-/// What the engine has to go on with: the connection, and bytes of a request that is not usual.
+/// The connection and its unread bytes, for the handover to hyper.
 pub(crate) type Handover = (WriteTimeout<ClientStream>, BytesMut);
 
 impl RequestBodyReader {
-    /// The next piece.
+    /// Reads the next chunk.
     pub(crate) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<Bytes>> {
         let mut state = self.conn.state();
         if state.request_number != self.request_number {
             return Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into()));
         }
         if state.unread.is_empty() {
-            // A little more than there is: a read that fills its room is followed by one in vain.
+            // Slightly more than needed, because a read that fills the buffer is followed by
+            // another system call.
             let remaining = usize::try_from(self.remaining).unwrap_or(usize::MAX);
             let mut unread = BytesMut::with_capacity(remaining.min(limit::UPSTREAM_BUFFER) + 64);
             let read = poll_read_buf(Pin::new(state.stream()?), cx, &mut unread);
@@ -68,12 +68,11 @@ impl RequestBodyReader {
         Poll::Ready(Ok(piece))
     }
 
-    /// Whether all of it has been read from the connection.
+    /// Returns whether the whole body has been read from the socket.
     pub(crate) fn has_arrived(&self) -> bool {
         self.conn.state().body_received()
     }
 
-    /// Bytes that are still to come.
     pub(crate) fn remaining(&self) -> u64 {
         self.remaining
     }
@@ -95,15 +94,15 @@ impl SharedConn {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Ends a connection on which nothing is under way.
+    /// Shuts down an idle connection.
     pub(crate) async fn close(&self) -> Option<WriteTimeout<ClientStream>> {
         let (mut stream, _) = self.state().take_stream()?;
         stream.shutdown().await.ok()?;
         Some(stream)
     }
 
-    /// Ends the connection after a response. What its client still sends is taken for a while, or the kernel
-    /// would reset the connection, and the client might lose what it was told.
+    /// Closes the connection after a response, and discards input for a short time. Otherwise the
+    /// kernel would reset the connection, and the client could lose the response.
     pub(crate) async fn lingering_close(&self) {
         let lingering_close = async {
             if let Some(mut stream) = self.close().await {
@@ -142,12 +141,12 @@ impl ConnState {
         Some((stream, std::mem::take(&mut self.unread)))
     }
 
-    /// Whether all of the request was read, if not taken.
+    /// Returns whether the whole body has been read from the socket.
     pub(crate) fn body_received(&self) -> bool {
         self.unread.len() as u64 >= self.body_remaining
     }
 
-    /// Passes over what nobody has taken of the request, if all of it is there.
+    /// Discards the unconsumed part of the body. Returns false if some of it has not arrived.
     pub(crate) fn skip_body(&mut self) -> bool {
         let whole = self.body_received();
         self.end_request();
@@ -155,7 +154,7 @@ impl ConnState {
         whole
     }
 
-    /// Nobody gets any more of the present body, and who waits for it learns that.
+    /// Invalidates the current body reader and wakes it.
     fn end_request(&mut self) {
         self.request_number += 1;
         if let Some(body_waker) = self.body_waker.take() {
@@ -163,7 +162,7 @@ impl ConnState {
         }
     }
 
-    /// Waits for the next request; false when there will be none.
+    /// Waits for the next request. Returns false if there will be none.
     pub(crate) fn poll_next_request(
         &mut self,
         closing: bool,
@@ -179,10 +178,10 @@ impl ConnState {
         self.poll_read(cx).map_ok(|count| count > 0)
     }
 
-    /// Ready when the client leaves although it wanted an answer.
+    /// Returns `Ready` when the client disconnects while it waits for a response.
     pub(crate) fn poll_disconnected(&mut self, cx: &mut Context<'_>) -> Poll<io::Error> {
-        // Whoever sends the body on reads, and notices it, unless the frontend takes none; and what a client
-        // has sent beyond his request stands before his end.
+        // The end of the stream cannot be read here: the body reader owns the next bytes, or a
+        // pipelined request comes first.
         if self.body_remaining > 0 || !self.unread.is_empty() {
             let disconnected = self.stream().map_or(true, WriteTimeout::is_abandoned);
             return match disconnected {
@@ -190,7 +189,8 @@ impl ConnState {
                 false => Poll::Pending,
             };
         }
-        // Asked often, and nearly always in vain: TLS would work for it.
+        // This is polled often and is nearly always pending, so check the socket before TLS does
+        // any work.
         if let Ok(client) = self.stream()
             && client.stream.poll_read_ready(cx).is_pending()
         {
@@ -211,8 +211,8 @@ impl ConnState {
     }
 }
 
-/// Writes to the client, and holds the connection only for that: what is written comes from a frontend,
-/// who may be waiting for more of the request.
+/// Writes to the client. It locks the connection only for each write, because the upstream may need
+/// more of the request body before it continues the response.
 pub(crate) struct ResponseWriter<'a>(pub(crate) &'a SharedConn);
 
 impl AsyncWrite for ResponseWriter<'_> {

@@ -1,4 +1,4 @@
-//! A client's connection with an eye on whether the client takes what it is sent.
+//! The send timeout for client connections.
 
 use std::future::Future as _;
 use std::io;
@@ -15,34 +15,34 @@ use tokio::time::{Instant, Sleep};
 use crate::limit;
 use crate::limit::per_ip::IpPermit;
 
-/// A connection that fails when nothing of what waits to be written was taken for too long.
+/// A stream whose writes fail when the client has read nothing for `send_timeout`.
 #[derive(Debug)]
 pub(crate) struct WriteTimeout<S> {
     pub(crate) stream: S,
-    /// When some of what waits to be written must have been taken.
+    /// Runs while a write is blocked.
     write_deadline: Deadline,
     send_timeout: Duration,
     written: Arc<AtomicU64>,
-    /// What had been written when the client was looked at last, and since when that is all.
+    /// The value of `written` at the last check, and since when it has been unchanged.
     last_progress: Option<(u64, Instant)>,
-    /// Kept as long as the connection, whoever has it: a WebSocket takes a descriptor like any other.
+    /// Stored here so that they live as long as the socket, even after an upgrade.
     _permits: ConnectionPermits,
 }
 
-/// What a connection takes among all, and among those of its address.
+/// The permits for the global and the per-address connection limit.
 pub(crate) type ConnectionPermits = (Option<OwnedSemaphorePermit>, Option<IpPermit>);
 
-/// A connection that knows of its end before all that came over it was read.
+/// A stream that can detect the peer's close before all input has been read.
 pub(crate) trait PeerClosed {
     fn peer_closed(&self) -> bool;
 }
 
-/// A timer that is made when it is first needed.
+/// A timer that is allocated on first use.
 #[derive(Debug, Default)]
 pub(crate) struct Deadline(Option<Pin<Box<Sleep>>>);
 
 impl Deadline {
-    /// Whether it has passed; it begins with the first question.
+    /// Returns whether `timeout` has passed since the first call.
     pub(crate) fn poll_expired(&mut self, timeout: Duration, cx: &mut Context<'_>) -> bool {
         let start = || Box::pin(tokio::time::sleep_until(Instant::now() + timeout));
         self.0
@@ -58,7 +58,6 @@ impl Deadline {
 }
 
 impl<S> WriteTimeout<S> {
-    /// `take_time` is what a client has to take something.
     pub(crate) fn new(stream: S, send_timeout: Duration) -> Self {
         Self {
             stream,
@@ -70,20 +69,19 @@ impl<S> WriteTimeout<S> {
         }
     }
 
-    /// Keeps the places that it takes.
     pub(crate) fn with_permits(mut self, permits: ConnectionPermits) -> Self {
         self._permits = permits;
         self
     }
 
-    /// Bytes that the client's side has taken so far, as the kernel sees it.
+    /// Returns the counter of the bytes written to the stream.
     pub(crate) fn written(&self) -> &Arc<AtomicU64> {
         &self.written
     }
 
-    /// Whether its client has hung up, and nothing has moved for long. To be asked where the end is not seen,
-    /// for bytes that nobody wants yet stand before it. Who hangs up once he has said everything may still
-    /// wait for answers, and gets them while anything moves.
+    /// Returns whether the client has closed its side and there has been no traffic for a long
+    /// time. Use this when unread input hides the end of the stream. A client that half-closes
+    /// after its requests still gets the responses while they make progress.
     pub(crate) fn is_abandoned(&mut self) -> bool
     where
         S: PeerClosed,
@@ -100,14 +98,13 @@ impl<S> WriteTimeout<S> {
         }
     }
 
-    /// Counts what was written.
     fn count_written(
         &mut self,
         written: Poll<io::Result<usize>>,
         cx: &mut Context<'_>,
     ) -> Poll<io::Result<usize>> {
         if let Poll::Ready(Ok(count)) = &written {
-            // Nobody else writes it.
+            // There is only one writer, so no atomic addition is needed.
             let before = self.written.load(Ordering::Relaxed);
             self.written
                 .store(before + *count as u64, Ordering::Relaxed);
@@ -115,7 +112,7 @@ impl<S> WriteTimeout<S> {
         self.check_timeout(written, cx)
     }
 
-    /// Gives up a client that has taken nothing for long.
+    /// Turns a write that has been blocked for too long into an error.
     fn check_timeout<T>(
         &mut self,
         result: Poll<io::Result<T>>,
@@ -158,7 +155,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for WriteTimeout<S> {
         this.count_written(written, cx)
     }
 
-    /// TLS takes more than the client does: what it holds is waited for here.
+    /// TLS buffers writes, so the timeout must also apply to flushing.
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
         let flushed = Pin::new(&mut this.stream).poll_flush(cx);
@@ -198,12 +195,12 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_client_that_takes_nothing_is_given_up_and_a_slow_one_is_not() {
+    async fn a_stalled_client_times_out_but_a_slow_one_does_not() {
         const SEND_TIMEOUT: Duration = Duration::from_secs(2);
         let (mut client, server) = tokio::io::duplex(1 << 10);
         let mut stream = WriteTimeout::new(server, SEND_TIMEOUT);
         let writing = tokio::spawn(async move { stream.write_all(&[7; 64 << 10]).await });
-        // Slowly, and for longer than a client may take nothing.
+        // Read slowly, for longer than the timeout in total.
         let mut pace = tokio::time::interval(SEND_TIMEOUT / 20);
         let began = Instant::now();
         while began.elapsed() < 2 * SEND_TIMEOUT {
@@ -211,7 +208,7 @@ mod tests {
             client.read_exact(&mut [0; 64]).await.unwrap();
             assert!(
                 !writing.is_finished(),
-                "given up while it still takes something"
+                "timed out although the client is reading"
             );
         }
         let error = writing.await.unwrap().unwrap_err();
@@ -219,13 +216,13 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_waits_in_a_buffer_was_not_taken() {
+    async fn a_blocked_flush_times_out() {
         let (_client, server) = tokio::io::duplex(1 << 10);
         let buffered = tokio::io::BufWriter::with_capacity(64 << 10, server);
         let mut stream = WriteTimeout::new(buffered, Duration::from_millis(50));
         stream.write_all(&[7; 32 << 10]).await.unwrap();
         let error = tokio::time::timeout(Duration::from_secs(20), stream.flush()).await;
-        let error = error.expect("waited for in vain").unwrap_err();
+        let error = error.expect("the flush did not time out").unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::TimedOut);
     }
 }

@@ -1,7 +1,7 @@
-//! Where lines of the access log go: a bounded queue, and a thread that writes what is in it.
+//! The access log: a bounded queue, and a thread that writes it to the file.
 //!
-//! A request never waits for a disk: when the queue is full, because the disk is slow or nobody reads
-//! the pipe, its line is lost, and counted.
+//! A request never waits for the disk. If the queue is full, because the disk is slow or a pipe has
+//! no reader, the line is dropped and counted.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -12,12 +12,12 @@ use std::time::Duration;
 use super::log_file::LogFile;
 use crate::config::AccessLogMode;
 
-/// Lines that wait to be written: some megabytes, and half a second of a very busy machine.
+/// A few megabytes, or half a second on a very busy machine.
 const QUEUE_LINES: usize = 8_192;
-/// Written at once, so that a system call is shared by what came meanwhile.
+/// Queued lines are combined into writes of up to this size.
 const BATCH_BYTES: usize = 64 << 10;
 
-/// A way to the access log; cheap to copy.
+/// A handle to the access log. It is cheap to clone.
 #[derive(Clone, Debug)]
 pub(crate) struct AccessLog(Arc<Shared>);
 
@@ -37,11 +37,11 @@ struct Counts {
 #[derive(Debug)]
 enum Message {
     Line(String),
-    /// Everything before it is written.
+    /// Acknowledged when all earlier lines have been written.
     Flush(SyncSender<()>),
 }
 
-/// The other end of the queue.
+/// The receiving end of the queue.
 #[derive(Debug)]
 pub(super) struct Queue {
     messages: Receiver<Message>,
@@ -49,7 +49,7 @@ pub(super) struct Queue {
 }
 
 impl AccessLog {
-    /// The log in `file`, unless nothing is to be written.
+    /// Starts the writer thread. Returns `None` if the log is disabled.
     pub(crate) fn start(lines: AccessLogMode, file: PathBuf) -> Option<Self> {
         if lines == AccessLogMode::Off {
             return None;
@@ -59,7 +59,7 @@ impl AccessLog {
         match writer.spawn(move || queue.write_to(LogFile::new(file))) {
             Ok(_) => Some(log),
             Err(error) => {
-                tracing::error!(%error, "no thread for the access log: there is none");
+                tracing::error!(%error, "failed to start the access log thread; the log is disabled");
                 None
             }
         }
@@ -76,7 +76,7 @@ impl AccessLog {
         (Self(Arc::new(shared)), Queue { messages, counts })
     }
 
-    /// Whether the line of a request is to be written though nothing goes wrong.
+    /// Decides whether a request is logged even if it succeeds.
     pub(super) fn sample(&self) -> bool {
         match self.0.lines {
             AccessLogMode::Off => false,
@@ -99,18 +99,18 @@ impl AccessLog {
         self.0.counts.lost.load(Ordering::Relaxed)
     }
 
-    /// Waits until what was said before is written, or for `limit`. Blocks its thread.
+    /// Blocks until all queued lines are written, or for at most `limit`.
     pub(crate) fn flush(&self, limit: Duration) {
         let (done, waited) = sync_channel(1);
         if self.0.queue.try_send(Message::Flush(done)).is_ok() {
-            // Later it is lost with the process.
+            // After the timeout, the remaining lines are lost when the process exits.
             let _ = waited.recv_timeout(limit);
         }
     }
 }
 
 impl Queue {
-    /// Writes until nobody can say anything any more.
+    /// Writes lines until all senders are dropped.
     fn write_to(self, mut file: LogFile) {
         let mut batch = Batch::default();
         while let Ok(first) = self.messages.recv() {
@@ -165,7 +165,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_queue_that_nobody_empties_loses_lines_and_delays_nobody() {
+    fn a_full_queue_drops_lines_without_blocking() {
         let (log, queue) = AccessLog::queue(AccessLogMode::All);
         for line in 0..QUEUE_LINES + 10 {
             log.write(format!("{line}\n"));
@@ -179,7 +179,7 @@ mod tests {
             let file = LogFile::new(path.clone());
             move || queue.write_to(file)
         });
-        // The queue is being emptied, so sooner or later there is room for the question.
+        // The flush message is dropped while the queue is full, so repeat it.
         while log.written() < QUEUE_LINES as u64 {
             log.flush(Duration::from_secs(20));
         }
@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_disk_loses_lines_and_says_how_many() {
+    fn lines_lost_on_a_full_disk_are_counted() {
         let log = AccessLog::start(AccessLogMode::All, "/dev/full".into()).unwrap();
         log.write("one\n".to_owned());
         log.write("two\n".to_owned());
@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn a_sample_is_about_what_was_asked_for() {
+    fn sampling_matches_the_configured_rate() {
         let interval = std::num::NonZeroU32::new(10).unwrap();
         let (log, _queue) = AccessLog::queue(AccessLogMode::OneIn(interval));
         let sampled = (0..10_000).filter(|_| log.sample()).count();

@@ -1,13 +1,13 @@
-//! What is counted of connections. Each costs system calls, so one counter for all cores will do.
+//! Connection counters. They are not sharded, because each event already costs system calls.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
 #[derive(Debug, Default)]
 pub(crate) struct ConnectionStats {
     pub(crate) accepted: Counter,
-    /// Closed without a word: who had to begin with a PROXY header did not.
+    /// Closed because of a missing PROXY header or a per-address limit.
     pub(crate) refused: Counter,
-    /// Closed over something that is no HTTP, or would not be the same to everybody.
+    /// Closed because of invalid or ambiguous HTTP.
     pub(crate) malformed: Counter,
     /// Descriptors or memory had run out.
     pub(crate) accept_errors: Counter,
@@ -16,7 +16,6 @@ pub(crate) struct ConnectionStats {
     handshakes: [Counter; HandshakeResult::ALL.len()],
 }
 
-/// How a TLS handshake ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum HandshakeResult {
     Full,

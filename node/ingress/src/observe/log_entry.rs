@@ -1,7 +1,7 @@
-//! A line of the access log: JSON, one request, no secrets.
+//! One line of the access log, in JSON.
 //!
-//! The query of a target is left out, for tokens are passed in queries; headers are too, but for the
-//! request's id. What strangers write is cut, so that a line has a length that can be planned with.
+//! The query string is omitted because it can contain tokens. So are all headers except the host
+//! and the request id. Values from the client are truncated, so that a line has a bounded length.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -16,16 +16,15 @@ use super::request_stats::{RequestStats, RequestSummary};
 use crate::protocol::error_page;
 use crate::protocol::forwarded_headers::Client;
 
-/// Longer hosts and methods are no real ones.
+/// For hosts and methods.
 const MAX_NAME_BYTES: usize = 256;
-/// Of a path, in bytes.
 const MAX_PATH_BYTES: usize = 1024;
 
-/// What is kept of a request until its end, to be written then.
+/// The data of a request that is kept until the line is written.
 #[derive(Debug)]
 pub(super) struct LogEntry {
     log: AccessLog,
-    /// It is written whatever happens.
+    /// The line is written even if the request succeeds.
     sampled: bool,
     time: SystemTime,
     client: IpAddr,
@@ -35,14 +34,14 @@ pub(super) struct LogEntry {
     uri: Uri,
     host: Option<HeaderValue>,
     version: Version,
-    /// The id that a frontend gets.
+    /// The id that the upstream gets.
     pub(super) request_id: Option<HeaderValue>,
     pub(super) upstream: Option<ChosenUpstream>,
-    /// Where the host leads, of a request that no frontend was chosen for.
+    /// The release of the host, if no upstream was selected.
     pub(super) release: Option<Arc<RequestStats>>,
 }
 
-/// The frontend that was asked last.
+/// The upstream of the last attempt.
 #[derive(Debug)]
 pub(super) struct ChosenUpstream {
     pub(super) stats: Arc<RequestStats>,
@@ -50,7 +49,7 @@ pub(super) struct ChosenUpstream {
     pub(super) id: u64,
 }
 
-/// Everything about a request that has ended.
+/// A finished request, as the access log needs it.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct FinishedRequest {
     pub(super) summary: RequestSummary,
@@ -58,7 +57,7 @@ pub(super) struct FinishedRequest {
     pub(super) aborted_by: Option<&'static str>,
 }
 
-/// As it is written. docs/ingress.md says what each field means.
+/// The serialised form. docs/ingress.md describes each field.
 #[derive(Debug, Serialize)]
 struct JsonLine<'a> {
     time: String,
@@ -71,7 +70,7 @@ struct JsonLine<'a> {
     #[serde(skip_serializing_if = "str::is_empty")]
     host: &'a str,
     path: &'a str,
-    /// 0 when there was none.
+    /// 0 if there was no response.
     status: u16,
     bytes_received: u64,
     bytes_sent: u64,
@@ -121,7 +120,7 @@ impl LogEntry {
         }
     }
 
-    /// Writes the line, if it is one of those that are written: failures always are.
+    /// Writes the line if the request was sampled or has failed.
     pub(super) fn finish(self, finished: &FinishedRequest) {
         let status = finished.summary.status;
         let failed = status == 0 || status >= 500 || finished.aborted_by.is_some();
@@ -165,21 +164,21 @@ impl LogEntry {
                 .map(|reason| error_page::REASON_LABELS[reason]),
             aborted_by: finished.aborted_by,
         };
-        // Strings and numbers: nothing that JSON cannot say.
+        // Serialising strings and numbers cannot fail.
         let mut entry = serde_json::to_string(&json).unwrap_or_default();
         entry.push('\n');
         entry
     }
 }
 
-/// RFC 3339, to the millisecond.
+/// Formats a time as RFC 3339 with milliseconds.
 fn time(time: SystemTime) -> String {
     jiff::Timestamp::try_from(time)
         .map(|time| format!("{time:.3}"))
         .unwrap_or_default()
 }
 
-/// To the microsecond.
+/// Returns milliseconds with microsecond precision.
 fn millis(duration: Duration) -> f64 {
     duration.as_micros() as f64 / 1000.0
 }
@@ -192,7 +191,6 @@ fn protocol(version: Version) -> &'static str {
     }
 }
 
-/// The beginning of a text.
 fn truncate(text: &str, max_bytes: usize) -> &str {
     &text[..text.floor_char_boundary(max_bytes)]
 }
@@ -227,7 +225,6 @@ mod tests {
         }
     }
 
-    /// A line with everything that a line may have.
     fn line_with_all_fields() -> String {
         let mut entry = entry(&Request::get("https://a.test/").body(()).unwrap());
         entry.request_id = Some(HeaderValue::from_static("i1"));
@@ -240,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_says_what_happened_and_nothing_of_the_query() {
+    fn a_line_describes_the_request_without_its_query() {
         let request = Request::get("/pay?token=secret")
             .header(HOST, "a\"b.test")
             .body(())
@@ -268,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn what_strangers_write_is_cut() {
+    fn long_client_values_are_truncated() {
         let path = format!("/{}", "é".repeat(4_000).replace('é', "%C3%A9"));
         let request = Request::builder()
             .method(&*"M".repeat(5_000))
@@ -282,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn the_fields_are_those_of_the_documentation() {
+    fn the_fields_match_the_manual() {
         let text = include_str!("../../../../docs/ingress.md");
         let section = text.split("### Access log").nth(1).unwrap();
         let section = section.split("\n##").next().unwrap();

@@ -1,16 +1,15 @@
-//! The file of the access log, rotated by size.
+//! The access log file, rotated by size.
 //!
-//! While an ingress is replaced two processes write to one file: lines are appended by whole batches,
-//! so they stay whole, and who finds that the other has rotated follows.
+//! While an ingress is being replaced, two processes write to the same file. Each appends whole
+//! batches, so lines do not interleave, and each reopens the file when the other has rotated it.
 
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
-/// Where a file ends and the next begins.
 const MAX_FILE_BYTES: u64 = 64 << 20;
-/// Files kept beside the present one: `.1` is the youngest.
+/// The number of old files to keep. `.1` is the newest.
 const ROTATED_FILES: u32 = 4;
 
 #[derive(Debug)]
@@ -26,7 +25,7 @@ pub(super) struct LogFile {
 #[derive(Debug)]
 struct Open {
     file: File,
-    /// Of a file that can be rotated; pipes and devices cannot.
+    /// Only regular files are rotated, not pipes or devices.
     regular: bool,
 }
 
@@ -41,12 +40,13 @@ impl LogFile {
         }
     }
 
-    /// Appends whole lines. False when they are lost; said once, until it goes well again.
+    /// Appends complete lines. Returns false if they are lost. Only the first of consecutive
+    /// failures is logged.
     pub(super) fn write(&mut self, lines: &str) -> bool {
         match self.try_write(lines) {
             Ok(()) => {
                 if std::mem::take(&mut self.failing) {
-                    tracing::info!(path = %self.path.display(), "the access log is written again");
+                    tracing::info!(path = %self.path.display(), "the access log is writable again");
                 }
                 true
             }
@@ -55,7 +55,7 @@ impl LogFile {
                 if !std::mem::replace(&mut self.failing, true) {
                     tracing::warn!(
                         path = %self.path.display(), %error,
-                        "the access log cannot be written: lines are lost"
+                        "cannot write the access log; dropping lines"
                     );
                 }
                 false
@@ -72,7 +72,8 @@ impl LogFile {
                 || fs::metadata(&self.path).is_ok_and(|named| named.ino() == metadata.ino());
             let current = is_current();
             if current && metadata.len() >= self.limit {
-                // The process that this one replaces may do the same just now. Closing the file unlocks it.
+                // The other ingress process may be rotating at the same time. Closing the file
+                // releases the lock.
                 open.file.lock()?;
                 if is_current() {
                     rotate(&self.path)?;
@@ -108,8 +109,8 @@ impl LogFile {
     }
 }
 
-/// For appending. A pipe is waited for until somebody reads it. Addresses of people are in there, so
-/// the file is for its owner alone.
+/// Opens the file for appending. Opening a pipe blocks until it has a reader. Only the owner can
+/// read the file, because it contains client addresses.
 fn open(path: &Path) -> io::Result<Open> {
     if let Some(parent) = path.parent() {
         DirBuilder::new()
@@ -123,7 +124,7 @@ fn open(path: &Path) -> io::Result<Open> {
     Ok(Open { file, regular })
 }
 
-/// Each file takes the name of the next older one; the oldest is gone.
+/// Renames each file to the next higher number, which overwrites the oldest.
 fn rotate(path: &Path) -> io::Result<()> {
     for number in (1..ROTATED_FILES).rev() {
         match fs::rename(numbered(path, number), numbered(path, number + 1)) {
@@ -147,7 +148,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_is_rotated_by_size_and_the_oldest_goes() {
+    fn the_file_is_rotated_by_size_and_the_oldest_is_removed() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("logs/access.log");
         let limited = || LogFile {
@@ -157,7 +158,7 @@ mod tests {
         let (mut log, mut other) = (limited(), limited());
         let read = |path: &Path| fs::read_to_string(path).unwrap_or_default();
         for batch in 0..12 {
-            // Two lines make a file full; two processes write in turn.
+            // Two lines fill a file, and two processes write in turn.
             assert!(log.write(&format!("{batch} one\n")));
             assert!(other.write(&format!("{batch} two\n")));
         }
@@ -170,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_taken_away_is_made_again() {
+    fn a_removed_file_is_recreated() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("access.log");
         let mut log = LogFile::new(path.clone());
@@ -178,7 +179,8 @@ mod tests {
         fs::rename(&path, dir.path().join("elsewhere")).unwrap();
         assert!(log.write("two\n"));
         assert_eq!(fs::read_to_string(&path).unwrap(), "two\n");
-        // A directory in its place: lines are lost, and written again when it is gone.
+        // While a directory has the file's name, lines are lost. Logging resumes when it is
+        // removed.
         fs::remove_file(&path).unwrap();
         fs::create_dir(&path).unwrap();
         assert!(!log.write("three\n"));

@@ -1,8 +1,8 @@
-//! The page of figures. docs/ingress.md explains each family; a test holds the two together.
+//! The Prometheus metrics page. A test checks that the manual lists the same metrics.
 //!
-//! `fleet_ingress_*` are of this process and only grow until it ends. `fleet_release_*` are of the
-//! releases that the table or a request knows, of those alone that were asked for anything; their
-//! labels are names out of the table, never out of a request, so nobody outside can add one.
+//! `fleet_ingress_*` covers the whole process, and its counters never decrease. `fleet_release_*`
+//! covers the releases that are in use and have had requests. Label values come from the route
+//! table and never from a request, so clients cannot create series.
 
 use std::time::Duration;
 
@@ -14,16 +14,16 @@ use super::request_stats::{BOUNDS, ReleaseLabels, Totals};
 #[derive(Debug)]
 pub(crate) struct RouteMetrics {
     pub(crate) route_version: u64,
-    /// Since the table in use was applied; none when none ever was.
+    /// `None` before the first table.
     pub(crate) table_age: Option<Duration>,
     pub(crate) upstreams: u64,
     pub(crate) ejected: u64,
     pub(crate) in_flight: u64,
-    /// Requests that wait for another table.
+    /// Requests that wait for a new table.
     pub(crate) held: u64,
-    /// Those that were asked for anything, in the order of their names.
+    /// The releases that have had requests, sorted by their labels.
     pub(crate) releases: Vec<ReleaseMetrics>,
-    /// Of releases that nobody knows any more.
+    /// The totals of releases that are no longer in use.
     pub(crate) retired: Totals,
 }
 
@@ -34,12 +34,12 @@ pub(crate) struct ReleaseMetrics {
     pub(crate) in_flight: u64,
 }
 
-/// What is told.
+/// The data that the page is rendered from.
 struct View<'a> {
     observer: &'a Observer,
     routes: &'a RouteMetrics,
     total: Totals,
-    /// Client connections open now.
+    /// Open client connections.
     connections: usize,
 }
 
@@ -48,7 +48,6 @@ type Write = fn(&mut Samples<'_>, &View<'_>);
 const NONE: &[&str] = &[];
 const RELEASE: &[&str] = &["app", "environment", "release"];
 
-/// The page as of now.
 pub(crate) fn render(
     observer: &Observer,
     process: &Process,
@@ -80,7 +79,7 @@ const INGRESS: [(Family, Write); 22] = [
             Kind::Counter,
             "fleet_ingress_requests_total",
             &["code"],
-            "requests that have ended, by class of their status; none: the client left before",
+            "finished requests by status class; none means that the client disconnected first",
         ),
         |samples, view| labelled(samples, &[], view.total.requests()),
     ),
@@ -89,7 +88,7 @@ const INGRESS: [(Family, Write); 22] = [
             Kind::Gauge,
             "fleet_ingress_requests_in_flight",
             NONE,
-            "requests that frontends are busy with, and upgraded connections",
+            "requests and upgraded connections in progress at frontends",
         ),
         |samples, view| scalar(samples, view.routes.in_flight),
     ),
@@ -98,7 +97,7 @@ const INGRESS: [(Family, Write); 22] = [
             Kind::Gauge,
             "fleet_ingress_requests_held",
             NONE,
-            "requests that wait for a table that can serve them",
+            "requests waiting for a route table with an available frontend",
         ),
         |samples, view| scalar(samples, view.routes.held),
     ),
@@ -107,7 +106,7 @@ const INGRESS: [(Family, Write); 22] = [
             Kind::Histogram,
             "fleet_ingress_request_duration_seconds",
             NONE,
-            "time from a request to the head of its response",
+            "time from the start of a request to its response headers",
         ),
         |samples, view| latency(samples, &[], &view.total),
     ),
@@ -116,7 +115,7 @@ const INGRESS: [(Family, Write); 22] = [
             Kind::Counter,
             "fleet_ingress_received_bytes_total",
             NONE,
-            "bytes of requests' bodies, and of clients through upgraded connections",
+            "bytes received in request bodies and upgraded connections",
         ),
         |samples, view| scalar(samples, view.total.received()),
     ),
@@ -125,7 +124,7 @@ const INGRESS: [(Family, Write); 22] = [
             Kind::Counter,
             "fleet_ingress_sent_bytes_total",
             NONE,
-            "bytes of responses' bodies, and to clients through upgraded connections",
+            "bytes sent in response bodies and upgraded connections",
         ),
         |samples, view| scalar(samples, view.total.sent()),
     ),
@@ -134,7 +133,7 @@ const INGRESS: [(Family, Write); 22] = [
             Kind::Counter,
             "fleet_ingress_retries_total",
             NONE,
-            "attempts after one that failed",
+            "retries after a failed attempt",
         ),
         |samples, view| scalar(samples, view.total.retries()),
     ),
@@ -143,7 +142,7 @@ const INGRESS: [(Family, Write); 22] = [
             Kind::Counter,
             "fleet_ingress_resends_total",
             NONE,
-            "retries of what a frontend may have seen before",
+            "retries of requests that a frontend may already have received",
         ),
         |samples, view| scalar(samples, view.total.resends()),
     ),
@@ -152,7 +151,7 @@ const INGRESS: [(Family, Write); 22] = [
             Kind::Counter,
             "fleet_ingress_ejections_total",
             NONE,
-            "times that a frontend that kept failing was left alone",
+            "ejections of frontends after repeated failures",
         ),
         |samples, view| scalar(samples, view.total.ejections()),
     ),
@@ -161,7 +160,7 @@ const INGRESS: [(Family, Write); 22] = [
             Kind::Counter,
             "fleet_ingress_pages_total",
             &["reason"],
-            "answers by the ingress itself",
+            "responses generated by the ingress",
         ),
         |samples, view| labelled(samples, &[], view.total.pages()),
     ),
@@ -188,8 +187,7 @@ const INGRESS: [(Family, Write); 22] = [
             Kind::Counter,
             "fleet_ingress_connections_refused_total",
             NONE,
-            "connections closed for want of the PROXY header that they had to begin with, or because their address \
-             had opened too many",
+            "connections closed because of a missing PROXY header or a per-address limit",
         ),
         |samples, view| scalar(samples, view.observer.counters.refused.get()),
     ),
@@ -198,7 +196,7 @@ const INGRESS: [(Family, Write); 22] = [
             Kind::Counter,
             "fleet_ingress_connections_malformed_total",
             NONE,
-            "connections closed over what is no HTTP, or ambiguous",
+            "connections closed because of invalid or ambiguous HTTP",
         ),
         |samples, view| scalar(samples, view.observer.counters.malformed.get()),
     ),
@@ -207,7 +205,7 @@ const INGRESS: [(Family, Write); 22] = [
             Kind::Counter,
             "fleet_ingress_accept_errors_total",
             NONE,
-            "times that no connection could be accepted for want of descriptors or memory",
+            "failures to accept a connection because descriptors or memory ran out",
         ),
         |samples, view| scalar(samples, view.observer.counters.accept_errors.get()),
     ),
@@ -225,7 +223,7 @@ const INGRESS: [(Family, Write); 22] = [
             Kind::Counter,
             "fleet_ingress_tls_handshakes_total",
             &["result"],
-            "TLS handshakes: full, resumed by a ticket, failed",
+            "TLS handshakes by result: full, resumed or failed",
         ),
         |samples, view| labelled(samples, &[], view.observer.counters.handshakes()),
     ),
@@ -234,7 +232,7 @@ const INGRESS: [(Family, Write); 22] = [
             Kind::Gauge,
             "fleet_ingress_table_generation",
             NONE,
-            "generation of the route table in use; 0: there was none yet",
+            "version of the current route table; 0 before the first one",
         ),
         |samples, view| scalar(samples, view.routes.route_version),
     ),
@@ -243,7 +241,7 @@ const INGRESS: [(Family, Write); 22] = [
             Kind::Gauge,
             "fleet_ingress_table_age_seconds",
             NONE,
-            "how long ago that table was put to use",
+            "time since the current route table was applied",
         ),
         |samples, view| {
             if let Some(age) = view.routes.table_age {
@@ -256,7 +254,7 @@ const INGRESS: [(Family, Write); 22] = [
             Kind::Gauge,
             "fleet_ingress_frontends",
             NONE,
-            "frontends that the table names",
+            "frontends in the route table",
         ),
         |samples, view| scalar(samples, view.routes.upstreams),
     ),
@@ -265,7 +263,7 @@ const INGRESS: [(Family, Write); 22] = [
             Kind::Gauge,
             "fleet_ingress_frontends_ejected",
             NONE,
-            "frontends that are left alone for a while, for they kept failing",
+            "frontends that are currently ejected after repeated failures",
         ),
         |samples, view| scalar(samples, view.routes.ejected),
     ),
@@ -274,7 +272,7 @@ const INGRESS: [(Family, Write); 22] = [
             Kind::Counter,
             "fleet_ingress_access_log_lines_total",
             &["result"],
-            "lines of the access log, written or lost",
+            "access log lines by result: written or lost",
         ),
         |samples, view| {
             if let Some(log) = &view.observer.log {
@@ -292,7 +290,7 @@ const RELEASES: [(Family, Write); 9] = [
             Kind::Counter,
             "fleet_release_requests_total",
             &["app", "environment", "release", "code"],
-            "requests that have ended, by class of their status",
+            "finished requests by status class",
         ),
         |samples, view| {
             for release in &view.routes.releases {
@@ -305,7 +303,7 @@ const RELEASES: [(Family, Write); 9] = [
             Kind::Gauge,
             "fleet_release_requests_in_flight",
             RELEASE,
-            "requests that frontends of the release are busy with",
+            "requests in progress at frontends of the release",
         ),
         |samples, view| per_release(samples, view, |release| release.in_flight),
     ),
@@ -314,7 +312,7 @@ const RELEASES: [(Family, Write); 9] = [
             Kind::Histogram,
             "fleet_release_request_duration_seconds",
             RELEASE,
-            "time from a request to the head of its response",
+            "time from the start of a request to its response headers",
         ),
         |samples, view| {
             for release in &view.routes.releases {
@@ -327,7 +325,7 @@ const RELEASES: [(Family, Write); 9] = [
             Kind::Counter,
             "fleet_release_received_bytes_total",
             RELEASE,
-            "bytes of requests' bodies, and of clients through upgraded connections",
+            "bytes received in request bodies and upgraded connections",
         ),
         |samples, view| per_release(samples, view, |release| release.totals.received()),
     ),
@@ -336,7 +334,7 @@ const RELEASES: [(Family, Write); 9] = [
             Kind::Counter,
             "fleet_release_sent_bytes_total",
             RELEASE,
-            "bytes of responses' bodies, and to clients through upgraded connections",
+            "bytes sent in response bodies and upgraded connections",
         ),
         |samples, view| per_release(samples, view, |release| release.totals.sent()),
     ),
@@ -345,7 +343,7 @@ const RELEASES: [(Family, Write); 9] = [
             Kind::Counter,
             "fleet_release_retries_total",
             RELEASE,
-            "attempts after one that failed",
+            "retries after a failed attempt",
         ),
         |samples, view| per_release(samples, view, |release| release.totals.retries()),
     ),
@@ -354,7 +352,7 @@ const RELEASES: [(Family, Write); 9] = [
             Kind::Counter,
             "fleet_release_resends_total",
             RELEASE,
-            "retries of what a frontend may have seen before",
+            "retries of requests that a frontend may already have received",
         ),
         |samples, view| per_release(samples, view, |release| release.totals.resends()),
     ),
@@ -363,7 +361,7 @@ const RELEASES: [(Family, Write); 9] = [
             Kind::Counter,
             "fleet_release_ejections_total",
             RELEASE,
-            "times that a frontend that kept failing was left alone",
+            "ejections of frontends after repeated failures",
         ),
         |samples, view| per_release(samples, view, |release| release.totals.ejections()),
     ),
@@ -372,7 +370,7 @@ const RELEASES: [(Family, Write); 9] = [
             Kind::Counter,
             "fleet_release_pages_total",
             &["app", "environment", "release", "reason"],
-            "answers by the ingress itself",
+            "responses generated by the ingress",
         ),
         |samples, view| {
             for release in &view.routes.releases {
@@ -387,7 +385,7 @@ fn scalar(samples: &mut Samples<'_>, value: u64) {
     samples.add(&[], value);
 }
 
-/// A series for each value of the last label.
+/// Adds one series for each value of the last label.
 fn labelled(
     samples: &mut Samples<'_>,
     labels: &[&str],
@@ -402,7 +400,7 @@ fn latency(samples: &mut Samples<'_>, labels: &[&str], totals: &Totals) {
     samples.histogram(labels, &BOUNDS, totals.latency(), totals.latency_seconds());
 }
 
-/// A series for each release.
+/// Adds one series for each release.
 fn per_release(samples: &mut Samples<'_>, view: &View<'_>, value: fn(&ReleaseMetrics) -> u64) {
     for release in &view.routes.releases {
         samples.add(&labels(release), value(release));

@@ -1,7 +1,7 @@
-//! The tallies of all releases that anybody knows, and the sum of those that nobody knows any more.
+//! The statistics of all releases in use, and the totals of former releases.
 //!
-//! Series of a release end with it, so that deploying every day does not make a page that grows for
-//! ever. The sums over everything go on: what a release had is added to them when it leaves.
+//! A release's series are removed with it, so that daily deploys do not grow the metrics page
+//! without limit. Its counts are then added to the totals, which never decrease.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,18 +15,18 @@ pub(crate) struct StatsRegistry {
 }
 
 impl StatsRegistry {
-    /// The tally of a release, kept for as long as somebody else has it.
+    /// Returns the statistics of a release. They are kept while any other reference exists.
     pub(crate) fn get_or_create(&mut self, labels: ReleaseLabels) -> Arc<RequestStats> {
         let stats = RequestStats::new(labels);
         let entry = self.active.entry(stats.labels.clone());
         Arc::clone(entry.or_insert_with(|| Arc::new(stats)))
     }
 
-    /// Closes what nobody knows any more.
+    /// Retires the releases that are no longer referenced.
     pub(crate) fn sweep(&mut self) {
         let retired = &mut self.retired;
         self.active.retain(|_, stats| {
-            // To be the only one who knows it means that no account can be opened.
+            // Without another reference, no new request can be counted here.
             match Arc::get_mut(stats).and_then(RequestStats::close) {
                 Some(totals) => {
                     retired.add(&totals);
@@ -37,13 +37,13 @@ impl StatsRegistry {
         });
     }
 
-    /// What each release comes to that was asked for anything.
+    /// Returns the totals of each release that has had requests.
     pub(crate) fn releases(&self) -> impl Iterator<Item = (&ReleaseLabels, Totals)> {
         let active = self.active.iter();
         active.filter_map(|(labels, stats)| Some((labels, stats.totals()?)))
     }
 
-    /// What those come to that have left.
+    /// Returns the totals of all retired releases.
     pub(crate) fn retired(&self) -> &Totals {
         &self.retired
     }
@@ -55,7 +55,7 @@ mod tests {
     use crate::observe::request_stats::RequestSummary;
 
     #[test]
-    fn a_release_leaves_when_nobody_knows_it_and_its_sum_stays() {
+    fn an_unreferenced_release_is_retired_and_stays_in_the_totals() {
         let labels = || ReleaseLabels::new("shop", "prod", "R1");
         let summary = RequestSummary {
             status: 200,
@@ -74,17 +74,17 @@ mod tests {
         table.shard().0.record(&summary);
         let request = Arc::clone(table.shard());
         registry.sweep();
-        assert_eq!(registry.releases().count(), 1, "the table knows it");
+        assert_eq!(registry.releases().count(), 1, "the table references it");
         drop(table);
         registry.sweep();
-        assert_eq!(registry.releases().count(), 1, "a request knows it");
+        assert_eq!(registry.releases().count(), 1, "a request references it");
         request.0.record(&summary);
         assert_eq!(total(&registry), 2);
         drop(request);
         registry.sweep();
         assert_eq!(registry.releases().count(), 0);
         assert_eq!(total(&registry), 2);
-        // It comes back, and begins anew.
+        // A release that returns starts again at zero.
         registry.get_or_create(labels()).shard().0.record(&summary);
         assert_eq!(total(&registry), 3);
     }

@@ -1,4 +1,4 @@
-//! The account of one request, from before it is looked at until the last of its response.
+//! The record of one request, from its arrival to the end of its response.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -10,42 +10,41 @@ use super::request_stats::{RequestStats, RequestSummary, ShardRef};
 use crate::clock;
 use crate::protocol::error_page;
 
-/// What happens to a request, as it is told; settled when it is dropped, whatever was told by then.
+/// Collects the events of a request. Dropping it updates the metrics and writes the log line.
 #[derive(Debug)]
 pub(crate) struct RequestRecord(Option<Inner>);
 
-/// Counts bytes of a request's body, on their way to whoever wants them.
+/// Reports how many bytes of a request body have been read.
 pub(crate) trait ByteCounter: Send + Sync + std::fmt::Debug {
     fn bytes(&self) -> u64;
 }
 
 #[derive(Debug)]
 struct Inner {
-    /// Where it is counted.
+    /// The counters of the request's release.
     shard: ShardRef,
     started_at: Instant,
     head: Option<(u16, Duration)>,
-    /// Why the answer was ours: a position in `error_page::NAMES`.
+    /// For an error page, the index of its reason in `error_page::REASON_LABELS`.
     reason: Option<usize>,
     body: Option<Arc<dyn ByteCounter>>,
     received: u64,
     sent: u64,
     retries: u32,
     resends: u32,
-    /// The attempt before came to nothing; and whether a frontend may have noticed it.
+    /// Set after a failed attempt: whether the upstream may have received the request.
     previous_attempt_sent: Option<bool>,
     completion: Completion,
-    /// Of the access log, where there is one.
+    /// `None` if the access log is disabled.
     log_entry: Option<Box<LogEntry>>,
 }
 
 /// How a response ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Completion {
-    /// It did not, so if nothing more comes the client does not want it.
+    /// If this is the final state, the client has aborted the request.
     Incomplete,
     Complete,
-    /// The frontend broke it off.
     UpstreamAborted,
 }
 
@@ -72,18 +71,16 @@ impl RequestRecord {
         Self(None)
     }
 
-    /// Hands the account over to who goes on with the request; what is told here from now on is
-    /// forgotten.
+    /// Moves the record out. Further events on `self` are ignored.
     pub(crate) fn take(&mut self) -> Self {
         Self(self.0.take())
     }
 
-    /// It has a body, counted by this.
     pub(crate) fn set_request_body(&mut self, body: Arc<dyn ByteCounter>) {
         self.update(|inner| inner.body = Some(body));
     }
 
-    /// How a frontend gets it, its id included.
+    /// Records the id that the upstream gets. `id` is only called if the access log is enabled.
     pub(crate) fn set_request_id(&mut self, id: impl FnOnce() -> Option<HeaderValue>) {
         self.update(|inner| {
             if let Some(log_entry) = &mut inner.log_entry {
@@ -92,7 +89,7 @@ impl RequestRecord {
         });
     }
 
-    /// A frontend was chosen. After one that was lost, this is the next attempt.
+    /// Records the upstream of an attempt. After a failed attempt, this counts a retry.
     pub(crate) fn upstream_chosen<'a>(
         &mut self,
         id: u64,
@@ -115,12 +112,11 @@ impl RequestRecord {
         });
     }
 
-    /// The attempt at the chosen frontend came to nothing, which it may have `noticed`.
     pub(crate) fn attempt_failed(&mut self, maybe_received: bool) {
         self.update(|inner| inner.previous_attempt_sent = Some(maybe_received));
     }
 
-    /// Its host leads to this release, though to none of its frontends.
+    /// Attributes a request that reached no upstream to the release of its host.
     pub(super) fn attribute_to(&mut self, stats: &Arc<RequestStats>) {
         self.update(|inner| {
             inner.switch_stats(stats);
@@ -132,14 +128,14 @@ impl RequestRecord {
         });
     }
 
-    /// There is a head of a response.
+    /// Records the response head.
     pub(crate) fn responded(&mut self, status: u16) {
         self.update(|inner| {
             inner.head = Some((status, clock::now().duration_since(inner.started_at)))
         });
     }
 
-    /// The answer is a page of ours, for this reason.
+    /// Records a response that the ingress generated.
     pub(super) fn responded_with_page(&mut self, status: u16, reason: &'static str) {
         self.responded(status);
         self.update(|inner| {
@@ -150,22 +146,20 @@ impl RequestRecord {
         });
     }
 
-    /// Bytes of the response's body went to the client.
+    /// Adds body bytes that were sent to the client.
     pub(crate) fn add_sent(&mut self, bytes: u64) {
         self.update(|inner| inner.sent += bytes);
     }
 
-    /// Bytes of the client came through a tunnel.
+    /// Adds bytes that the client sent through a tunnel.
     pub(crate) fn add_received(&mut self, bytes: u64) {
         self.update(|inner| inner.received += bytes);
     }
 
-    /// The response is whole.
     pub(crate) fn completed(&mut self) {
         self.update(|inner| inner.completion = Completion::Complete);
     }
 
-    /// The frontend broke the response off.
     pub(crate) fn upstream_aborted(&mut self) {
         self.update(|inner| inner.completion = Completion::UpstreamAborted);
     }

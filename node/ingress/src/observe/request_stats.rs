@@ -1,4 +1,4 @@
-//! Sums of what requests did, per release; and the bounds of what is told apart.
+//! Sharded request counters for one release.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -7,25 +7,24 @@ use std::time::Duration;
 use crate::protocol::error_page;
 use crate::shards::{Padded, Sharded};
 
-/// Upper bounds of the buckets of the time to a response's head, in seconds: those that clients of
-/// Prometheus begin with, one below and two above, for an app on the same network is often faster
-/// than 5 ms, and waits end at 60 s.
+/// The upper bounds of the latency buckets, in seconds. They are the Prometheus defaults with
+/// additions at both ends, because local apps often respond within 5 ms and the default timeout is
+/// 60 s.
 pub(crate) const BOUNDS: [f64; 14] = [
     0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 60.0,
 ];
 
-/// How requests are told apart by their status. The first had none: the client left before.
+/// The values of the `code` label. "none" means that the client disconnected before the response.
 pub(crate) const CLASSES: [&str; 6] = ["none", "1xx", "2xx", "3xx", "4xx", "5xx"];
 
-/// The requests of one release of one environment.
+/// The request counters of one release in one environment.
 #[derive(Debug)]
 pub(crate) struct RequestStats {
     pub(crate) labels: ReleaseLabels,
-    /// None until the first request: most of ten thousand routes are asked for nothing.
+    /// Allocated on the first request, because most routes of a large table get none.
     shards: OnceLock<Sharded<ShardRef>>,
 }
 
-/// What figures of a release are labelled with.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct ReleaseLabels {
     pub(crate) app: String,
@@ -33,29 +32,29 @@ pub(crate) struct ReleaseLabels {
     pub(crate) release: String,
 }
 
-/// A cell and the right to count in it: kept by every account that is open.
+/// A reference to one shard. Each unfinished request record holds one.
 pub(super) type ShardRef = Arc<Padded<Shard>>;
 
-/// Counters of one shard, in the order of [`Sum`].
+/// The counters of one shard, in the same order as [`Totals`].
 #[derive(Debug)]
 pub(super) struct Shard([AtomicU64; FIELDS]);
 
-/// What was counted, of however many requests.
+/// A snapshot of the counters.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Totals([u64; FIELDS]);
 
-/// What one request comes to.
+/// The values that one request adds to the counters.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct RequestSummary {
-    /// 0: no head of a response came about.
+    /// 0 if there was no response.
     pub(super) status: u16,
-    /// To the head.
+    /// The time until the response head.
     pub(super) latency: Option<Duration>,
     pub(super) received: u64,
     pub(super) sent: u64,
     pub(super) retries: u32,
     pub(super) resends: u32,
-    /// Position in `error_page::NAMES` of why the answer was ours.
+    /// For an error page, the index of its reason in `error_page::REASON_LABELS`.
     pub(super) reason: Option<usize>,
 }
 
@@ -92,17 +91,16 @@ impl RequestStats {
         }
     }
 
-    /// The cell of the calling thread.
+    /// Returns the shard of the calling thread.
     pub(super) fn shard(&self) -> &ShardRef {
         self.shards.get_or_init(Sharded::new).local()
     }
 
-    /// A frontend was ejected.
     pub(crate) fn count_ejection(&self) {
         self.shard().0.add(EJECTIONS, 1);
     }
 
-    /// Everything settled so far; `None` while nothing ever was counted.
+    /// Returns the current totals, or `None` if nothing has been counted yet.
     pub(super) fn totals(&self) -> Option<Totals> {
         let mut totals = Totals::default();
         for shard in self.shards.get()?.iter() {
@@ -111,8 +109,8 @@ impl RequestStats {
         Some(totals)
     }
 
-    /// The last sum, once no account is open any more: whoever calls must be the only one who knows
-    /// the tally, so that none is opened either.
+    /// Returns the final totals, or `None` while a request still references a shard. The exclusive
+    /// borrow guarantees that no new request can start.
     pub(super) fn close(&mut self) -> Option<Totals> {
         let mut totals = Totals::default();
         if let Some(shards) = self.shards.get_mut() {
@@ -134,7 +132,7 @@ impl Shard {
             self.add(LATENCY + bucket(latency), 1);
             self.add(LATENCY_MICROS, micros);
         }
-        // Most requests have nothing of the rest.
+        // These are 0 for most requests.
         let rare = [
             (RECEIVED, summary.received),
             (SENT, summary.sent),
@@ -186,13 +184,13 @@ impl Totals {
         }
     }
 
-    /// By [`CLASSES`].
+    /// Returns the requests for each of [`CLASSES`].
     pub(crate) fn requests(&self) -> impl Iterator<Item = (&'static str, u64)> {
         let counts = &self.0[CLASS..LATENCY];
         CLASSES.into_iter().zip(counts.iter().copied())
     }
 
-    /// By why they were sent.
+    /// Returns the error pages for each reason.
     pub(crate) fn pages(&self) -> impl Iterator<Item = (&'static str, u64)> {
         let counts = &self.0[PAGES..];
         error_page::REASON_LABELS
@@ -200,7 +198,7 @@ impl Totals {
             .zip(counts.iter().copied())
     }
 
-    /// Per bucket, the last one above all [`BOUNDS`].
+    /// Returns the count of each bucket. The last is for values above all [`BOUNDS`].
     pub(crate) fn latency(&self) -> &[u64] {
         &self.0[LATENCY..LATENCY_MICROS]
     }
@@ -243,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn every_status_has_a_class_and_every_time_a_bucket() {
+    fn statuses_and_latencies_are_counted_in_the_right_buckets() {
         let stats = RequestStats::unrouted();
         assert_eq!(stats.totals(), None, "nothing was counted");
         for status in [101, 200, 204, 308, 404, 599, 600, 999] {
@@ -261,7 +259,11 @@ mod tests {
             ("5xx", 1),
         ];
         assert_eq!(requests, expected);
-        assert_eq!(totals.latency().iter().sum::<u64>(), 8, "one had no head");
+        assert_eq!(
+            totals.latency().iter().sum::<u64>(),
+            8,
+            "one request had no response"
+        );
         assert_eq!(totals.latency()[0], 8, "a bound belongs to its bucket");
         assert!((totals.latency_seconds() - 0.008).abs() < 1e-9);
 
@@ -273,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn a_tally_is_closed_when_no_account_is_open() {
+    fn close_succeeds_only_without_unfinished_requests() {
         let mut stats = RequestStats::unrouted();
         let shard = Arc::clone(stats.shard());
         assert_eq!(stats.close(), None);

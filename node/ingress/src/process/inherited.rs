@@ -1,9 +1,9 @@
-//! What the holder hands over: the public sockets and the descriptor to say READY on.
+//! The descriptors that the supervisor passes: the listening sockets and the readiness pipe.
 //!
-//! The numbers come in `LISTEN_FDS`, `LISTEN_FDNAMES` and `NOTIFY_FD`. Making owners of bare
-//! numbers is unsafe, and unsafe code is the holder's alone; so the kernel is asked for a second
-//! descriptor of the same socket through a pidfd of ourselves. The first one stays open, which
-//! costs nothing: the holder keeps the socket for as long as anybody serves it, and then ends it for all.
+//! Their numbers are in `LISTEN_FDS`, `LISTEN_FDNAMES` and `NOTIFY_FD`. Taking ownership of a raw
+//! descriptor is unsafe, and only the supervisor may contain unsafe code. So each descriptor is
+//! duplicated through a pidfd of this process. The original stays open, which is harmless: the
+//! supervisor keeps the socket while any process serves it, and then shuts it down for all of them.
 
 use std::fs::File;
 use std::io::{self, Write as _};
@@ -12,17 +12,17 @@ use std::os::fd::OwnedFd;
 
 use rustix::process::{PidfdFlags, PidfdGetfdFlags, getpid, pidfd_getfd, pidfd_open};
 
-/// The first descriptor handed over, by the convention of `LISTEN_FDS`.
+/// The first passed descriptor, by the `LISTEN_FDS` convention.
 const FIRST_FD: i32 = 3;
 
-/// Public sockets, by what is spoken on them.
+/// The listening sockets for clients.
 #[derive(Debug, Default)]
 pub struct Listeners {
     pub http: Vec<TcpListener>,
     pub https: Vec<TcpListener>,
 }
 
-/// Plain HTTP alone.
+/// Listeners for plain HTTP only.
 impl From<Vec<TcpListener>> for Listeners {
     fn from(http: Vec<TcpListener>) -> Self {
         Self {
@@ -32,7 +32,6 @@ impl From<Vec<TcpListener>> for Listeners {
     }
 }
 
-/// Sockets and ready descriptor, as far as they were given.
 #[derive(Debug, Default)]
 pub(crate) struct Inherited {
     pub(crate) listeners: Listeners,
@@ -41,12 +40,12 @@ pub(crate) struct Inherited {
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Error {
-    #[error("{variable} is {value:?}, which is no number")]
+    #[error("{variable} is {value:?}, which is not a number")]
     Number {
         variable: &'static str,
         value: String,
     },
-    #[error("taking over descriptor {number} ({name})")]
+    #[error("failed to take over descriptor {number} ({name})")]
     Take {
         number: i32,
         name: String,
@@ -55,7 +54,7 @@ pub(crate) enum Error {
 }
 
 impl Inherited {
-    /// Takes what the environment names; empty when it names nothing.
+    /// Takes the descriptors that the environment variables name, if any.
     pub(crate) fn take() -> Result<Self, Error> {
         let count = number("LISTEN_FDS")?.unwrap_or(0);
         let names = std::env::var("LISTEN_FDNAMES").unwrap_or_default();
@@ -67,7 +66,7 @@ impl Inherited {
                 "http" => &mut inherited.listeners.http,
                 "https" => &mut inherited.listeners.https,
                 _ => {
-                    tracing::info!(number, name, "leaving a socket that has no use yet");
+                    tracing::info!(number, name, "ignoring a socket with an unknown name");
                     continue;
                 }
             };
@@ -79,7 +78,7 @@ impl Inherited {
         Ok(inherited)
     }
 
-    /// Tells the holder that this process can serve.
+    /// Notifies the supervisor that this process accepts connections.
     pub(crate) fn ready(&mut self) -> io::Result<()> {
         match self.notify.take() {
             Some(mut notify) => notify.write_all(b"READY=1\n"),
@@ -122,11 +121,13 @@ mod tests {
         let address = original.local_addr().expect("an address");
         assert_eq!(taken.local_addr().expect("an address"), address);
         let _client = std::net::TcpStream::connect(address).expect("connects");
-        taken.accept().expect("accepts what came to the original");
+        taken
+            .accept()
+            .expect("accepts a connection to the original socket");
         let refused = take(i32::MAX, "http").expect_err("no such descriptor");
         assert_eq!(
             refused.to_string(),
-            "taking over descriptor 2147483647 (http)"
+            "failed to take over descriptor 2147483647 (http)"
         );
     }
 }

@@ -1,4 +1,4 @@
-//! What the process is told from outside: by signals.
+//! Translates signals into commands.
 
 use std::io;
 
@@ -6,21 +6,21 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
 
-/// What it shall do. None goes back to one before.
+/// What the process must do. It only ever advances to a later command.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Command {
     #[default]
     Serve,
-    /// Another process has taken its place: what is under way has all the time it needs. SIGUSR1.
+    /// SIGUSR1: another process has taken over, so requests in flight get a long time to finish.
     Retire,
-    /// Nobody serves until this process has ended. SIGTERM or SIGINT.
+    /// SIGTERM or SIGINT: no other process serves until this one has exited.
     Stop,
 }
 
-/// Hears signals from now on, for as long as the second part is kept.
+/// Watches for signals until the returned task handle is dropped.
 ///
 /// # Errors
-/// When the system does not let them be watched.
+/// If a signal handler cannot be installed.
 pub(crate) fn watch_signals() -> io::Result<(watch::Receiver<Command>, AbortOnDropHandle<()>)> {
     let mut retire = signal(SignalKind::user_defined1())?;
     let mut terminate = signal(SignalKind::terminate())?;
@@ -43,7 +43,7 @@ pub(crate) fn watch_signals() -> io::Result<(watch::Receiver<Command>, AbortOnDr
     Ok((receiver, AbortOnDropHandle::new(task)))
 }
 
-/// Returns when this is ordered, or more. Who can give no orders any more wants the process to stop.
+/// Waits for `command` or a later one. A dropped sender counts as [`Command::Stop`].
 pub(crate) async fn commanded(commands: &mut watch::Receiver<Command>, command: Command) {
     let _ = commands.wait_for(|last| *last >= command).await;
 }

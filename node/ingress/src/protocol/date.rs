@@ -1,16 +1,16 @@
-//! The date that responses are sent with, written once a second.
+//! The value of the `Date` header, formatted once per second.
 
 use std::cell::RefCell;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// The second, and what it is called (RFC 9110, 5.6.7).
+/// A Unix time in seconds, and its HTTP date (RFC 9110, 5.6.7).
 type CachedDate = (u64, String);
 
 thread_local! {
     static LAST: RefCell<CachedDate> = const { RefCell::new((0, String::new())) };
 }
 
-/// Gives `then` the present date.
+/// Calls `use_date` with the current date.
 pub(crate) fn now(use_date: impl FnOnce(&[u8])) {
     let now = SystemTime::now();
     let second = now.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();

@@ -1,46 +1,46 @@
-//! The answers that come from the ingress itself.
+//! The error pages that the ingress generates itself.
 
 use http::header::{ACCEPT, ALLOW, CACHE_CONTROL, CONTENT_TYPE, RETRY_AFTER};
 use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode};
 
 use super::headers::is_grpc;
 
-/// The methods that pass; others that are not CONNECT or TRACE do too.
+/// The value of the `Allow` header. All other methods except CONNECT and TRACE are forwarded too.
 const ALLOWED_METHODS: &str = "GET, HEAD, POST, PUT, PATCH, DELETE, OPTIONS";
 
-/// Why there is no answer of a frontend.
+/// Why the ingress responds instead of an upstream. Most variants contain the requested host.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Reason<'a> {
-    /// The request cannot be one; the sentence says what is wrong.
+    /// Contains a description of the problem.
     BadRequest(&'a str),
     TooManyHeaders,
     /// CONNECT and TRACE.
     Method,
     /// No environment has the host.
     UnknownHost(&'a str),
-    /// No table was ever received.
+    /// No route table has been received yet.
     NoTable,
-    /// The client is not among those who are let in.
+    /// The client is not in the allowlist.
     Forbidden(&'a str),
-    /// More than the environment's limits let through; seconds until it may be let in.
+    /// The request exceeds a limit of the environment. Contains the seconds for `Retry-After`.
     TooManyRequests(&'a str, u32),
-    /// The request's body is longer than its environment allows.
+    /// The request body exceeds the environment's limit.
     TooLarge(&'a str),
     Maintenance(&'a str),
-    /// Nobody healthy, for as long as the request was held.
+    /// No upstream became available within the hold timeout.
     NoHealthyUpstream(&'a str),
-    /// The frontend was reached and did not answer in HTTP.
+    /// The upstream was reached but sent no valid response.
     BadGateway(&'a str),
     Timeout(&'a str),
-    /// The client did not send the rest of its request.
+    /// The client did not send the rest of its request in time.
     RequestTimeout,
-    /// The connection was made for another environment.
+    /// The TLS connection was established for another environment.
     Misdirected(&'a str),
-    /// To HTTPS; the caller says where.
+    /// A redirect to HTTPS. The caller adds `Location`.
     Redirected(&'a str),
 }
 
-/// Why there are answers of ours, in the words of metrics and of the access log.
+/// The values of `reason` in metrics and in the access log.
 pub(crate) const REASON_LABELS: [&str; 14] = [
     "bad_request",
     "method",
@@ -58,10 +58,10 @@ pub(crate) const REASON_LABELS: [&str; 14] = [
     "redirected",
 ];
 
-/// Goes with a page, for those who count: why it was made, and for which host if it is known.
+/// A response extension that marks an error page for metrics and the access log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct PageInfo {
-    /// One of [`NAMES`].
+    /// One of [`REASON_LABELS`].
     pub(crate) reason: &'static str,
     pub(crate) host: Option<String>,
 }
@@ -90,9 +90,9 @@ impl Reason<'_> {
         }
     }
 
-    /// The code by which clients of gRPC know it. What may be tried again is UNAVAILABLE; the rest
-    /// as gRPC maps statuses of HTTP, except that a timeout is one. None for what is said to a
-    /// client's HTTP and not to its gRPC: that it should connect otherwise.
+    /// Returns the gRPC status. Retryable errors are UNAVAILABLE and timeouts are
+    /// DEADLINE_EXCEEDED. The rest follows gRPC's mapping of HTTP statuses. Returns `None` for
+    /// responses that concern the HTTP connection rather than the call.
     fn grpc_status(self) -> Option<HeaderValue> {
         const DEADLINE_EXCEEDED: &str = "4";
         const PERMISSION_DENIED: &str = "7";
@@ -136,7 +136,7 @@ impl Reason<'_> {
         PageInfo { reason, host }
     }
 
-    /// Seconds after which asking again may help.
+    /// Returns the seconds after which a retry may succeed.
     fn retry_after(self) -> Option<u32> {
         match self {
             Self::NoTable | Self::NoHealthyUpstream(_) => Some(1),
@@ -148,29 +148,29 @@ impl Reason<'_> {
 
     fn message(self) -> String {
         match self {
-            Self::BadRequest(detail) => format!("The request was refused: {detail}."),
+            Self::BadRequest(detail) => format!("The request was rejected: {detail}."),
             Self::TooManyHeaders => "The request has too many headers.".to_owned(),
-            Self::Method => "This method is not served here.".to_owned(),
+            Self::Method => "This method is not supported.".to_owned(),
             Self::UnknownHost(host) => format!("No app is configured for {host}."),
-            Self::Forbidden(host) => format!("{host} is not open to your address."),
-            Self::TooManyRequests(host, _) => format!("{host} is asked for too much."),
-            Self::TooLarge(host) => format!("{host} takes no request as large as this."),
+            Self::Forbidden(host) => format!("{host} is not available from your address."),
+            Self::TooManyRequests(host, _) => format!("{host} is receiving too many requests."),
+            Self::TooLarge(host) => format!("The request body is too large for {host}."),
             Self::NoTable => "This ingress has not received its routes yet.".to_owned(),
-            Self::Maintenance(host) => format!("{host} is closed for maintenance."),
+            Self::Maintenance(host) => format!("{host} is down for maintenance."),
             Self::NoHealthyUpstream(host) => format!("{host} is temporarily unavailable."),
             Self::BadGateway(host) => format!("The app at {host} did not send a valid response."),
             Self::Timeout(host) => format!("The app at {host} did not respond in time."),
-            Self::RequestTimeout => "The rest of the request did not come in time.".to_owned(),
+            Self::RequestTimeout => "The request body did not arrive in time.".to_owned(),
             Self::Misdirected(host) => {
-                format!("This connection was made for another host than {host}.")
+                format!("This connection cannot be used for {host}.")
             }
-            Self::Redirected(_) => "This is served over HTTPS.".to_owned(),
+            Self::Redirected(_) => "This site requires HTTPS.".to_owned(),
         }
     }
 }
 
-/// The page: HTML for whoever asks for it, a status of gRPC for who speaks that, else plain text.
-/// [`Told`] goes with it.
+/// Builds an error page with a [`PageInfo`] extension. It is a gRPC status for gRPC requests, HTML
+/// if the client accepts that, and plain text otherwise.
 pub(crate) fn page(reason: Reason<'_>, request_headers: &HeaderMap) -> Response<String> {
     let mut page = render(reason, request_headers);
     page.extensions_mut().insert(reason.info());
@@ -211,7 +211,7 @@ fn render(reason: Reason<'_>, request_headers: &HeaderMap) -> Response<String> {
     headers.insert(CONTENT_TYPE, HeaderValue::from_static(kind));
     headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
     if reason == Reason::Method {
-        // RFC 9110, 15.5.6 wants it. What a frontend allows is its own business.
+        // Required by RFC 9110, 15.5.6. The upstream may allow fewer methods.
         headers.insert(ALLOW, HeaderValue::from_static(ALLOWED_METHODS));
     }
     if let Some(seconds) = reason.retry_after() {
@@ -220,13 +220,13 @@ fn render(reason: Reason<'_>, request_headers: &HeaderMap) -> Response<String> {
     response
 }
 
-/// A response of gRPC without a message: all of it is in the head.
+/// Builds a trailers-only gRPC response.
 fn grpc(reason: Reason<'_>, status: HeaderValue) -> Response<String> {
     let mut response = Response::new(String::new());
     let headers = response.headers_mut();
     headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
     headers.insert(GRPC_STATUS, status);
-    // Sentences are of printable ASCII, as hosts are; what is not would have to be escaped.
+    // Messages and hosts are printable ASCII, so only `%` needs escaping.
     if let Ok(message) = HeaderValue::try_from(reason.message().replace('%', "%25")) {
         headers.insert(GRPC_MESSAGE, message);
     }
@@ -254,7 +254,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_client_of_grpc_gets_a_status_of_grpc() {
+    fn a_grpc_client_gets_a_grpc_status() {
         let mut request_headers = HeaderMap::new();
         request_headers.insert(
             CONTENT_TYPE,
@@ -279,12 +279,12 @@ mod tests {
             (
                 Reason::Forbidden("a.test"),
                 "7",
-                "a.test is not open to your address.",
+                "a.test is not available from your address.",
             ),
             (
                 Reason::TooManyRequests("a.test", 2),
                 "8",
-                "a.test is asked for too much.",
+                "a.test is receiving too many requests.",
             ),
         ];
         for (reason, status, message) in table {
@@ -304,10 +304,10 @@ mod tests {
     }
 
     #[test]
-    fn every_page_tells_why_it_was_made() {
+    fn every_page_carries_its_reason_label() {
         let host = "a.test";
         let reasons = [
-            Reason::BadRequest("it is none"),
+            Reason::BadRequest("it is invalid"),
             Reason::Method,
             Reason::UnknownHost(host),
             Reason::Forbidden(host),
@@ -330,7 +330,7 @@ mod tests {
     }
 
     #[test]
-    fn a_page_says_which_host_and_echoes_no_markup() {
+    fn a_page_names_the_host_and_escapes_markup() {
         let mut request_headers = HeaderMap::new();
         request_headers.insert(ACCEPT, HeaderValue::from_static("text/html,*/*"));
         let response = page(Reason::UnknownHost("<script>'&"), &request_headers);

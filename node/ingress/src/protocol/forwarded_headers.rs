@@ -1,6 +1,6 @@
-//! What frontends are told of who asked, in headers that no client can write.
+//! The headers that identify the client to upstreams. Clients cannot set them.
 //!
-//! Nearly all of it is the same for every request of a connection, and is written down once.
+//! Most of them are the same for all requests of a connection, so they are formatted once.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -14,27 +14,28 @@ pub(crate) const X_FORWARDED_PORT: HeaderName = HeaderName::from_static("x-forwa
 const X_FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
 pub(crate) const X_REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
 
-/// Who asked, and through which door.
+/// The origin of a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Client {
     pub(crate) address: SocketAddr,
-    /// Port of the ingress the connection came to.
+    /// The port that the client connected to.
     pub(crate) port: u16,
-    /// What the connection speaks, "http" or "https".
+    /// The scheme of the connection: "http" or "https".
     pub(crate) scheme: &'static str,
-    /// What the client speaks: something else only if a trusted proxy or a PROXY header reports it.
+    /// The scheme that the client uses. It differs from `scheme` only if a trusted proxy or a PROXY
+    /// header reports another.
     pub(crate) proto: &'static str,
-    /// All of this as frontends are told: lines of a head.
+    /// The formatted `X-Forwarded-*` header lines.
     lines: String,
 }
 
-/// What a request carries of ours, beside the headers of its client.
+/// The headers that the ingress adds to a request.
 #[derive(Clone, Debug)]
 pub(crate) struct Forwarded<'a> {
     client: &'a str,
-    /// As the client wrote it, port included.
+    /// As the client sent it, including the port.
     pub(crate) host: &'a HeaderValue,
-    /// None when an id of the client's is passed on.
+    /// `None` if the client's own id is passed on.
     request_id: Option<RequestId>,
 }
 
@@ -42,13 +43,13 @@ pub(crate) struct Forwarded<'a> {
 type RequestId = [u8; 32];
 
 impl Client {
-    /// Whoever is at the other end of a connection that came to `port`.
+    /// A client that is connected directly to `port`.
     pub(crate) fn new(address: SocketAddr, port: u16, scheme: &'static str) -> Self {
         Self::via_proxies(&[address.ip()], address, port, [scheme; 2])
     }
 
-    /// A client with the trusted proxies behind him, in the order in which they passed his request on. What
-    /// the connection speaks is said first, then what he does.
+    /// A client behind trusted proxies. `hops` starts with the client and ends with the nearest
+    /// proxy.
     pub(crate) fn via_proxies(
         hops: &[IpAddr],
         address: SocketAddr,
@@ -78,7 +79,7 @@ impl Client {
     }
 }
 
-/// As it is displayed, at a tenth of the cost: every connection has one written.
+/// Equivalent to `Display` at a tenth of the cost. It runs for every connection.
 fn push_address(into: &mut String, address: IpAddr) {
     let IpAddr::V4(address) = address else {
         return into.push_str(&address.to_string());
@@ -99,7 +100,7 @@ fn push_number(into: &mut String, number: u16) {
 }
 
 impl<'a> Forwarded<'a> {
-    /// `request_id` is the number that the request gets, unless its client has given it one.
+    /// `request_id` is `None` if the client has sent a valid id.
     pub(crate) fn new(client: &'a Client, host: &'a HeaderValue, request_id: Option<u128>) -> Self {
         Self {
             client: &client.lines,
@@ -108,12 +109,12 @@ impl<'a> Forwarded<'a> {
         }
     }
 
-    /// The id that it gives the request.
+    /// Returns the generated request id, if there is one.
     pub(crate) fn request_id(&self) -> Option<HeaderValue> {
         HeaderValue::from_bytes(self.request_id.as_ref()?).ok()
     }
 
-    /// Writes the lines of a head, `Host` first, where servers look for it.
+    /// Writes the header lines. `Host` comes first, as servers expect.
     pub(crate) fn write(&self, into: &mut BytesMut) {
         let host = self.host.as_bytes();
         into.extend_from_slice(b"host: ");
@@ -129,12 +130,12 @@ impl<'a> Forwarded<'a> {
         }
     }
 
-    /// No less than [`Forwarded::write`] writes.
+    /// Returns an upper bound for the bytes that [`Forwarded::write`] writes.
     pub(crate) fn max_len(&self) -> usize {
         2 * self.host.len() + self.client.len() + 96
     }
 
-    /// The same as headers, in the place of whatever stands there under these names.
+    /// Inserts the same headers into a map, replacing existing values.
     pub(crate) fn add_to(&self, headers: &mut HeaderMap) {
         headers.insert(HOST, self.host.clone());
         headers.insert(X_FORWARDED_HOST, self.host.clone());
@@ -166,7 +167,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn addresses_are_written_as_they_are_displayed() {
+    fn addresses_are_formatted_like_display() {
         let all = ["0.0.0.0", "192.0.2.7", "10.200.30.255", "2001:db8::7"];
         for text in all {
             let mut written = String::new();
@@ -181,9 +182,8 @@ mod tests {
         assert_eq!(written, "0 80 8443 65535 ");
     }
 
-    /// Lines in a head, and headers, are two ways to say the same.
     #[test]
-    fn it_is_written_as_it_is_told() {
+    fn header_lines_and_header_map_are_equivalent() {
         let client = Client::new("[::ffff:192.0.2.7]:999".parse().unwrap(), 8443, "https");
         let host = HeaderValue::from_static("a.test:8443");
         for id in [None, Some(0xabc)] {

@@ -1,25 +1,24 @@
-//! Follows a client's HTTP/2 frames and objects to one that keeps us busy without asking for
-//! anything.
+//! Detects floods of HTTP/2 frames from a client.
 //!
-//! The engine bounds what costs memory: header lists, continuations, streams, streams reset before
-//! anybody looked at them. What costs only time it answers as long as it comes: pings, settings,
-//! priorities, empty data, requests that are taken back at once. So each frame has a price, and
-//! what a client honestly does brings in more than that costs: asking for something, sending a
-//! body, letting us send one. Time brings in a little for those who are merely nervous.
+//! h2 limits what costs memory: header lists, continuations, streams, and streams that are reset
+//! before they are accepted. It does not limit what only costs CPU time: pings, settings,
+//! priorities, empty DATA frames and immediately cancelled requests. Here each frame has a cost,
+//! and useful traffic earns more credit than it costs: requests, and body bytes in either
+//! direction. Credit also accrues slowly over time.
 //!
-//! Frames that respond to ours are free: WINDOW_UPDATE and PING after a piece of a response, and
-//! RST_STREAM after its head. Pieces are counted as the upstream sent them, so a client that opens
-//! its window byte by byte gains nothing.
+//! Replies to the server's frames are free: WINDOW_UPDATE and PING after a response chunk, and
+//! RST_STREAM after a response head. Chunks are counted as the upstream sent them, so a client that
+//! opens its window byte by byte gains nothing.
 //!
-//! Pure: bytes and time in, verdict out. Payloads are skipped without being looked at.
+//! Only frame headers are parsed. Payloads are skipped.
 
-/// The scanner of one connection, from its preface on.
+/// The budget of one connection.
 #[derive(Debug)]
 pub(crate) struct FrameBudget {
-    /// The header of a frame, as far as it has come.
+    /// The part of the current frame header that has arrived.
     header: [u8; HEADER_LEN],
     header_len: usize,
-    /// Payload of the present frame still to come; first of all the preface.
+    /// The unread payload bytes of the current frame. Initially the length of the preface.
     remaining: usize,
     balance: i64,
     /// WINDOW_UPDATE and PING frames that are free.
@@ -28,14 +27,14 @@ pub(crate) struct FrameBudget {
     free_resets: u64,
     /// How many more streams the client may reset before their response.
     early_resets: i64,
-    /// Bytes of use that have not made a whole unit yet.
+    /// Body bytes that do not add up to a KiB yet.
     uncredited_bytes: u64,
     credited_until_ms: u64,
-    /// Frames that have begun since this was last taken.
+    /// Frames that have started since the last `take_started`.
     started: u32,
 }
 
-/// The connection asks too much; from this index on nothing shall reach the engine.
+/// The client has exceeded its budget. The bytes from index `at` on must not reach h2.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct BudgetExceeded {
     pub(crate) at: usize,
@@ -43,7 +42,7 @@ pub(crate) struct BudgetExceeded {
 
 const HEADER_LEN: usize = 9;
 
-// Frame types and the flag of RFC 9113, 6.
+// Frame types and the END_STREAM flag (RFC 9113, 6).
 const DATA: u8 = 0;
 const HEADERS: u8 = 1;
 const PRIORITY: u8 = 2;
@@ -55,22 +54,24 @@ const WINDOW_UPDATE: u8 = 8;
 const CONTINUATION: u8 = 9;
 const END_STREAM: u8 = 1;
 
-/// The most that is saved: bursts of cancelled page loads and of settings stay far below it.
+/// Bursts of cancelled page loads or of settings stay far below this.
 const MAX_BALANCE: i64 = 2_000;
-/// What a second brings: 50 pings.
+/// Enough for 50 pings per second.
 const CREDIT_PER_SECOND: i64 = 100;
-/// What a request or its trailers bring: a ping and a window's update beside each are normal.
+/// Earned by each HEADERS frame. A ping and a window update per request are normal.
 const CREDIT_PER_REQUEST: i64 = 4;
-/// What a KiB of body brings, in either direction: clients that measure the path answer every few
-/// frames of ours with a ping, and every one with a window's update.
+/// Earned per KiB of body in either direction. Clients that estimate the bandwidth send a window
+/// update for every frame and a ping for every few.
 const CREDIT_PER_KIB: i64 = 1;
 
-/// A client may answer each frame with a window update for the stream, one for the connection, and a ping.
+/// A client may answer each frame with a window update for the stream, one for the connection, and
+/// a ping.
 const REPLIES_PER_FRAME: u64 = 3;
 /// Enough for a client that reads ten thousand small messages late.
 const MAX_FREE_REPLIES: u64 = 10_000 * REPLIES_PER_FRAME;
 const MAX_FREE_RESETS: u64 = 2 * crate::limit::MAX_STREAMS as u64;
-/// Streams that may be reset before their response, per second and at once: calls whose deadline expires.
+/// Streams that may be reset before their response, per second and at once: calls whose deadline
+/// expires.
 const EARLY_RESETS: i64 = 500;
 
 impl FrameBudget {
@@ -89,21 +90,22 @@ impl FrameBudget {
         }
     }
 
-    /// Frames that have begun since the last call.
+    /// Returns the number of frames that have started since the last call.
     pub(crate) fn take_started(&mut self) -> u32 {
         std::mem::take(&mut self.started)
     }
 
-    /// Records response heads and pieces of bodies that were sent since the last call.
+    /// Records the response heads and body chunks that were sent since the last call.
     pub(crate) fn sent(&mut self, responses: u64, pieces: u64) {
         let replies = (responses + pieces) * REPLIES_PER_FRAME;
         self.free_replies = (self.free_replies + replies).min(MAX_FREE_REPLIES);
         self.free_resets = (self.free_resets + responses).min(MAX_FREE_RESETS);
     }
 
-    /// Takes the next bytes of the connection; `written` is what went to the client meanwhile.
+    /// Scans the next bytes from the client. `written` is the number of bytes sent to it since the
+    /// last call.
     ///
-    /// The verdict always falls between two frames, so that the engine can be told in frames.
+    /// An error always points at a frame boundary, so that other frames can be inserted there.
     pub(crate) fn scan(
         &mut self,
         bytes: &[u8],
@@ -138,7 +140,7 @@ impl FrameBudget {
         }
     }
 
-    /// A frame has begun.
+    /// Charges for the frame whose header has just been read.
     fn frame(&mut self) {
         self.started += 1;
         let [high, middle, low, kind, flags, ..] = self.header;
@@ -192,9 +194,9 @@ impl FrameBudget {
     }
 }
 
-/// Frames that make the engine end the connection with GOAWAY and ENHANCE_YOUR_CALM: a head that
-/// never ends, on a stream that no client has reached. Its bound on continuations is 5 where heads
-/// are bounded by 64 KiB; more does no harm, since nothing is read after its verdict.
+/// Returns frames that make h2 close the connection with GOAWAY and ENHANCE_YOUR_CALM: an endless
+/// header block on an unused stream. With a 64 KiB header limit, h2 accepts 5 continuations. More
+/// are harmless, because it stops reading after the error.
 pub(crate) fn goaway_trigger() -> Vec<u8> {
     const UNUSED_STREAM_ID: u32 = 0x7fff_ffff;
     const CONTINUATIONS: usize = 16;
@@ -224,7 +226,7 @@ mod tests {
         frame
     }
 
-    /// How many rounds of `frames` pass within a moment, out of `most`.
+    /// Returns how many of `max` repetitions of `frames` are accepted while no time passes.
     fn rounds(frames: &[Vec<u8>], written: u64, max: usize) -> usize {
         let mut budget = FrameBudget::new(0, 0);
         let round = frames.concat();
@@ -234,18 +236,18 @@ mod tests {
     }
 
     #[test]
-    fn what_is_asked_for_may_go_on_for_ever() {
+    fn legitimate_traffic_never_exceeds_the_budget() {
         let legitimate = [
-            // requests, each with what clients send around them
+            // Requests, with the frames that clients usually send with them.
             (vec![frame(HEADERS, 5, 20), frame(WINDOW_UPDATE, 0, 4)], 60),
             (
                 vec![frame(HEADERS, 5, 20), frame(PING, 0, 8), frame(PING, 1, 8)],
                 0,
             ),
-            // uploads, also of small pieces
+            // Uploads in large and small frames.
             (vec![frame(DATA, 0, 16_384)], 0),
             (vec![frame(DATA, 0, 100)], 0),
-            // a download, and a client that answers each frame of it
+            // A download in which the client replies to each frame.
             (
                 vec![
                     frame(WINDOW_UPDATE, 0, 4),
@@ -261,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn replies_to_our_frames_are_free_and_no_more_than_those() {
+    fn only_replies_to_server_frames_are_free() {
         let update = frame(WINDOW_UPDATE, 0, 4);
         let replies = [update.clone(), update, frame(PING, 0, 8)].concat();
         let cancelled = [frame(HEADERS, 5, 20), frame(RST_STREAM, 0, 4)].concat();
@@ -287,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn what_only_costs_ends_soon() {
+    fn floods_exceed_the_budget_quickly() {
         let floods = [
             ("pings", vec![frame(PING, 0, 8)], 1_001),
             ("settings", vec![frame(SETTINGS, 0, 6)], 251),
@@ -308,7 +310,7 @@ mod tests {
     }
 
     #[test]
-    fn time_brings_a_little() {
+    fn credit_accrues_over_time() {
         let mut budget = FrameBudget::new(0, 0);
         let second = frame(PING, 0, 8).repeat(45);
         for second_number in 0..1_000 {
@@ -321,15 +323,15 @@ mod tests {
     }
 
     proptest! {
-        /// How the bytes are cut into reads changes neither the verdict nor the frame it falls at.
+        /// The result and its position do not depend on how the bytes are split into reads.
         #[test]
-        fn pieces_are_judged_as_the_whole(
+        fn split_input_gives_the_same_result(
             kinds in proptest::collection::vec((0u8..11, 0usize..40), 1..300),
             cuts in proptest::collection::vec(1usize..50, 1..50),
         ) {
             let mut frames = vec![vec![b'P'; 24]];
             frames.extend(kinds.iter().map(|(kind, length)| frame(*kind, 0, *length)));
-            // Poor from the beginning, so that verdicts fall within the sample.
+            // A low initial balance makes the budget run out within the sample.
             let low_balance = || FrameBudget { balance: 50, ..FrameBudget::new(24, 0) };
             let bytes = frames.concat();
             let whole = low_balance().scan(&bytes, 0, 0).err().map(|exceeded| exceeded.at);

@@ -1,8 +1,8 @@
-//! Which headers pass, in both directions. Knows header maps, not the engine.
+//! Filters the headers of requests and responses.
 //!
-//! A header that speaks about one connection ends with that connection. A header by which a
-//! frontend learns who asked is ours alone (see `forwarded`): whatever a client sends under these names is
-//! gone, and naming them in `Connection` does not remove what we set.
+//! Hop-by-hop headers are removed. Only the ingress sets the headers that identify the client (see
+//! `forwarded_headers`): a client's values are removed, and listing these names in `Connection` has
+//! no effect.
 
 use http::header::{
     AUTHORIZATION, CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, COOKIE, Entry, HOST, TE,
@@ -14,7 +14,7 @@ use super::forwarded_headers::X_REQUEST_ID;
 
 const TRACEPARENT: HeaderName = HeaderName::from_static("traceparent");
 
-/// Whether a header speaks of one connection, whatever `Connection` says.
+/// Returns whether a header is hop-by-hop even if `Connection` does not list it.
 fn is_hop_by_hop(name: &str) -> bool {
     matches!(
         name,
@@ -28,18 +28,19 @@ fn is_hop_by_hop(name: &str) -> bool {
     )
 }
 
-/// Whether frontends would believe a header that a client has sent: other spellings of what we set, and
-/// `Proxy`, which CGI turns into the variable HTTP_PROXY. `X_Forwarded_For` and `X-Forwarded-For` are one
-/// variable to CGI and its heirs, so names with underscores could forge what we set. No standard header
-/// has one; nginx drops them too. `X-Forwarded-Prefix` and its like are not ours, and frameworks make
-/// links of them.
+/// Returns whether a client could use a header to mislead an upstream:
+/// - Alternatives to the headers that the ingress sets.
+/// - All `X-Forwarded-*` headers. Frameworks build links from `X-Forwarded-Prefix`, for example.
+/// - `Proxy`, which CGI turns into the variable `HTTP_PROXY`.
+/// - Names with underscores, because CGI maps `X_Forwarded_For` and `X-Forwarded-For` to the same
+///   variable. No standard header has one, and nginx drops them too.
 pub(crate) fn is_forgeable(name: &str) -> bool {
     matches!(name, "forwarded" | "x-real-ip" | "proxy")
         || name.starts_with("x-forwarded-")
         || name.contains('_')
 }
 
-/// `Connection` may not name these: each decides who is asked, by whom, or where a body ends.
+/// `Connection` cannot remove these, because they determine routing, identity or framing.
 const PROTECTED: [HeaderName; 6] = [
     HOST,
     CONTENT_LENGTH,
@@ -49,15 +50,15 @@ const PROTECTED: [HeaderName; 6] = [
     TRACEPARENT,
 ];
 
-/// An id from outside longer than this is replaced: it goes into logs.
+/// A longer id from a client is replaced, because ids are written to logs.
 const MAX_REQUEST_ID_BYTES: usize = 128;
 
-/// Leaves of the headers a client sent those that a frontend gets beside [`Forwarded`], and says whether an
-/// id for the request is among them. `Host` stays too, and is not sent.
+/// Removes the request headers that an upstream must not get. Returns whether a valid request id
+/// remains. `Host` stays in the map, but [`Forwarded`] sends it.
 ///
-/// [`Forwarded`]: super::forwarded::Forwarded
+/// [`Forwarded`]: super::forwarded_headers::Forwarded
 pub(crate) fn to_upstream(headers: &mut HeaderMap) -> bool {
-    // `te` is handled apart, for trailers.
+    // `TE: trailers` is restored below.
     let is_dropped = |name: &str| is_hop_by_hop(name) || is_forgeable(name) || name == "te";
     let [mut any_dropped, mut cookies, mut length, mut id] = [false; 4];
     for name in headers.keys() {
@@ -84,7 +85,7 @@ pub(crate) fn to_upstream(headers: &mut HeaderMap) -> bool {
     id && has_valid_request_id(headers)
 }
 
-/// Whether the client has given his request an id that is fit to be passed on. Another is removed.
+/// Returns whether the client sent exactly one valid request id. Removes any other.
 fn has_valid_request_id(headers: &mut HeaderMap) -> bool {
     let valid = |id: &HeaderValue| {
         (1..=MAX_REQUEST_ID_BYTES).contains(&id.len())
@@ -98,10 +99,10 @@ fn has_valid_request_id(headers: &mut HeaderMap) -> bool {
     valid_id
 }
 
-/// Turns the headers a frontend sent into those the client gets.
+/// Removes the response headers that the client must not get.
 pub(crate) fn to_client(headers: &mut HeaderMap) {
     let any_dropped = headers.keys().any(|name| is_hop_by_hop(name.as_str()));
-    // With both, the length was ignored by whoever read the body, and must not be repeated.
+    // If both are present, the length was ignored for framing and must not be passed on.
     if any_dropped && headers.contains_key(TRANSFER_ENCODING) {
         headers.remove(CONTENT_LENGTH);
     }
@@ -111,7 +112,7 @@ pub(crate) fn to_client(headers: &mut HeaderMap) {
     }
 }
 
-/// Removes what stops here, and what `Connection` names.
+/// Removes the headers that `is_dropped` matches and those that `Connection` lists.
 fn strip(headers: &mut HeaderMap, is_dropped: impl Fn(&str) -> bool) {
     strip_connection_options(headers);
     let dropped = headers.keys().filter(|name| is_dropped(name.as_str()));
@@ -121,9 +122,9 @@ fn strip(headers: &mut HeaderMap, is_dropped: impl Fn(&str) -> bool) {
     }
 }
 
-/// The protocol a client wants to change to, if the whole request says so and it may be passed.
+/// Returns the protocol of a well-formed upgrade request.
 ///
-/// HTTP/2 is refused: a tunnel of it would carry requests that were never routed.
+/// Upgrades to HTTP are ignored, because the tunnel would carry requests that were never routed.
 pub(crate) fn requested_upgrade(headers: &HeaderMap) -> Option<HeaderValue> {
     let mut options = headers.get_all(CONNECTION).iter().flat_map(tokens);
     if !options.any(|token| token.eq_ignore_ascii_case("upgrade")) {
@@ -155,7 +156,7 @@ fn strip_connection_options(headers: &mut HeaderMap) {
     let Entry::Occupied(entry) = headers.entry(CONNECTION) else {
         return;
     };
-    // Nearly always all that it names, and hop-by-hop anyway.
+    // The common case. `Keep-Alive` is removed as hop-by-hop anyway.
     let is_keep_alive = |value: &HeaderValue| value.as_bytes().eq_ignore_ascii_case(b"keep-alive");
     if entry.iter().all(is_keep_alive) {
         return drop(entry.remove());
@@ -166,16 +167,16 @@ fn strip_connection_options(headers: &mut HeaderMap) {
         let Ok(name) = HeaderName::try_from(name) else {
             continue;
         };
-        // The names that say how the message itself is framed are dealt with by the callers.
+        // The callers handle the framing headers.
         if !PROTECTED.contains(&name) {
             headers.remove(name);
         }
     }
 }
 
-/// Writes a length as everybody reads it. The engine of HTTP/2 and frontends may say it twice, or with zeros in
-/// front, which some take for an octal number. What is no number says nothing: HTTP/2 lets an empty one pass, and
-/// frontends may write anything where no body follows.
+/// Rewrites `Content-Length` as a single plain number. h2 and upstreams may repeat it or add
+/// leading zeros, which some parsers read as octal. An invalid value is removed: h2 accepts an
+/// empty one, and upstreams may send anything in a response without a body.
 fn normalise_length(headers: &mut HeaderMap) {
     let mut values = headers.get_all(CONTENT_LENGTH).iter();
     let Some(first) = values.next() else {
@@ -191,8 +192,8 @@ fn normalise_length(headers: &mut HeaderMap) {
     }
 }
 
-/// Whether a request may say this behind its body: not what would say something else than its head, for who
-/// merges both believes the last (RFC 9110, 6.5.1).
+/// Returns whether a request may have this trailer. A trailer must not override a header, because a
+/// recipient that merges both uses the last value (RFC 9110, 6.5.1).
 pub(crate) fn is_allowed_trailer(name: &str) -> bool {
     let head_only = matches!(
         name,
@@ -208,11 +209,11 @@ pub(crate) fn is_allowed_trailer(name: &str) -> bool {
     );
     let kinds = ["content-", "transfer-", "proxy"];
     let head_only = head_only || kinds.iter().any(|kind| name.starts_with(kind));
-    // Made to be said last (RFC 9530).
+    // Designed to be a trailer (RFC 9530).
     name == "content-digest" || !(head_only || is_forgeable(name))
 }
 
-/// Takes away what a request may not say behind its body.
+/// Removes the trailers that are not allowed in a request.
 pub(crate) fn trailers_to_upstream(trailers: &mut HeaderMap) {
     let dropped = trailers
         .keys()
@@ -223,31 +224,31 @@ pub(crate) fn trailers_to_upstream(trailers: &mut HeaderMap) {
     }
 }
 
-/// Whether a request is a call of gRPC.
 pub(crate) fn is_grpc(headers: &HeaderMap) -> bool {
     let kind = headers.get(CONTENT_TYPE).map(HeaderValue::as_bytes);
     kind.is_some_and(|kind| kind.starts_with(b"application/grpc"))
 }
 
-/// Whether the app may have to respond before the request's body ends: gRPC, gRPC-Web and Connect streams.
+/// Returns whether the app may have to respond before the request body ends: gRPC, gRPC-Web and
+/// Connect streams.
 pub(crate) fn is_streaming_call(headers: &HeaderMap) -> bool {
     let kind = headers.get(CONTENT_TYPE).map(HeaderValue::as_bytes);
     let kinds = [&b"application/grpc"[..], b"application/connect+"];
     kind.is_some_and(|kind| kinds.iter().any(|prefix| kind.starts_with(prefix)))
 }
 
-/// Whether a response is a stream of events, which ends when one side has had enough.
+/// Returns whether a response is a stream of server-sent events, which has no natural end.
 pub(crate) fn is_event_stream(headers: &HeaderMap) -> bool {
     let kind = headers.get(CONTENT_TYPE).map(HeaderValue::as_bytes);
     kind.is_some_and(|kind| kind.starts_with(b"text/event-stream"))
 }
 
-/// Digits and nothing else: a sign is no part of a length.
+/// Parses a decimal number without a sign or whitespace.
 pub(crate) fn parse_length(value: &HeaderValue) -> Option<u64> {
     decimal(value.as_bytes())
 }
 
-/// A number, or a list of equal numbers such as `5, 5` (RFC 9110, 8.6).
+/// Parses a number, or a list of equal numbers such as `5, 5` (RFC 9110, 8.6).
 pub(crate) fn parse_length_list(value: &HeaderValue) -> Option<u64> {
     let elements = value.as_bytes().split(|byte| *byte == b',');
     let mut numbers = elements.map(|element| decimal(element.trim_ascii()));
@@ -264,7 +265,8 @@ fn decimal(bytes: &[u8]) -> Option<u64> {
     digits.iter().try_fold(0, push_digit)
 }
 
-/// HTTP/2 may send one `cookie` field per cookie; HTTP/1.1 knows a single one (RFC 9113, 8.2.3).
+/// HTTP/2 may send one `cookie` field per cookie, but HTTP/1.1 allows only one field (RFC 9113,
+/// 8.2.3).
 fn join_cookies(headers: &mut HeaderMap) {
     if headers.get_all(COOKIE).iter().nth(1).is_none() {
         return;

@@ -1,26 +1,25 @@
-//! The host a request is for, in the one spelling the table knows.
+//! Normalises host names for the lookup in the route table.
 
 use std::borrow::Cow;
 use std::net::{Ipv4Addr, Ipv6Addr};
 
-/// RFC 1035's limit of a name. Bounds the wildcard search too.
+/// The limit of RFC 1035. It also bounds the wildcard search.
 const MAX_HOST_BYTES: usize = 253;
 
-/// Not a host that could be looked up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum InvalidHost {
     #[error("the host is empty")]
     Empty,
     #[error("the host is longer than {MAX_HOST_BYTES} bytes")]
     TooLong,
-    #[error("the host contains a character that no host has")]
+    #[error("the host contains an invalid character")]
     Character,
     #[error("the port is not a number from 0 to 65535")]
     Port,
 }
 
-/// Lower case, without port and trailing dot. Borrows when that is how it came, as it nearly
-/// always is.
+/// Returns the host in lower case, without port and trailing dot. Borrows in the common case that
+/// nothing changes.
 pub(crate) fn normalise(authority: &str) -> Result<Cow<'_, str>, InvalidHost> {
     if is_normal(authority) {
         return Ok(Cow::Borrowed(authority));
@@ -40,7 +39,7 @@ pub(crate) fn normalise(authority: &str) -> Result<Cow<'_, str>, InvalidHost> {
     if host.len() > MAX_HOST_BYTES {
         return Err(InvalidHost::TooLong);
     }
-    // Underscores are no letters of host names, but live in some, and are harmless.
+    // Underscores are not valid in host names, but occur in practice and are harmless.
     let allowed = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'.' | b'_');
     if !host.bytes().all(allowed) || host.starts_with('.') || host.contains("..") {
         return Err(InvalidHost::Character);
@@ -51,7 +50,7 @@ pub(crate) fn normalise(authority: &str) -> Result<Cow<'_, str>, InvalidHost> {
     Ok(Cow::Borrowed(host))
 }
 
-/// Whether it is in that spelling already: told in one go, for every request asks.
+/// Returns whether `text` is already normalised. This is the fast path for every request.
 fn is_normal(text: &str) -> bool {
     let mut previous = DOT;
     let valid = |byte: u8| {
@@ -62,7 +61,7 @@ fn is_normal(text: &str) -> bool {
     text.len() <= MAX_HOST_BYTES && text.bytes().all(valid) && previous != DOT
 }
 
-/// Kinds of bytes in such a name: two dots in a row are as much as one that has no place there.
+/// Byte classes. Their values make two consecutive dots add up to an invalid byte.
 const LETTER: u8 = 1;
 const DOT: u8 = 2;
 const OTHER: u8 = 4;
@@ -79,7 +78,7 @@ const KINDS: [u8; 256] = {
     kinds
 };
 
-/// A host of the table in that spelling: a name, or one with a wildcard as its first label.
+/// Normalises a host of the route table: a name, optionally with `*` as its first label.
 pub(crate) fn pattern(given: &str) -> Option<String> {
     let (wildcard, name) = match given.strip_prefix("*.") {
         Some(name) => ("*.", name),
@@ -100,7 +99,7 @@ fn without_port(authority: &str) -> Result<&str, InvalidHost> {
     let (host, port) = authority.split_at(after_bracket + colon);
     let port = &port[1..];
     let digits = port.len() <= 5 && port.bytes().all(|b| b.is_ascii_digit());
-    // "host:" with nothing after it is valid, and means the default.
+    // An empty port is valid and means the default.
     if !digits || (!port.is_empty() && port.parse::<u16>().is_err()) {
         return Err(InvalidHost::Port);
     }
@@ -112,7 +111,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn spellings() {
+    fn hosts_are_normalised_or_rejected() {
         let table: &[(&str, Result<&str, InvalidHost>)] = &[
             ("www.prod.shop.test", Ok("www.prod.shop.test")),
             ("WWW.Prod.shop.TEST:8080", Ok("www.prod.shop.test")),
@@ -149,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn patterns() {
+    fn host_patterns_are_normalised_or_rejected() {
         for good in ["www.test", "*.www.test", "127.0.0.1"] {
             assert_eq!(pattern(good).as_deref(), Some(good));
         }

@@ -1,4 +1,4 @@
-//! Interim responses, such as 103 Early Hints, on their way from an upstream to the client.
+//! Relays interim responses, such as 103 Early Hints, from an upstream to the client.
 
 use std::io;
 use std::pin::Pin;
@@ -14,12 +14,12 @@ use tokio::io::AsyncWrite;
 use super::headers;
 use super::http1::head::write_interim;
 
-/// Filled while a request's future is polled, and emptied by the same task afterwards. It holds at most
-/// `limits::INTERIM_HEADS` per attempt.
+/// Filled while a request's future is polled, and emptied by the same task afterwards. It holds at
+/// most `limit::MAX_INTERIM_RESPONSES` per attempt.
 #[derive(Debug, Default)]
 pub(crate) struct InterimQueue {
     heads: Mutex<Vec<Parts>>,
-    /// Saves nearly every request the lock.
+    /// Avoids taking the lock for nearly all requests.
     filled: AtomicBool,
 }
 
@@ -65,7 +65,7 @@ impl InterimWriter {
         }
     }
 
-    /// Ready when all that was loaded has been sent.
+    /// Returns `Ready` when all loaded responses have been sent.
     pub(crate) fn poll(
         &mut self,
         io: &mut (impl AsyncWrite + Unpin),

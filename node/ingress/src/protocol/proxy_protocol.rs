@@ -1,10 +1,8 @@
-//! The PROXY protocol: a balancer before us says in the first bytes whose connection it passes on.
+//! The PROXY protocol, with which a load balancer passes on the client's address.
 //!
-//! Both versions of the protocol as haproxy defines it (proxy-protocol.txt, version 1 of text and
-//! version 2 of bytes). Whether a header comes is never guessed from the bytes, which anybody may
-//! send: from the addresses that the operator named one must come, from others it is not looked
-//! for. Exactly the header is read, so whatever comes after it finds the connection as if the
-//! client had made it.
+//! Version 1 (text) and version 2 (binary) of haproxy's proxy-protocol.txt are supported. The
+//! header is never auto-detected, because any client could send one: it is required from the
+//! configured addresses and not accepted from others. No byte beyond the header is consumed.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -12,7 +10,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use tokio::io::AsyncReadExt as _;
 use tokio::net::TcpStream;
 
-/// Whose connection it is, and at which address it was made.
+/// The addresses of the client's connection to the load balancer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct ProxyHeader {
     pub(crate) client: SocketAddr,
@@ -21,28 +19,26 @@ pub(crate) struct ProxyHeader {
     pub(crate) tls: bool,
 }
 
-/// Why a connection of a balancer is not taken.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ProxyHeaderError {
-    #[error("reading a PROXY header")]
+    #[error("failed to read the PROXY header")]
     Io(#[from] io::Error),
     #[error("the connection does not begin with a PROXY header")]
     Missing,
-    #[error("a PROXY header that makes no sense")]
+    #[error("invalid PROXY header")]
     Invalid,
 }
 
-/// What a header of version 2 begins with.
 const V2_SIGNATURE: [u8; 12] = *b"\r\n\r\n\0\r\nQUIT\n";
 const V1_PREFIX: &[u8] = b"PROXY ";
-/// The longest line of version 1, line end included.
+/// The limit for a version 1 header, including the CRLF.
 const MAX_LINE_BYTES: usize = 107;
-/// Of version 2 after its first 16 bytes: addresses, and what else a balancer likes to tell.
+/// The limit for the addresses and TLV fields after the first 16 bytes of a version 2 header.
 const MAX_PAYLOAD_BYTES: usize = 4 << 10;
 
-/// Reads the header. None when the balancer speaks for itself, as its health checks do.
+/// Reads the header. Returns `None` for the balancer's own connections, such as health checks.
 pub(crate) async fn read(stream: &mut TcpStream) -> Result<Option<ProxyHeader>, ProxyHeaderError> {
-    // No header is shorter.
+    // Every header has at least 12 bytes.
     let mut first = [0; 12];
     stream.read_exact(&mut first).await?;
     if first == V2_SIGNATURE {
@@ -64,7 +60,7 @@ pub(crate) async fn read(stream: &mut TcpStream) -> Result<Option<ProxyHeader>, 
         if line.len() >= MAX_LINE_BYTES {
             return Err(ProxyHeaderError::Invalid);
         }
-        // What has come is looked at before it is taken, so that not a byte too many is.
+        // Peek first, so that nothing after the header is consumed.
         let mut ahead = [0; MAX_LINE_BYTES];
         let seen = stream
             .peek(&mut ahead[..MAX_LINE_BYTES - line.len()])
@@ -83,7 +79,7 @@ pub(crate) async fn read(stream: &mut TcpStream) -> Result<Option<ProxyHeader>, 
     parse_v1(&line).ok_or(ProxyHeaderError::Invalid)
 }
 
-/// A line of version 1, line end included.
+/// Parses a version 1 header, including the CRLF.
 fn parse_v1(line: &[u8]) -> Option<Option<ProxyHeader>> {
     let line = std::str::from_utf8(line).ok()?.strip_suffix("\r\n")?;
     let words: Vec<&str> = line.split(' ').collect();
@@ -113,7 +109,7 @@ fn parse_v1(line: &[u8]) -> Option<Option<ProxyHeader>> {
     }))
 }
 
-/// What follows the signature of version 2: version and command, family, addresses.
+/// Parses the part of a version 2 header that follows the signature.
 fn parse_v2(version_command: u8, family: u8, rest: &[u8]) -> Option<Option<ProxyHeader>> {
     const LOCAL: u8 = 0x20;
     const PROXY: u8 = 0x21;
@@ -135,7 +131,7 @@ fn parse_v2(version_command: u8, family: u8, rest: &[u8]) -> Option<Option<Proxy
             let destination = Ipv6Addr::from(*destination).into();
             Some(Some(from_addresses(source, destination, *ports, tlvs)))
         }
-        // Other families are of connections that are not TCP; nothing is known of the client.
+        // The other families are not TCP, so the client's address is unknown.
         (PROXY, _) => Some(None),
         _ => None,
     }
@@ -171,7 +167,7 @@ mod tests {
 
     use super::*;
 
-    /// What is read of a connection that sends these bytes in pieces, and what is left of it.
+    /// Sends `bytes` in writes of `piece` bytes. Returns the parsed header and the unread rest.
     async fn received(
         bytes: &[u8],
         piece: usize,
@@ -183,7 +179,7 @@ mod tests {
             let mut stream = TcpStream::connect(address).await.unwrap();
             stream.set_nodelay(true).unwrap();
             for piece in pieces {
-                // The other side may have had enough.
+                // The reader may already have closed the connection.
                 let _ = stream.write_all(&piece).await;
                 tokio::task::yield_now().await;
             }
@@ -210,7 +206,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn exactly_the_header_is_read_however_it_comes() {
+    async fn only_the_header_is_consumed_for_any_read_size() {
         let v4 = Some(("192.0.2.7:4001", "198.51.100.1:443"));
         let v6 = Some(("[2001:db8::7]:4001", "[2001:db8::1]:443"));
         let mut addresses_6 = Vec::new();
@@ -219,7 +215,7 @@ mod tests {
         }
         addresses_6.extend([0x0f, 0xa1, 0x01, 0xbb]);
         let addresses_4 = [192, 0, 2, 7, 198, 51, 100, 1, 0x0f, 0xa1, 0x01, 0xbb];
-        // With a field of the kind that only some balancers send after the addresses.
+        // With a TLV field after the addresses, as some balancers send.
         let with_field = [&addresses_4[..], &[0x04, 0, 1, 9]].concat();
         type Expected = Option<(&'static str, &'static str)>;
         let headers: [(Vec<u8>, Expected); 7] = [
@@ -270,7 +266,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_no_header_is_not_taken_for_one() {
+    async fn invalid_headers_are_rejected() {
         let long = format!("PROXY UNKNOWN {}\r\n", "x".repeat(200));
         let cases: [&[u8]; 12] = [
             b"GET / HTTP/1.1\r\nHost: a\r\n\r\n",

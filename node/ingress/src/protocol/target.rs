@@ -1,4 +1,4 @@
-//! Whom a request is for, or why it is for nobody. Knows request lines and headers, not the engine.
+//! Extracts and validates the host and path of a request.
 
 use http::header::{COOKIE, HOST};
 use http::uri::{Authority, PathAndQuery};
@@ -7,33 +7,32 @@ use http::{HeaderMap, HeaderValue, Method, Request, Uri, Version};
 use super::host::{self, InvalidHost};
 use crate::limit::MAX_HEADERS;
 
-/// A request that cannot be routed. The sentences complete "The request was refused: ".
+/// Why a request cannot be routed. The messages follow "The request was rejected: ".
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum InvalidTarget {
     #[error("{0}")]
     Host(#[from] InvalidHost),
-    #[error("it names no host")]
+    #[error("it has no host")]
     NoHost,
-    #[error("it names more than one host")]
+    #[error("it has more than one Host header")]
     MultipleHosts,
-    #[error("its target names another host than its Host header")]
+    #[error("its target does not match its Host header")]
     HostMismatch,
     #[error("its target is not a path")]
     Form,
-    #[error("its method is not served here")]
+    #[error("its method is not supported")]
     Method,
     #[error("it has more than {MAX_HEADERS} headers")]
     Headers,
 }
 
-/// What was asked.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct RequestTarget {
-    /// As in the table.
+    /// The normalised host.
     pub(crate) host: String,
-    /// As the client wrote it, port included.
+    /// As the client sent it, including the port.
     pub(crate) authority: HeaderValue,
-    /// What the frontend is asked for: a path with its query, or "*".
+    /// A path with its query, or "*".
     pub(crate) path: Uri,
 }
 
@@ -43,7 +42,7 @@ impl RequestTarget {
         if [Method::CONNECT, Method::TRACE].contains(request.method()) {
             return Err(InvalidTarget::Method);
         }
-        // Of HTTP/1.1 there are never more; of HTTP/2 nobody has counted them.
+        // The HTTP/1.1 parsers enforce this limit, but h2 does not.
         if request.headers().len() > MAX_HEADERS
             && count_with_cookies_joined(request.headers()) > MAX_HEADERS
         {
@@ -55,7 +54,7 @@ impl RequestTarget {
         let path = match request.uri().path_and_query() {
             Some(path) if path.as_str() == "*" && request.method() != Method::OPTIONS => None,
             Some(path) if path.as_str().starts_with(['/', '*']) => Some(path.clone()),
-            // "http://host?query" and HTTP/2 without a path
+            // For "http://host?query", and for HTTP/2 without a path.
             Some(path) => PathAndQuery::try_from(format!("/{}", path.as_str())).ok(),
             None => Some(PathAndQuery::from_static("/")),
         };
@@ -68,12 +67,13 @@ impl RequestTarget {
     }
 }
 
-/// Headers, with the cookies as one: browsers send each by itself in HTTP/2, and frontends get them together.
+/// Counts all cookies as one header. Browsers send them separately in HTTP/2, and upstreams get
+/// them joined.
 fn count_with_cookies_joined(headers: &HeaderMap) -> usize {
     headers.len() - headers.get_all(COOKIE).iter().count().saturating_sub(1)
 }
 
-/// The one authority that everything in the request agrees on.
+/// Returns the authority, on which the target and the `Host` header must agree.
 fn authority<B>(request: &Request<B>, scheme: &str) -> Result<HeaderValue, InvalidTarget> {
     let mut hosts = request.headers().get_all(HOST).iter();
     let header = hosts.next();
@@ -124,9 +124,9 @@ mod tests {
     }
 
     #[test]
-    fn whom_a_request_is_for() {
+    fn host_and_path_are_extracted_or_rejected() {
         use InvalidTarget::{Form, HostMismatch, MultipleHosts, NoHost};
-        // Method, target, Host headers; host and path, or why not.
+        // Method, target, `Host` headers, and the expected host and path.
         type Case = (
             &'static str,
             &'static str,
@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn headers_are_counted() {
+    fn too_many_headers_are_rejected() {
         let with = |count| {
             let mut request = Request::get("https://www.test/").version(Version::HTTP_2);
             for _ in 1..count {
@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn http_2_may_leave_out_host_but_not_contradict_itself() {
+    fn the_http_2_host_header_is_optional_but_must_match() {
         let h2 = |hosts: &[&str]| target(Version::HTTP_2, "GET", "https://www.test/", hosts);
         assert_eq!(h2(&[]), Ok(("www.test".to_owned(), "/".to_owned())));
         assert_eq!(h2(&["www.test"]), h2(&[]));

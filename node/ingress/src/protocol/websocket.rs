@@ -1,49 +1,47 @@
-//! As much of the WebSocket protocol (RFC 6455) as it takes to end one properly: where frames end,
-//! and how the last one is written. What is in them stays unread.
+//! The part of the WebSocket protocol (RFC 6455) that is needed to close a connection cleanly:
+//! finding frame boundaries and writing a close frame.
 //!
-//! A control frame may stand between any two frames, those of one message too (5.4), and is never
-//! compressed. So the end of a frame is all that has to be waited for.
+//! A control frame is allowed between any two frames, even within a fragmented message (5.4), and
+//! is never compressed. So it is enough to wait for the end of the current frame.
 
-/// The code of who closes because it goes away, and not because anything is wrong (7.4.1).
+/// The close code for an endpoint that shuts down without an error (7.4.1).
 const GOING_AWAY: [u8; 2] = 1001_u16.to_be_bytes();
-/// First byte of a frame that closes: the last of its message, opcode 8.
+/// The first byte of a close frame: FIN and opcode 8.
 const CLOSE: u8 = 0x88;
 const OPCODE: u8 = 0x0f;
 const MASKED: u8 = 0x80;
 const LENGTH: u8 = 0x7f;
-/// Two bytes, eight of length, four of mask.
+/// Two fixed bytes, eight for the length, and four for the mask.
 const MAX_HEAD_BYTES: usize = 14;
 
-/// Follows the frames of one direction.
+/// Tracks the frame boundaries of one direction.
 #[derive(Debug, Default)]
 pub(crate) struct FrameTracker {
     head: [u8; MAX_HEAD_BYTES],
-    /// Bytes of the present head that have passed.
+    /// The bytes of the current frame header that have been seen.
     head_len: usize,
-    /// Bytes of its payload that have not.
     payload_remaining: u64,
     closed: bool,
 }
 
 impl FrameTracker {
-    /// Whether the next byte begins a frame.
+    /// Returns whether the next byte starts a frame.
     pub(crate) fn at_boundary(&self) -> bool {
         self.head_len == 0 && self.payload_remaining == 0
     }
 
-    /// Whether a frame has passed that closes: nothing may follow it.
+    /// Returns whether a close frame has been seen. No frame may follow it.
     pub(crate) fn is_closed(&self) -> bool {
         self.closed
     }
 
-    /// Follows all of `bytes`.
     pub(crate) fn track(&mut self, mut bytes: &[u8]) {
         while !bytes.is_empty() {
             bytes = &bytes[self.step(bytes)..];
         }
     }
 
-    /// Follows `bytes` to the end of the frame that is under way; returns how many belong to it.
+    /// Tracks `bytes` up to the end of the current frame, and returns how many belong to it.
     pub(crate) fn finish(&mut self, bytes: &[u8]) -> usize {
         let mut passed = 0;
         while !self.at_boundary() && passed < bytes.len() {
@@ -52,7 +50,7 @@ impl FrameTracker {
         passed
     }
 
-    /// Follows one byte of a head, or as much as there is of a payload; returns how many.
+    /// Consumes one header byte or the available payload, and returns the number of bytes.
     fn step(&mut self, bytes: &[u8]) -> usize {
         if self.payload_remaining > 0 {
             let step = usize::try_from(self.payload_remaining)
@@ -72,7 +70,7 @@ impl FrameTracker {
         1
     }
 
-    /// The length of the payload, once the head is whole (5.2).
+    /// Returns the payload length once the header is complete (5.2).
     fn payload(&self) -> Option<u64> {
         let (_, head_len) = self.head[..self.head_len].split_first()?;
         let (second, head_len) = head_len.split_first()?;
@@ -96,14 +94,13 @@ impl FrameTracker {
     }
 }
 
-/// The frame that tells a client that this end goes away.
 pub(crate) fn close_frame_for_client() -> Vec<u8> {
     let mut frame = vec![CLOSE, 2];
     frame.extend(GOING_AWAY);
     frame
 }
 
-/// The same for a server, to whom frames are masked.
+/// Frames to a server must be masked.
 pub(crate) fn close_frame_for_server(mask: [u8; 4]) -> Vec<u8> {
     let mut frame = vec![CLOSE, MASKED | 2];
     frame.extend(mask);
@@ -115,7 +112,7 @@ pub(crate) fn close_frame_for_server(mask: [u8; 4]) -> Vec<u8> {
 mod tests {
     use super::*;
 
-    /// Frames of every form of head: a short text, 126 and 65,536 bytes, with a mask and without.
+    /// Returns frames with each length encoding, masked and unmasked.
     fn frames() -> Vec<Vec<u8>> {
         let frame = |head: &[u8], payload: usize| [head, &vec![7; payload]].concat();
         vec![
@@ -130,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn ends_are_found_however_the_bytes_are_cut() {
+    fn frame_boundaries_are_found_for_any_read_size() {
         for size in [1, 2, 3, 7, 64, 100_000] {
             let mut tracker = FrameTracker::default();
             for frame in frames() {
@@ -146,14 +143,14 @@ mod tests {
     }
 
     #[test]
-    fn a_frame_under_way_is_finished_and_no_other_begun() {
+    fn finish_stops_at_the_end_of_the_current_frame() {
         let all = frames().concat();
         let mut begins = vec![0];
         begins.extend(frames().iter().scan(0, |at, frame| {
             *at += frame.len();
             Some(*at)
         }));
-        // Any place in the middle of any frame; payloads in steps, for they are long.
+        // Start at every early position, and then at every eleventh, because the payloads are long.
         for at in (0..all.len()).step_by(11).chain(0..300) {
             let mut tracker = FrameTracker::default();
             tracker.track(&all[..at]);
@@ -164,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn a_farewell_closes_and_is_seen_to() {
+    fn close_frames_are_well_formed_and_detected() {
         let mask = [0xa5, 0x5a, 0xff, 0x01];
         let masked = close_frame_for_server(mask);
         let code: Vec<u8> = masked[6..].iter().zip(mask).map(|(b, m)| b ^ m).collect();

@@ -1,8 +1,8 @@
-//! Whose request it is, when proxies before the ingress pass it on.
+//! Determines the client's address behind trusted proxies.
 //!
-//! Every proxy adds to the right of `X-Forwarded-For` whom it heard. So what stands there is true from the
-//! right, for as long as those who added it are trusted; the first who is not is the client, and all to
-//! the left of him is only what he says himself. Pure: addresses and headers in, a client out.
+//! Each proxy appends the address of its peer to `X-Forwarded-For`. The header is therefore read
+//! from the right, and the first address that is not a trusted proxy is the client. Everything to
+//! its left is under the client's control and is ignored.
 
 use std::borrow::Cow;
 use std::net::{IpAddr, SocketAddr};
@@ -12,11 +12,10 @@ use http::{HeaderMap, HeaderName, HeaderValue};
 use super::forwarded_headers::{Client, X_FORWARDED_FOR, X_FORWARDED_PORT, X_FORWARDED_PROTO};
 use crate::config::Network;
 
-/// Proxies whose word is believed.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct TrustedProxies(Vec<Network>);
 
-/// Trusted proxies behind one another; who needs more has a loop.
+/// A longer chain of trusted proxies indicates a loop.
 const MAX_HOPS: usize = 16;
 
 impl TrustedProxies {
@@ -28,7 +27,7 @@ impl TrustedProxies {
         self.0.iter().any(|network| network.contains(address))
     }
 
-    /// Whose request it is that came over `connection` with these headers.
+    /// Returns the client of a request that arrived on `connection` with the headers `received`.
     pub(crate) fn client<'a>(
         &self,
         connection: &'a Client,
@@ -49,13 +48,14 @@ impl TrustedProxies {
             "https" => 443,
             _ => 80,
         });
-        // The port of a client that is passed on is not known.
+        // The port of a forwarded client is unknown.
         let address = SocketAddr::new(hops[0], 0);
         Cow::Owned(Client::via_proxies(&hops, address, port, [scheme, proto]))
     }
 
-    /// The trusted hops from the nearest on, and behind them the client; never empty. `said` is what they
-    /// say, from the right. What is no address ends it: then the last hop speaks for itself.
+    /// Returns the hops from the nearest proxy to the client. The result is never empty. `received`
+    /// yields the header's elements from the right. An invalid element ends the chain, which makes
+    /// the last valid hop the client.
     fn chain<'a>(&self, peer: IpAddr, received: impl Iterator<Item = &'a str>) -> Vec<IpAddr> {
         let mut hops = vec![peer.to_canonical()];
         for text in received.take(MAX_HOPS) {
@@ -69,13 +69,13 @@ impl TrustedProxies {
     }
 }
 
-/// The elements of a list in a header. Whoever writes nonsense into one spoils none that others added.
+/// Splits a header value from the right. Invalid bytes in one element do not affect the others.
 fn elements_reversed(value: &HeaderValue) -> impl Iterator<Item = &str> {
     let elements = value.as_bytes().rsplit(|byte| *byte == b',');
     elements.map(|one| std::str::from_utf8(one).map_or("?", str::trim))
 }
 
-/// Some proxies write a port behind it, or brackets around one of IPv6.
+/// Parses an address. Some proxies add a port, or brackets around an IPv6 address.
 fn address(text: &str) -> Option<IpAddr> {
     let bare = text
         .strip_prefix('[')
@@ -92,7 +92,7 @@ fn proto(headers: &HeaderMap) -> Option<&'static str> {
         .find(|proto| received.eq_ignore_ascii_case(proto))
 }
 
-/// The value of a header that comes once.
+/// Returns the value of a header that occurs exactly once.
 fn single_value<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Option<&'a str> {
     let mut all = headers.get_all(name).iter();
     match (all.next(), all.next()) {
@@ -111,7 +111,7 @@ mod tests {
         TrustedProxies::new(networks.iter().map(|text| text.parse().unwrap()).collect())
     }
 
-    /// As frontends are told.
+    /// Returns the `X-Forwarded-For` value that the upstream gets.
     fn chain_of(client: &Client) -> String {
         let mut headers = HeaderMap::new();
         let host = HeaderValue::from_static("a.test");
@@ -133,11 +133,11 @@ mod tests {
     }
 
     #[test]
-    fn the_client_is_the_first_from_the_right_who_is_not_trusted() {
+    fn the_client_is_the_rightmost_untrusted_address() {
         let table: &[(&str, &[&str], &str, &str)] = &[
-            // peer, X-Forwarded-For, client, what a frontend is told
+            // Peer, received `X-Forwarded-For`, client, forwarded `X-Forwarded-For`.
             ("192.0.2.1", &[], "192.0.2.1", "192.0.2.1"),
-            // Whoever is not trusted may say what he likes.
+            // The header of an untrusted peer is ignored.
             ("192.0.2.1", &["10.0.0.1"], "192.0.2.1", "192.0.2.1"),
             (
                 "192.0.2.1",
@@ -157,7 +157,7 @@ mod tests {
                 "192.0.2.7",
                 "192.0.2.7, 10.0.0.1",
             ),
-            // What the client sent himself stands to the left of what was added.
+            // Values that the client sent are to the left of those that proxies added.
             (
                 "10.0.0.1",
                 &["1.1.1.1, 192.0.2.7"],
@@ -176,7 +176,7 @@ mod tests {
                 "192.0.2.7",
                 "192.0.2.7, 10.0.0.1",
             ),
-            // Through several.
+            // Several proxies.
             (
                 "10.0.0.1",
                 &["1.1.1.1, 192.0.2.7,2001:db8:1::5 , 10.0.0.2"],
@@ -219,10 +219,10 @@ mod tests {
                 "192.0.2.7",
                 "192.0.2.7, 10.0.0.1",
             ),
-            // A proxy that asks for itself.
+            // A proxy's own request.
             ("10.0.0.1", &[], "10.0.0.1", "10.0.0.1"),
             ("10.0.0.1", &["10.0.0.2"], "10.0.0.2", "10.0.0.2, 10.0.0.1"),
-            // What is no address is nobody's: the last known hop stands for it.
+            // After an invalid element, the last valid hop is the client.
             ("10.0.0.1", &["unknown"], "10.0.0.1", "10.0.0.1"),
             ("10.0.0.1", &["192.0.2.7, "], "10.0.0.1", "10.0.0.1"),
             (
@@ -247,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn a_loop_of_proxies_has_an_end() {
+    fn the_number_of_hops_is_limited() {
         let received = vec!["10.0.0.7"; 1_000].join(",");
         let hops = headers(&[(X_FORWARDED_FOR, &received)]);
         let connection = connection("10.0.0.1");
@@ -256,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_client_speaks_is_said_by_the_trusted_alone() {
+    fn only_trusted_proxies_can_set_scheme_and_port() {
         type Received<'a> = &'a [(HeaderName, &'a str)];
         let table: &[(&str, Received<'_>, &str, u16)] = &[
             ("10.0.0.1", &[(X_FORWARDED_PROTO, "https")], "https", 443),
@@ -295,7 +295,10 @@ mod tests {
                 (*proto, *port),
                 "{peer} {received:?}"
             );
-            assert_eq!(client.scheme, "http", "the connection is what it is");
+            assert_eq!(
+                client.scheme, "http",
+                "the connection's scheme is unchanged"
+            );
         }
     }
 }

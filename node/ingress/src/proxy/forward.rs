@@ -1,4 +1,4 @@
-//! One request: route it, send it to a frontend, bring back what it answers.
+//! Handles one request: applies limits, forwards it to an upstream, and builds the response.
 
 use std::sync::Arc;
 
@@ -30,7 +30,7 @@ use crate::protocol::interim::InterimQueue;
 use crate::protocol::target::{InvalidTarget, RequestTarget};
 
 impl Proxy {
-    /// Answers a request. There is always an answer, if only a page of ours.
+    /// Returns the upstream's response, or an error page.
     pub(crate) async fn handle(
         &self,
         client: &Client,
@@ -108,7 +108,8 @@ impl Proxy {
         }
         headers::to_client(&mut head.headers);
         if head.status == StatusCode::NO_CONTENT {
-            // It may not speak of a length (RFC 9110, 8.6), and who believes one waits for it.
+            // A 204 must not have a length (RFC 9110, 8.6), and some clients would wait for the
+            // body.
             head.headers.remove(CONTENT_LENGTH);
         }
         set_cookie(&mut head.headers, client, &exchange);
@@ -116,7 +117,8 @@ impl Proxy {
         Ok(Response::from_parts(head, ResponseBody::streamed(exchange)))
     }
 
-    /// Whether a body is read before an upstream is chosen. It is not if the request will be refused anyway.
+    /// Returns whether the body is buffered before an upstream is selected. It is not if the
+    /// request will be rejected anyway.
     fn is_buffered(
         &self,
         client: &Client,
@@ -153,7 +155,7 @@ impl Proxy {
         Ok(body)
     }
 
-    /// Counts a request in within the limits of its environment.
+    /// Counts a request against the limits of its environment.
     fn acquire_permit(
         &self,
         client: &Client,
@@ -164,7 +166,8 @@ impl Proxy {
         table.acquire_permit(&self.per_ip, &target.host, client.address.ip(), now)
     }
 
-    /// Joins both ends once both have switched. None when the frontend switched unasked.
+    /// Starts a tunnel after a 101 response. Returns `None` if the client did not request an
+    /// upgrade.
     fn start_tunnel(
         &self,
         client_info: &Client,
@@ -216,7 +219,7 @@ impl Proxy {
     }
 }
 
-/// The request as a frontend gets it.
+/// Builds the request head for the upstream.
 fn outgoing<'a>(
     client: &'a Client,
     request: &mut Request<RequestBody>,
@@ -240,14 +243,14 @@ fn outgoing<'a>(
     }
 }
 
-/// Where clients keep their frontend, tells one that has none yet.
+/// Adds the affinity cookie if the client needs one.
 fn set_cookie(headers: &mut HeaderMap, client: &Client, exchange: &Exchange) {
     if let Some(cookie) = exchange.guard().cookie(client.proto == "https") {
         headers.append(SET_COOKIE, cookie);
     }
 }
 
-/// What the client wants to switch to, with its end of the tunnel.
+/// Returns the requested protocol and the client's end of the tunnel.
 fn upgrade(request: &mut Request<RequestBody>, no_body: bool) -> Option<(HeaderValue, OnUpgrade)> {
     let client = request.extensions_mut().remove::<OnUpgrade>()?;
     if request.version() != Version::HTTP_11 || !no_body {
@@ -273,7 +276,7 @@ fn invalid_target_page(
     page
 }
 
-/// The page for a request that no upstream answered.
+/// Returns the error page for a request that got no response from an upstream.
 fn error_page_for(
     failure: ForwardError,
     host: &str,
@@ -283,7 +286,7 @@ fn error_page_for(
 ) -> Response<ResponseBody> {
     let reason = match body {
         Some(body) if body.is_too_large() => Reason::TooLarge(host),
-        Some(body) if body.has_failed() => Reason::BadRequest("its body is not whole"),
+        Some(body) if body.has_failed() => Reason::BadRequest("its body is incomplete"),
         _ => failure.reason(host),
     };
     let mut page = page(reason, request_headers);
@@ -297,7 +300,7 @@ fn page(reason: Reason<'_>, request_headers: &HeaderMap) -> Response<ResponseBod
     error_page::page(reason, request_headers).map(ResponseBody::page)
 }
 
-/// Says that the connection ends with this.
+/// Adds `Connection: close`.
 pub(crate) fn close<B>(response: &mut Response<B>) {
     response
         .headers_mut()

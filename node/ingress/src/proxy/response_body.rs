@@ -10,14 +10,13 @@ use super::upstream::Exchange;
 use super::upstream::error::UpstreamError;
 use crate::observe::RequestRecord;
 
-/// A response body on its way to a client.
 #[derive(Debug)]
 pub(crate) enum ResponseBody {
-    /// Ours, and whole.
+    /// A complete body that the ingress generated.
     Page(Option<Bytes>),
-    /// A frontend's. Holds the exchange: as long as bytes may come, the frontend is busy.
+    /// An upstream's body. The exchange keeps the upstream busy until the body ends.
     Streamed {
-        /// None when it is over.
+        /// Taken when the body is dropped.
         exchange: Option<Box<Exchange>>,
         ended: bool,
     },
@@ -89,7 +88,7 @@ impl Drop for ResponseBody {
     }
 }
 
-/// A body, its account, and what is to be kept for as long as it lives.
+/// A response body that updates the request's record, and keeps a guard alive until it is dropped.
 #[derive(Debug)]
 pub(crate) struct TrackedBody<T> {
     body: ResponseBody,
@@ -106,7 +105,7 @@ impl<T> TrackedBody<T> {
         }
     }
 
-    /// Records that the client did not get the last piece that was taken.
+    /// Records that the client did not receive the last chunk.
     pub(crate) fn abandon(&mut self) {
         drop(self.record.take());
     }
@@ -114,7 +113,8 @@ impl<T> TrackedBody<T> {
 
 impl<T> Drop for TrackedBody<T> {
     fn drop(&mut self) {
-        // With a known length nobody asks again after the last byte, and HTTP/2 may say the end behind it.
+        // If the length is known, the body is not polled after its last byte, and HTTP/2 may signal
+        // the end in a later frame.
         let complete = self.body.is_end_stream() || self.body.size_hint().exact() == Some(0);
         if complete {
             self.record.completed();
@@ -146,7 +146,7 @@ impl<T: Unpin> Body for TrackedBody<T> {
         self.body.is_end_stream()
     }
 
-    /// Asked for before the first piece.
+    /// Called before the first frame.
     fn size_hint(&self) -> SizeHint {
         self.body.size_hint()
     }

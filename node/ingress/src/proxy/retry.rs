@@ -1,4 +1,4 @@
-//! The attempts at a request: choose, connect, send; again elsewhere when that may help.
+//! Sends a request to an upstream, and retries it on another one when that is safe.
 
 pub(crate) mod policy;
 mod response_timeout;
@@ -30,15 +30,15 @@ use crate::route::request_guard::{RouteRequest, Selection};
 use crate::route::router::Router;
 use crate::route::upstream::UpstreamId;
 
-/// The head of a response, and what keeps the frontend busy until its end.
+/// A response head, and the exchange that keeps the upstream busy until the body ends.
 #[derive(Debug)]
 pub(crate) struct UpstreamResponse {
     pub(crate) head: Parts,
-    /// Boxed: it goes through many hands.
+    /// Boxed, because it is moved many times.
     pub(crate) exchange: Box<Exchange>,
 }
 
-/// Why no frontend answered.
+/// Why there is no response from an upstream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ForwardError {
     UnknownHost,
@@ -49,7 +49,7 @@ pub(crate) enum ForwardError {
     Failed(Failure),
 }
 
-/// What all attempts at one request share.
+/// The inputs that all attempts of one request share.
 #[derive(Debug)]
 pub(crate) struct Attempts<'a> {
     pub(crate) router: &'a Router<ConnectionPool>,
@@ -57,30 +57,29 @@ pub(crate) struct Attempts<'a> {
     pub(crate) host: &'a str,
     /// `None` if the client gets no interim responses.
     pub(crate) interim: Option<&'a InterimQueue>,
-    /// Between two pieces of its body.
+    /// The longest pause between two reads of the request body.
     pub(crate) body_timeout: Duration,
-    /// Who asks.
     pub(crate) client: IpAddr,
     pub(crate) started: Instant,
 }
 
-/// What is remembered from attempt to attempt.
+/// The state that is carried from one attempt to the next.
 #[derive(Debug, Default)]
 struct RetryState {
     tried: Vec<UpstreamId>,
-    /// Repeats since the last table for which the request was held.
+    /// Retries since the request last waited for a new table.
     retries: u32,
-    /// Failed attempts that a frontend may have noticed.
+    /// Failed attempts that may have reached an upstream.
     sent: u32,
-    /// The last attempt failed, and the next one has not been granted yet.
+    /// The last attempt failed, and the retry has not been approved yet.
     retry_pending: bool,
-    /// A connection that had rested failed, so rested ones are not trusted any more.
+    /// An idle connection has failed, so further attempts use new connections.
     fresh_only: bool,
-    /// The frontend whose connection broke during the request, which the request may have crashed.
+    /// The upstream whose connection broke during the request. The request may have crashed it.
     broken: Option<BrokenConnection>,
     deposited: bool,
     failure: Option<Failure>,
-    /// From the first time that the request was held.
+    /// Set when the request first waits for a new table.
     hold_deadline: Option<tokio::time::Instant>,
     table_wait: Option<TableWait>,
 }
@@ -88,38 +87,38 @@ struct RetryState {
 #[derive(Clone, Copy, Debug)]
 struct BrokenConnection {
     upstream: UpstreamId,
-    /// The connection had been idle, so the frontend may just have closed it.
+    /// The connection had been idle, so the upstream may just have closed it.
     reused: bool,
 }
 
-/// Waiting for routes that can serve the request.
+/// The state of a request that waits for a new table.
 #[derive(Debug)]
 struct TableWait {
-    /// None during an attempt: who listens for tables is counted as a request that waits for one.
+    /// `None` during an attempt, because each subscriber is counted as a held request.
     changes: Option<watch::Receiver<u64>>,
-    /// Those that could not.
+    /// The revision of the routes that could not serve the request.
     revision: Option<Arc<Environment<ConnectionPool>>>,
 }
 
-/// One attempt's end.
+/// The result of one attempt.
 enum Attempt {
     Responded(UpstreamResponse),
-    /// Nothing was sent, for the connection had ended while it rested. Another one may do.
+    /// The idle connection was already closed, so nothing was sent. Another connection may work.
     NotSent(RequestBody),
     Failed(FailedAttempt),
 }
 
-/// An attempt without an answer.
 struct FailedAttempt {
     failure: Failure,
-    /// The request's body, unless some of it is gone.
+    /// The request body, unless part of it has been consumed.
     body: Option<RequestBody>,
-    /// The connection had rested: its end is no news of the frontend, which may be tried again.
+    /// The connection had been idle. Its failure does not count against the upstream, which may be
+    /// tried again.
     stale: bool,
 }
 
 impl Attempts<'_> {
-    /// Tries until a frontend answers or nothing more may be tried.
+    /// Tries upstreams until one responds or no further attempt is allowed.
     pub(crate) async fn run(
         &self,
         outgoing: &UpstreamRequest<'_>,
@@ -162,7 +161,7 @@ impl Attempts<'_> {
             let broken_again = failure == Failure::ClosedEarly && state.broken.is_some();
             state.record_failure(id, &failed);
             record.attempt_failed(failure != Failure::NotConnected);
-            // Of a request without one, nothing can be gone.
+            // A request without a body can always be rebuilt.
             let resend_body = failed.body.or(retryable.then_some(RequestBody::Absent));
             body = match resend_body {
                 Some(body) if is_safe(failure) && !broken_again => body,
@@ -171,7 +170,8 @@ impl Attempts<'_> {
         }
     }
 
-    /// Chooses a frontend, and says when; waits a moment for a table when nobody can be chosen.
+    /// Selects an upstream, and returns it with the time of selection. If none is available, waits
+    /// for a new table until the hold timeout.
     async fn choose(
         &self,
         state: &mut RetryState,
@@ -201,7 +201,8 @@ impl Attempts<'_> {
                     }
                     return Ok((guard, now));
                 }
-                // No more repeats; but nobody got the request, so it can wait for a new table.
+                // The retries are used up, but no upstream got the request, so it can wait for a
+                // new table.
                 Selection::Upstream(guard) if state.failure == Some(Failure::NotConnected) => {
                     guard.environment.hold_timeout()
                 }
@@ -228,25 +229,26 @@ impl Attempts<'_> {
         body: RequestBody,
         requirements: ConnectionRequirements,
     ) -> Attempt {
-        let mut connection =
-            match Connection::get(&guard.upstream, requirements, self.handoff).await {
-                Ok(connection) => connection,
-                Err(error) => {
-                    tracing::debug!(frontend = guard.upstream.id, %error, "no connection");
-                    if !error.is_local() {
-                        guard
-                            .upstream
-                            .attempt_ended(Outcome::Failed, now_ms(self.started));
-                    }
-                    return Attempt::Failed(FailedAttempt::not_sent(body));
+        let mut connection = match Connection::get(&guard.upstream, requirements, self.handoff)
+            .await
+        {
+            Ok(connection) => connection,
+            Err(error) => {
+                tracing::debug!(frontend = guard.upstream.id, %error, "failed to connect to an upstream");
+                if !error.is_local() {
+                    guard
+                        .upstream
+                        .attempt_ended(Outcome::Failed, now_ms(self.started));
                 }
-            };
+                return Attempt::Failed(FailedAttempt::not_sent(body));
+            }
+        };
         guard.upstream.attempt_started();
         connection.start_request(outgoing, body);
         let head = guard.response_timeout();
         let timeout = ResponseTimeout {
             head,
-            // Calls of gRPC may be silent on both sides from the first moment.
+            // Both sides of a gRPC call may be idle from the start.
             body: match outgoing.progress.is_some() && is_grpc(&outgoing.headers) {
                 true => self.body_timeout.max(head),
                 false => self.body_timeout,
@@ -273,13 +275,14 @@ impl Attempts<'_> {
         let (failed, upstream_at_fault) = match error {
             SendError::NotSent(body) if connection.reused => return Attempt::NotSent(body),
             SendError::NotSent(body) => (FailedAttempt::not_sent(body), true),
-            // One refusal is normal when a connection is full or closes, and the same frontend may be tried again.
+            // One refusal is normal when a connection is full or closing, so the same upstream may
+            // be tried again.
             SendError::Refused(body) => {
                 let (stale, failed) = (!requirements.fresh, FailedAttempt::not_sent(body));
                 (FailedAttempt { stale, ..failed }, !stale)
             }
             SendError::Failed(error) => {
-                tracing::debug!(frontend = guard.upstream.id, %error, "no response");
+                tracing::debug!(frontend = guard.upstream.id, %error, "no response from an upstream");
                 FailedAttempt::from_error(&error, connection.was_idle(), progress)
             }
             SendError::TimedOut => (FailedAttempt::not_retryable(Failure::TimedOut), true),
@@ -294,13 +297,13 @@ impl Attempts<'_> {
     }
 }
 
-/// What an error means for the question of repeating, and whether it is the client's.
+/// Returns the kind of failure, and whether the client caused it.
 fn classify(error: &UpstreamError) -> (Failure, bool) {
     let timed_out = |error: &io::Error| error.kind() == io::ErrorKind::TimedOut;
     match error {
         UpstreamError::Client(_) => (Failure::Malformed, true),
         UpstreamError::Malformed(_) => (Failure::Malformed, false),
-        // The kernel gave the connection up because nothing was acknowledged any more.
+        // The kernel closed the connection because the peer acknowledged nothing.
         UpstreamError::Io(error) if timed_out(error) => (Failure::Unreachable, false),
         UpstreamError::Io(_) | UpstreamError::Ended => (Failure::ClosedEarly, false),
         UpstreamError::Http2(error) if error.is_user() => (Failure::Malformed, true),
@@ -325,19 +328,19 @@ impl FailedAttempt {
         }
     }
 
-    /// Also returns whether the failure counts against the frontend.
+    /// Also returns whether the failure counts against the upstream.
     fn from_error(
         error: &UpstreamError,
         reused: bool,
         progress: Option<&Progress>,
     ) -> (Self, bool) {
         let (failure, mut by_client) = classify(error);
-        // The engine of HTTP/2 does not say whose fault it is.
+        // hyper's HTTP/2 errors do not show which side failed.
         by_client |= progress.is_some_and(|body| body.has_failed() || body.is_too_large());
         let maybe_stale = [Failure::ClosedEarly, Failure::Malformed].contains(&failure);
         let stale = reused && maybe_stale && !by_client;
         let failed = Self {
-            // What could not be read there may be left over from the exchange before.
+            // Unparsable bytes on a reused connection may be left over from the previous response.
             failure: if stale { Failure::ClosedEarly } else { failure },
             body: None,
             stale,
@@ -345,7 +348,7 @@ impl FailedAttempt {
         (failed, !stale && !by_client)
     }
 
-    /// Some of the request is gone, and repeating it is out of the question.
+    /// A failure after which the request must not be retried.
     fn not_retryable(failure: Failure) -> Self {
         Self {
             failure,
@@ -371,8 +374,8 @@ impl RetryState {
         }
     }
 
-    /// Whether the chosen frontend must not get a request that may have crashed another one, because no healthy
-    /// frontend would be left.
+    /// Returns whether `chosen` must be skipped: the request may have crashed another upstream, and
+    /// crashing this one would leave no healthy upstream.
     fn must_skip(&self, chosen: &RequestGuard, now_ms: u64) -> bool {
         let Some(broken) = self.broken else {
             return false;
@@ -388,7 +391,7 @@ impl RetryState {
         !others.any(|upstream| !upstream.is_ejected(now_ms) && !self.tried.contains(&upstream.id))
     }
 
-    /// Whether there may be another attempt just now.
+    /// Returns whether an attempt may start. A retry is charged to the budget.
     fn allows_attempt(&mut self, budget: &RetryBudget) -> bool {
         if self.retry_pending {
             if !policy::below_limit(self.retries) || !budget.withdraw() {
@@ -400,22 +403,23 @@ impl RetryState {
         true
     }
 
-    /// Whether looking at the table again may help; returns when it does, or at the end of the
-    /// time that a request is held.
+    /// Waits until the environment's routes change or the hold timeout expires. Returns whether the
+    /// caller should select again.
     async fn wait(&mut self, attempts: &Attempts<'_>, hold: Duration) -> bool {
         let now = tokio::time::Instant::now();
         let until = *self.hold_deadline.get_or_insert(now + hold);
         let revision = || attempts.router.resolve(attempts.host, 0).revision;
         let Some(table_wait) = &mut self.table_wait else {
-            // A table that came before this subscription is seen by looking once more.
+            // Selecting once more covers a table that arrived before this subscription.
             self.table_wait = Some(TableWait {
                 changes: Some(attempts.router.changes()),
                 revision: revision(),
             });
             return true;
         };
-        // Others' routes change as well, and would have all that wait try in vain at once.
-        // Known by its address, which is nobody else's for as long as `held` keeps it.
+        // Changes to other environments are ignored, because they would make all held requests
+        // retry at once. Revisions are compared by address, which stays unique while `table_wait`
+        // keeps the old one alive.
         let known = table_wait
             .revision
             .as_ref()
@@ -423,7 +427,7 @@ impl RetryState {
         let changes = table_wait
             .changes
             .get_or_insert_with(|| attempts.router.changes());
-        // Also one that came during the last attempt.
+        // This also detects a table that arrived during the last attempt.
         let changed = async {
             while revision().map(|now| Arc::as_ptr(&now).addr()) == known {
                 changes.changed().await?;
@@ -432,17 +436,17 @@ impl RetryState {
         };
         let changed = tokio::time::timeout_at(until, changed).await;
         table_wait.revision = revision();
-        // A new table may say otherwise of those where the request failed.
+        // The upstreams that failed may work again according to the new table.
         self.tried.clear();
         self.retries = self.sent;
-        // With this table it is the first attempt, unless a frontend has seen one.
+        // The next attempt is not a retry, unless an earlier one may have reached an upstream.
         self.retry_pending &= self.sent > 0;
         matches!(changed, Ok(Ok(())))
     }
 }
 
 impl ForwardError {
-    /// What the client is told.
+    /// Returns the error page for the client.
     pub(crate) fn reason(self, host: &str) -> Reason<'_> {
         match self {
             Self::UnknownHost => Reason::UnknownHost(host),

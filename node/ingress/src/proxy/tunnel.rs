@@ -1,8 +1,7 @@
-//! Bytes both ways after a granted upgrade, until both sides have ended or their time is over.
+//! Relays bytes in both directions after a protocol upgrade.
 //!
-//! Then a WebSocket is told so in its own language, to both sides and between two frames, so that a
-//! client knows that it may come again, and where it will be served. Of other protocols nothing is
-//! known: there the connections end.
+//! When a WebSocket tunnel expires, both sides get a close frame at a frame boundary, so the client
+//! knows that it can reconnect. Tunnels of other protocols are simply closed.
 
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -18,18 +17,18 @@ use crate::limit;
 use crate::observe::RequestRecord;
 use crate::protocol::websocket::{self, FrameTracker};
 
-/// What is held of each direction.
+/// The buffer size for each direction.
 const BUFFER: usize = 8 << 10;
 
-/// What two ends have switched to.
+/// The protocol after the upgrade.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Protocol {
     WebSocket,
     Other,
 }
 
-/// Copies until both sides have ended, or one has failed, or a while after `over`. The exchange
-/// keeps the frontend busy meanwhile, and its connection is never used again.
+/// Relays until both sides have closed, one has failed, or shortly after `expired` completes. The
+/// exchange keeps the upstream busy meanwhile, and its connection is never reused.
 pub(crate) async fn run(
     client: OnUpgrade,
     protocol: Protocol,
@@ -48,15 +47,15 @@ pub(crate) async fn run(
             let client = InspectWriter::new(client, |bytes| count(&sent, bytes));
             let ends = (client, upstream);
             if let Err(error) = relay(ends, protocol, expired).await {
-                tracing::debug!(%error, "an upgraded connection ended");
+                tracing::debug!(%error, "an upgraded connection ended with an error");
             }
             record.add_received(received.load(Ordering::Relaxed));
             record.add_sent(sent.load(Ordering::Relaxed));
-            // Either side may end it, in whatever way: there is no whole that something is missing of.
+            // A tunnel has no expected length, so it never counts as aborted.
             record.completed();
         }
         (client, upstream) => {
-            tracing::debug!(?client, ?upstream, "an upgrade did not come about");
+            tracing::debug!(?client, ?upstream, "an upgrade failed");
         }
     }
     drop(exchange);
@@ -86,8 +85,8 @@ where
             Protocol::Other => tokio::try_join!(down, up).map(drop)?,
         }
         if closing.is_cancelled() {
-            // What nobody has read makes a kernel reset the connection, and then its client may
-            // lose what it was told last.
+            // Unread input would make the kernel reset the connection, and the peer could lose the
+            // close frame.
             tokio::try_join!(discard(&mut from_client), discard(&mut from_upstream))?;
         }
         Ok(())
@@ -104,7 +103,7 @@ where
     }
 }
 
-/// Both ways of a WebSocket, which ends as a whole: the second has a moment after the first.
+/// Runs both directions of a WebSocket. When one ends, the other gets a short time to finish.
 async fn until_either_ends(
     down: impl Future<Output = io::Result<()>>,
     up: impl Future<Output = io::Result<()>>,
@@ -123,14 +122,13 @@ async fn until_either_ends(
     rest.unwrap_or(Err(io::ErrorKind::TimedOut.into()))
 }
 
-/// Reads to the end.
 async fn discard(from: &mut (impl AsyncRead + Unpin)) -> io::Result<u64> {
     tokio::io::copy(from, &mut tokio::io::sink()).await
 }
 
-/// One way through the tunnel.
+/// One direction of a tunnel.
 struct Direction<W> {
-    /// Of a WebSocket, where its frames end.
+    /// `None` unless the protocol is WebSocket.
     frames: Option<FrameTracker>,
     close_frame: W,
 }
@@ -144,7 +142,8 @@ impl<W: Fn() -> Vec<u8>> Direction<W> {
         }
     }
 
-    /// Copies until the source ends, or until it may be ended after `ending`.
+    /// Copies until the source ends, or until the first frame boundary after `closing` is
+    /// cancelled.
     async fn copy(
         mut self,
         from: &mut (impl AsyncRead + Unpin),
@@ -172,7 +171,7 @@ impl<W: Fn() -> Vec<u8>> Direction<W> {
         to.shutdown().await
     }
 
-    /// How much of what was read is still to be sent.
+    /// Returns how many of `bytes` must be forwarded.
     fn track(&mut self, bytes: &[u8], closing: &CancellationToken) -> usize {
         match &mut self.frames {
             Some(frames) if closing.is_cancelled() => frames.finish(bytes),
@@ -184,7 +183,7 @@ impl<W: Fn() -> Vec<u8>> Direction<W> {
         }
     }
 
-    /// Nothing, where the sides have taken leave of each other, or where it is not known how.
+    /// Returns the close frame, or nothing if one has already passed or the protocol is unknown.
     fn closing_bytes(&self) -> Vec<u8> {
         match &self.frames {
             Some(frames) if !frames.is_closed() => (self.close_frame)(),
@@ -235,17 +234,17 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_client_that_ignores_the_end_of_its_websocket_is_left() {
+    async fn a_half_closed_websocket_times_out() {
         let ends = tunnel(Protocol::WebSocket);
         drop(ends.upstream);
         let ended = tokio::time::timeout(Duration::from_secs(20), ends.task).await;
-        let ended = ended.expect("it goes on for ever").unwrap();
+        let ended = ended.expect("the tunnel did not end").unwrap();
         assert_eq!(ended.unwrap_err().kind(), io::ErrorKind::TimedOut);
         drop((ends.client, ends.expired));
     }
 
     #[tokio::test]
-    async fn a_frame_under_way_is_not_cut_in_two() {
+    async fn closing_waits_for_the_end_of_the_current_frame() {
         let Ends {
             mut client,
             mut upstream,
@@ -255,9 +254,10 @@ mod tests {
         upstream.write_all(&[0x82, 5, 1, 2]).await.unwrap();
         assert_eq!(read(&mut client).await, [0x82, 5, 1, 2]);
         expired.send(()).unwrap();
-        // In the other direction nothing is under way: the frontend is told at once.
+        // No frame is in progress in the other direction, so the upstream gets the close frame
+        // immediately.
         assert_eq!(read::<8>(&mut upstream).await[..2], [0x88, 0x82]);
-        // The rest of the frame passes, what follows it does not.
+        // The rest of the frame is forwarded, but not the next frame.
         upstream.write_all(&[3, 4, 5, 0x81, 1, 9]).await.unwrap();
         assert_eq!(read(&mut client).await, [3, 4, 5, 0x88, 2, 3, 0xe9]);
         drop((client, upstream));
@@ -265,7 +265,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn sides_that_have_taken_leave_are_told_nothing_more() {
+    async fn no_second_close_frame_is_sent() {
         let Ends {
             mut client,
             mut upstream,
@@ -284,7 +284,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_does_not_listen_is_not_waited_for() {
+    async fn an_unanswered_close_times_out() {
         let Ends {
             client,
             mut upstream,
@@ -293,7 +293,7 @@ mod tests {
         } = tunnel(Protocol::WebSocket);
         expired.send(()).unwrap();
         assert_eq!(read::<8>(&mut upstream).await[..2], [0x88, 0x82]);
-        // The client says nothing and does not leave.
+        // The client neither replies nor closes.
         let error = task.await.unwrap().unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::TimedOut);
         drop(client);

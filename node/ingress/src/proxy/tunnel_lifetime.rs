@@ -1,10 +1,11 @@
-//! How long a tunnel may last.
+//! Decides when a tunnel must be closed.
 //!
-//! A WebSocket has no end of its own, so it would keep a client at a release that was replaced for
-//! as long as that runs. It lasts while its host leads to its frontend, and the drain time of its
-//! service longer. Routes that change otherwise, and back within that time, leave it alone: only
-//! the tunnels of an environment look, and only when its routes change. A host that a wildcard leads
-//! there may be given to another environment without that: its tunnels also look now and then.
+//! A WebSocket has no natural end, so it could keep a client on a replaced release indefinitely. It
+//! is closed when its host has not been routed to its upstream for the service's drain time. If the
+//! routes change back within that time, it stays open.
+//!
+//! A tunnel checks only when the routes of its own environment change. If its host matched a
+//! wildcard, it also checks periodically, because another environment can take over the host.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,22 +17,21 @@ use crate::lifecycle::{Phase, reached};
 use crate::route::router::Router;
 use crate::route::upstream::{Connections, UpstreamId};
 
-/// Between two looks at a host that may have been taken from its wildcard.
+/// The shortest interval between two checks of a host that matched a wildcard.
 const MIN_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// What a tunnel's end depends on.
 #[derive(Debug)]
 pub(crate) struct TunnelLifetime<C> {
     pub(crate) router: Arc<Router<C>>,
     pub(crate) phase: watch::Receiver<Phase>,
-    /// As the table spells it.
+    /// The normalised host.
     pub(crate) host: String,
     pub(crate) upstream: UpstreamId,
     pub(crate) drain: Duration,
 }
 
 impl<C: Connections> TunnelLifetime<C> {
-    /// Returns when the tunnel is to be ended.
+    /// Waits until the tunnel must be closed.
     pub(crate) async fn expired(mut self) {
         let mut phase = self.phase.clone();
         tokio::select! {
@@ -40,11 +40,11 @@ impl<C: Connections> TunnelLifetime<C> {
         }
     }
 
-    /// Returns when the host has led elsewhere for the drain time.
+    /// Waits until the host has been routed elsewhere for the drain time.
     async fn routed_elsewhere(&mut self) {
         let mut since = None;
         loop {
-            // Before the look: a table that comes after it is not missed.
+            // Subscribe before the lookup, so that no later table is missed.
             let mut tables = self.router.changes();
             let resolution = self.router.resolve(&self.host, self.upstream);
             since = match resolution.includes_upstream {
@@ -54,7 +54,7 @@ impl<C: Connections> TunnelLifetime<C> {
             let changed = async move {
                 match &resolution.revision {
                     Some(revision) => {
-                        // Who listens for tables is counted as a request that waits for one.
+                        // Each subscriber is counted as a held request in the metrics.
                         drop(tables);
                         revision.replaced().await;
                     }
@@ -71,7 +71,8 @@ impl<C: Connections> TunnelLifetime<C> {
                 None => Instant::now() + self.drain.max(MIN_CHECK_INTERVAL),
             };
             let unchanged = tokio::time::timeout_at(next_check, changed).await.is_err();
-            // Whoever has the host now may have given it back without a change of its own.
+            // The host may have returned to the wildcard without a change to the revision that was
+            // watched.
             let still_routed = || {
                 self.router
                     .resolve(&self.host, self.upstream)

@@ -1,10 +1,11 @@
-//! Connections to frontends: made, lent for one exchange, kept when they come back clean.
+//! Upstream connections and their pool.
 //!
-//! A connection of HTTP/1.1 comes back only after a whole response to a wholly sent request.
-//! Everything else (an early response, a broken body, an upgrade, a request given up) leaves bytes
-//! on the wire that the next request would meet, so there the connection is cut. That the other
-//! side wants to close, or sent more than its response, is found when the connection is taken again.
-//! One of HTTP/2 is shared instead; see `multiplexed`.
+//! An HTTP/1.1 connection returns to the pool only after a complete request and a complete
+//! response. An early response, a failed body, an upgrade or a cancelled request can leave bytes
+//! that would corrupt the next exchange, so the connection is closed. A close or extra bytes from
+//! the upstream are detected when the connection is taken from the pool.
+//!
+//! HTTP/2 connections are shared instead (see `http2_conn`).
 
 mod client_conn;
 pub(crate) mod error;
@@ -38,23 +39,24 @@ use crate::protocol::interim::InterimQueue;
 use crate::route::request_guard;
 use crate::route::upstream::{Connections, Upstream};
 
-/// A request's hold on a frontend, with this engine's connections behind it.
+/// A request guard for upstreams with a [`ConnectionPool`].
 pub(crate) type RequestGuard = request_guard::RequestGuard<ConnectionPool>;
 
-/// Connections to one frontend.
+/// The connections to one upstream.
 #[derive(Debug, Default)]
 pub(crate) struct ConnectionPool {
     idle: Mutex<IdleList>,
     http2: Http2Pool,
 }
 
-/// Idle connections.
+/// The idle HTTP/1.1 connections.
 #[derive(Debug)]
 struct IdleList {
-    /// Longest unused first.
+    /// Oldest first.
     connections: Vec<Idle>,
-    /// How long they are reused. It only shrinks, to stay below the upstream's own timeout: a request that
-    /// meets the upstream's close is lost unless it is idempotent.
+    /// How long an idle connection can be reused. It only shrinks, to stay below the upstream's own
+    /// timeout: a non-idempotent request fails if the upstream closes the connection at the same
+    /// time.
     timeout: Duration,
 }
 
@@ -74,7 +76,8 @@ impl IdleList {
             .min(timeout.max(limit::MIN_UPSTREAM_IDLE_TIMEOUT));
     }
 
-    /// Whether a connection can carry a request; with `surely`, as far as the kernel knows.
+    /// Returns whether a connection can carry a request. See [`ClientConn::is_idle`] for
+    /// `ask_kernel`.
     fn is_usable(&mut self, idle: &Idle, ask_kernel: bool, now: Instant) -> bool {
         let age = now.duration_since(idle.since);
         let open = idle.conn.is_idle(ask_kernel);
@@ -93,12 +96,12 @@ struct Idle {
     since: Instant,
 }
 
-/// A connection to a frontend, or a request's part of one. Dropping it cuts it.
+/// An HTTP/1.1 connection or an HTTP/2 stream. Dropping it closes or resets it.
 #[derive(Debug)]
 pub(crate) struct Connection {
     inner: Inner,
     timer: LazyTimer,
-    /// Has carried a request before: its end says little about the frontend's health.
+    /// The connection has carried a request before, so its failure may not be the upstream's fault.
     pub(crate) reused: bool,
 }
 
@@ -108,19 +111,18 @@ enum Inner {
     Http2(Http2Stream),
 }
 
-/// How a connection has to be.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ConnectionRequirements {
-    /// New, for one that had rested failed.
+    /// A new connection is required, because an idle one has failed.
     pub(crate) fresh: bool,
-    /// What is sent over it may be sent again, so that it need not be quite sure that it still stands.
+    /// The request can be retried, so a cheaper check of an idle connection is enough.
     pub(crate) retryable: bool,
     pub(crate) now: Instant,
 }
 
 impl Connection {
-    /// One that rests, else a new one. What is rare is boxed here and elsewhere, for all of it would
-    /// be room that every request takes.
+    /// Returns an idle connection or opens a new one. Rarely used futures are boxed, here and
+    /// elsewhere, so that they do not enlarge the future of every request.
     pub(crate) async fn get(
         upstream: &Upstream<ConnectionPool>,
         requirements: ConnectionRequirements,
@@ -163,13 +165,12 @@ impl Connection {
         })
     }
 
-    /// Whether its end may mean only that it had rested for too long. A shared one says that before it takes
-    /// a request; a stream that ends is the frontend's doing.
+    /// Returns whether a failure may only mean that the upstream closed an idle connection. This
+    /// does not apply to HTTP/2, which announces a close before it accepts a request.
     pub(crate) fn was_idle(&self) -> bool {
         self.reused && matches!(self.inner, Inner::Http1(_))
     }
 
-    /// Begins a request.
     pub(crate) fn start_request(&mut self, outgoing: &UpstreamRequest<'_>, body: RequestBody) {
         match &mut self.inner {
             Inner::Http1(conn) => conn.start_request(outgoing, body),
@@ -177,7 +178,7 @@ impl Connection {
         }
     }
 
-    /// Sends it, and waits for the head of its response; no longer than `until`, when there is none yet.
+    /// Sends the request and waits for the response head. Returns `None` if `until` passes first.
     pub(crate) async fn response_head(
         &mut self,
         until: Instant,
@@ -197,8 +198,8 @@ impl Connection {
         .await
     }
 
-    /// How long silence of the machine over there is borne; `None`: as long as TCP likes. Not of a
-    /// connection that is shared, where others wait who may not be sent again.
+    /// See [`ClientConn::set_tcp_user_timeout`]. It has no effect on an HTTP/2 connection, which
+    /// other requests share that may not be retryable.
     pub(crate) fn set_tcp_user_timeout(&self, timeout: Option<Duration>) {
         if let Inner::Http1(conn) = &self.inner {
             conn.set_tcp_user_timeout(timeout);
@@ -207,7 +208,7 @@ impl Connection {
 }
 
 impl ConnectionPool {
-    /// Closes what has not been used for long.
+    /// Closes the connections that have been idle for too long.
     pub(crate) fn close_unused(&self, now: Instant) {
         let mut idle = self.idle();
         let mut connections = std::mem::take(&mut idle.connections);
@@ -217,7 +218,7 @@ impl ConnectionPool {
         self.http2.close_unused(now, limit::UPSTREAM_IDLE_TIMEOUT);
     }
 
-    /// The connection used last that can carry a request now; with `surely`, as far as the kernel knows.
+    /// Takes the most recently used connection that can carry a request.
     fn take(&self, ask_kernel: bool, now: Instant) -> Option<Idle> {
         let mut idle = self.idle();
         while let Some(last) = idle.connections.pop() {
@@ -258,10 +259,11 @@ impl Connections for ConnectionPool {
 /// One request and its response on one connection.
 #[derive(Debug)]
 pub(crate) struct Exchange {
-    // Before the pin: the connection is cut before the frontend counts as left alone.
+    // Declared before the guard, so that the connection is closed before the upstream counts as
+    // idle.
     connection: Connection,
     guard: RequestGuard,
-    /// Counts the request within its environment's limits.
+    /// Counts the request against its environment's limits.
     permit: Option<Permit>,
 }
 
@@ -274,7 +276,7 @@ impl Exchange {
         }
     }
 
-    /// Keeps a request counted for as long as it takes.
+    /// Keeps `permit` until the exchange ends.
     pub(crate) fn set_permit(&mut self, permit: Option<Permit>) {
         self.permit = permit;
     }
@@ -283,12 +285,12 @@ impl Exchange {
         &self.guard
     }
 
-    /// See [`Pin::begins_to_last`].
+    /// See [`RequestGuard::mark_long_lived`].
     pub(crate) fn mark_long_lived(&mut self) {
         self.guard.mark_long_lived();
     }
 
-    /// The next piece of the response's body.
+    /// Reads the next frame of the response body.
     pub(crate) fn poll_frame(
         &mut self,
         cx: &mut Context<'_>,
@@ -299,7 +301,6 @@ impl Exchange {
         }
     }
 
-    /// Whether nothing more comes of the response.
     pub(crate) fn is_end_stream(&self) -> bool {
         match &self.connection.inner {
             Inner::Http1(conn) => conn.is_end_stream(),
@@ -314,8 +315,8 @@ impl Exchange {
         }
     }
 
-    /// The connection itself, after a response by which it has switched to another protocol; to be given
-    /// up before the rest, which keeps the frontend busy.
+    /// Returns the connection after a 101 response. It is only borrowed, so that the exchange keeps
+    /// the upstream busy.
     pub(crate) fn upgraded(&mut self) -> Option<&mut ClientConn> {
         match &mut self.connection.inner {
             Inner::Http1(conn) => Some(conn),
@@ -323,7 +324,7 @@ impl Exchange {
         }
     }
 
-    /// The response has ended as it should: gives the connection back, if it is clean.
+    /// Ends the exchange after a complete response, and returns a reusable connection to the pool.
     pub(crate) fn complete(self) {
         let Self {
             connection,
@@ -335,7 +336,7 @@ impl Exchange {
         };
         if conn.is_reusable() {
             guard.upstream.connections.put(conn, connection.timer);
-            // The frontend may have been withdrawn between its last look at the pool and `put`.
+            // The upstream may have been withdrawn, and its pool cleared, just before `put`.
             if guard.upstream.is_withdrawn() {
                 guard.upstream.connections.close_idle();
             }
@@ -359,7 +360,7 @@ mod tests {
         listener.accept().await.unwrap().0
     }
 
-    /// Whether the newest connection would be reused at this age.
+    /// Returns whether the newest connection would be reused at this age.
     fn reuses(pool: &ConnectionPool, age_ms: u64) -> bool {
         let since = pool.idle().connections.last().unwrap().since;
         let now = since + Duration::from_millis(age_ms);

@@ -1,4 +1,4 @@
-//! Passes webhooks of Git servers to a control node, which checks their signatures (docs/git.md).
+//! Passes the webhooks of Git servers to a control node, which checks their signatures.
 
 use std::time::Duration;
 
@@ -20,7 +20,8 @@ use crate::config::Node;
 const SIGNATURE_HEADERS: [&str; 3] = ["x-hub-signature-256", "x-gitea-signature", "x-gitlab-token"];
 
 const MAX_BODY: u64 = 8 << 20;
-/// Of all bodies together. Bytes are counted, not requests, so that idle clients block nobody.
+/// For all bodies together. Bytes are counted rather than requests, so that idle clients cannot
+/// block others.
 const MAX_BUFFERED: usize = 64 << 20;
 /// Bounds the load that unauthenticated clients put on the control nodes.
 const MAX_CALLS: usize = 4;

@@ -1,9 +1,8 @@
-//! Clients that keep their frontend: a cookie names it in a way that only the cluster can write.
+//! Session affinity with a cookie that only the cluster can generate.
 //!
-//! The cookie is a keyed digest of the frontend's id. Every ingress has the same key, and so knows
-//! the cookies of all frontends of the pool beforehand: a cookie that is none of them, because it
-//! was forged, is of another service, or its frontend is gone, is as good as none. Nobody learns
-//! from it how many frontends there are. Pure.
+//! The cookie is an HMAC of the upstream's id. All ingresses have the same key, and precompute the
+//! cookies of a pool. Any other value is ignored, whether it is forged, belongs to another service,
+//! or refers to a removed upstream. The cookie does not reveal the number of upstreams.
 
 use std::collections::HashMap;
 use std::fmt::Write as _;
@@ -13,12 +12,11 @@ use ring::hmac;
 
 use super::upstream::UpstreamId;
 
-/// Name of the cookie.
 pub(crate) const COOKIE: &str = "fleet_frontend";
-/// Of the digest, in bytes: 128 bits cannot be guessed.
+/// 128 bits cannot be guessed.
 const DIGEST_BYTES: usize = 16;
 
-/// The cookies of a pool's frontends, in their order.
+/// The cookie values of a pool's upstreams, in the pool's order.
 #[derive(Debug, Default)]
 pub(crate) struct AffinityCookies {
     values: Vec<String>,
@@ -33,7 +31,7 @@ impl AffinityCookies {
         Self { values, index }
     }
 
-    /// The frontend that a request's `Cookie` header names, if it is one of these.
+    /// Returns the index of the upstream that a `Cookie` header refers to.
     pub(crate) fn find(&self, header: &HeaderValue) -> Option<usize> {
         let text = header.to_str().ok()?;
         let mut cookies = text.split(';').map(str::trim_ascii);
@@ -43,8 +41,7 @@ impl AffinityCookies {
         })
     }
 
-    /// The `Set-Cookie` header by which a client comes back to a frontend. It lasts as long as the
-    /// browser's session.
+    /// Returns the `Set-Cookie` value for the upstream with this index. It is a session cookie.
     pub(crate) fn set(&self, upstream: usize, secure: bool) -> Option<HeaderValue> {
         let value = self.values.get(upstream)?;
         let secure = if secure { "; Secure" } else { "" };
@@ -78,7 +75,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cookie_leads_back_whatever_else_is_in_the_header() {
+    fn the_cookie_is_found_among_other_cookies() {
         let (before, after) = (cookies(1, &[7, 8]), cookies(1, &[5, 6, 8]));
         let sent = sent(&before, 1);
         let headers = [
@@ -89,13 +86,13 @@ mod tests {
         for header in headers {
             let header = HeaderValue::try_from(header).expect("a header");
             assert_eq!(before.find(&header), Some(1));
-            // Another table has it elsewhere; it is the frontend that counts.
+            // The upstream has another index in the new table, and is still found.
             assert_eq!(after.find(&header), Some(2));
         }
     }
 
     #[test]
-    fn what_the_cluster_did_not_write_names_nobody() {
+    fn unknown_cookie_values_are_ignored() {
         let valid = cookies(1, &[7, 8]);
         let foreign = sent(&cookies(2, &[7, 8]), 0);
         let gone = sent(&cookies(1, &[9]), 0);
@@ -113,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn over_tls_it_stays_on_tls() {
+    fn the_cookie_is_secure_over_tls() {
         let set = |secure| cookies(1, &[7]).set(0, secure).expect("a cookie");
         assert!(!set(false).to_str().expect("ASCII").contains("Secure"));
         assert!(set(true).to_str().expect("ASCII").ends_with("; Secure"));

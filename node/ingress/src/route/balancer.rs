@@ -1,52 +1,51 @@
-//! Which frontend gets the next request: the less loaded of two drawn at random.
+//! Load balancing by the power of two choices: the less loaded of two random upstreams.
 //!
-//! A frontend that is new gets a growing part of that: caches are cold, code is not compiled yet.
+//! This keeps the longest queue close to the shortest without global knowledge. Unlike "least
+//! connections", it does not send all ingresses to the same upstream at once.
 //!
-//! Two random choices keep the longest queue near the shortest without anyone knowing all queues,
-//! and unlike "least loaded of all" they do not send every ingress to the same frontend at once.
-//! Pure: loads, refusals and randomness come in as arguments.
+//! A new upstream starts with a reduced weight (slow start), because its caches are cold and its
+//! code is not compiled yet.
 
-/// What the balancer sees of a candidate.
+/// The state of an upstream that the balancer considers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Candidate {
     pub(crate) in_flight: u64,
-    /// WebSockets and event streams, which mostly rest: they decide between equals alone.
+    /// WebSockets and event streams. They are mostly idle, so they only break ties.
     pub(crate) long_lived: u64,
     pub(crate) availability: Availability,
-    /// The part of its share that it gets, in thousandths; see [`warmth`].
+    /// In thousandths; see [`slow_start_weight`].
     pub(crate) weight: u32,
 }
 
-/// How welcome a request is at a candidate. Ordered: the fittest class that has anyone is used
-/// alone, so a frontend is never refused everything because all of them look ill.
+/// Ordered from worst to best. Only the best class that has members is used, so requests are still
+/// served when all upstreams are ejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Availability {
-    /// This very request failed there.
+    /// This request has already failed there.
     Tried,
     /// Passively ejected.
     Ejected,
     Available,
 }
 
-/// How long a new frontend takes to its full share. Of the usual runtimes most have loaded and
-/// compiled what a request needs by then.
+/// The time until a new upstream has its full weight. By then, most common runtimes have loaded and
+/// compiled their request path.
 const SLOW_START_MS: u64 = 10_000;
-/// Of a frontend that gets its whole share.
 pub(crate) const FULL_WEIGHT: u32 = 1_000;
-/// Of one that is brand new: not nothing, for only requests warm it.
+/// Not zero, because only requests warm an upstream up.
 const INITIAL_WEIGHT: u32 = 100;
 
-/// The part of its share that a frontend gets this long after it was first seen.
+/// Returns the weight of an upstream that was first seen `age_ms` ago.
 pub(crate) fn slow_start_weight(age_ms: u64) -> u32 {
     let grown = u64::from(FULL_WEIGHT - INITIAL_WEIGHT) * age_ms.min(SLOW_START_MS) / SLOW_START_MS;
     INITIAL_WEIGHT + grown as u32
 }
 
-/// Draws before all candidates are looked at one by one. With at least half of them fit, 8 draws
-/// of pairs all miss once in 65,536 times.
+/// Random pairs that are drawn before all candidates are scanned. If at least half are available,
+/// all 8 pairs miss once in 65,536 selections.
 const MAX_DRAWS: usize = 8;
 
-/// Chooses among `count` candidates, or nobody when every one of them was tried.
+/// Returns the index of one of `count` candidates, or `None` if all have been tried.
 pub(crate) fn choose(
     count: usize,
     candidate: impl Fn(usize) -> Candidate,
@@ -71,7 +70,7 @@ pub(crate) fn choose(
     choose_from_class(count, candidate, &mut random)
 }
 
-/// The careful way: everyone is looked at, and two are drawn from the fittest class.
+/// The slow path: scans all candidates and draws two from the best class.
 fn choose_from_class(
     count: usize,
     candidate: impl Fn(usize) -> Candidate,
@@ -87,7 +86,7 @@ fn choose_from_class(
         .filter(|i| candidate(*i).availability == best)
         .collect();
     match class.as_slice() {
-        // Somebody else's success may have changed a class between the two looks.
+        // A concurrent request may have changed a candidate's class between the two scans.
         [] => None,
         [only] => Some(*only),
         many => {
@@ -97,9 +96,9 @@ fn choose_from_class(
     }
 }
 
-/// The less loaded one; of equals the first drawn, which is as random as the second. One that is
-/// colder than the other passes on what is too much for it: its part is measured against the
-/// other's, so among frontends that are all new nothing changes.
+/// Returns the less loaded candidate, or the first on a tie. If it has the lower weight, it wins
+/// only with the ratio of the two weights as probability. Slow start therefore has no effect when
+/// all upstreams are new.
 fn less_loaded(
     first: usize,
     second: usize,
@@ -122,14 +121,14 @@ fn less_loaded(
     }
 }
 
-/// Two different numbers below `count`, which is at least 2.
+/// Returns two different numbers below `count`, which must be at least 2.
 fn distinct_pair(count: usize, random: &mut SplitMix) -> (usize, usize) {
     let first = random.below(count);
     let second = random.below(count - 1);
     (first, if second >= first { second + 1 } else { second })
 }
 
-/// The splitmix64 sequence: enough for balancing, and a word of state.
+/// The splitmix64 generator. It is good enough for balancing and has one word of state.
 struct SplitMix(u64);
 
 impl SplitMix {
@@ -141,7 +140,7 @@ impl SplitMix {
         z ^ (z >> 31)
     }
 
-    /// Below `bound` by multiplication; its bias is `bound` in 2^64.
+    /// Returns a number below `bound`, with a bias of `bound` in 2^64.
     fn below(&mut self, bound: usize) -> usize {
         ((u128::from(self.next()) * bound as u128) >> 64) as usize
     }
@@ -172,7 +171,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn the_chosen_one_is_of_the_fittest_class(all in candidates(), entropy: u64) {
+        fn the_chosen_upstream_is_in_the_best_class(all in candidates(), entropy: u64) {
             let chosen = choose(all.len(), |i| all[i], entropy);
             let best = all.iter().map(|c| c.availability).max();
             match best {
@@ -182,7 +181,7 @@ mod tests {
         }
 
         #[test]
-        fn of_two_equally_warm_the_lighter_one(
+        fn the_less_loaded_of_two_equal_weights_wins(
             a in 0u64..9, b in 0u64..9, weight in INITIAL_WEIGHT..=FULL_WEIGHT, entropy: u64,
         ) {
             let load = [a, b];
@@ -193,11 +192,11 @@ mod tests {
                 weight,
             };
             let chosen = choose(2, available, entropy);
-            prop_assert_eq!(load[chosen.expect("both are fit")], a.min(b));
+            prop_assert_eq!(load[chosen.expect("both are available")], a.min(b));
         }
     }
 
-    /// Requests out of `all` that the newest of `count` idle frontends gets.
+    /// Returns how many of `all` requests go to the newest of `count` idle upstreams.
     fn share_of_the_newest(count: usize, age_ms: u64, all: u64) -> u64 {
         let idle = |i: usize| Candidate {
             in_flight: 0,
@@ -214,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_upstream_gets_more_from_second_to_second() {
+    fn the_share_of_a_new_upstream_grows_during_slow_start() {
         for count in [2, 5] {
             let fair = 10_000 / count as u64;
             let shares: Vec<u64> = (0..=10)
@@ -246,13 +245,13 @@ mod tests {
                 availability: Availability::Available,
                 weight: FULL_WEIGHT,
             };
-            let chosen = choose(in_flight.len(), available, request).expect("all are fit");
+            let chosen = choose(in_flight.len(), available, request).expect("all are available");
             in_flight[chosen] += 1;
         }
         let (least, max) = (in_flight.iter().min(), in_flight.iter().max());
-        // Two choices keep the gap at about log log n; a single one would leave it near 100.
+        // Two choices keep the gap at about log log n. A single choice would leave it near 100.
         assert!(
-            max.expect("ten") - least.expect("ten") <= 12,
+            max.expect("not empty") - least.expect("not empty") <= 12,
             "{in_flight:?}"
         );
     }

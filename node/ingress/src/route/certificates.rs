@@ -10,7 +10,7 @@ use fleet_proto::internal as wire;
 use fleet_trust::{Identity, TicketKeys};
 
 use self::acme_challenge::AcmeChallenges;
-use self::self_signed::SelfSignedIssuer;
+use self::self_signed::SelfSignedCache;
 
 #[derive(Debug)]
 pub(crate) struct Certificates {
@@ -33,7 +33,7 @@ enum Parsed {
     /// Added by an operator or obtained with ACME.
     Provided(Identity),
     /// The cluster's CA. Boxed, because it is much larger than the other variants.
-    SelfSigned(Box<SelfSignedIssuer>),
+    SelfSigned(Box<SelfSignedCache>),
     /// Should not occur, because the control plane checks certificates before it accepts them.
     Invalid,
 }
@@ -133,7 +133,7 @@ impl Certificate {
             "" => Identity::new(&message.chain, &message.key)
                 .map(Parsed::Provided)
                 .map_err(|e| e.to_string()),
-            domain => SelfSignedIssuer::new(domain, &message)
+            domain => SelfSignedCache::new(domain, &message)
                 .map(|issuer| Parsed::SelfSigned(Box::new(issuer)))
                 .map_err(|e| e.to_string()),
         };

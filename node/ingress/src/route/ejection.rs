@@ -1,40 +1,38 @@
-//! Passive ejection: a frontend that keeps failing at the level of connections gets no requests
-//! for a while, and comes back by itself.
+//! Passive ejection: an upstream with repeated connection failures temporarily gets no requests.
 //!
-//! Control does not hear of it in order to act; it is this ingress's own view (a broken path from
-//! here may be whole from elsewhere). That not all frontends of a pool can be ejected together is
-//! the balancer's doing: with nobody fit it uses the ejected ones. Pure: time is an argument.
+//! The decision is local to this ingress, and the control plane does not act on it, because the
+//! upstream may be reachable from other nodes. If all upstreams of a pool are ejected, the balancer
+//! uses them anyway.
 
 use std::time::Duration;
 
-/// Consecutive failures that eject. A single reset may be the frontend's right; three in a row
-/// with no answer between them are not.
+/// The consecutive failures that cause an ejection. A single reset can be legitimate.
 const FAILURE_THRESHOLD: u32 = 3;
-/// First absence. About the time a process needs to be replaced.
+/// About the time that it takes to replace a process.
 const INITIAL_DURATION: Duration = Duration::from_secs(1);
-/// Absences double up to this, so a returned frontend is found again within half a minute.
+/// The duration doubles up to this, so a recovered upstream is used again within half a minute.
 const MAX_DURATION: Duration = Duration::from_secs(30);
 
-/// The record of one frontend.
+/// The failure history of one upstream.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Ejection {
     failures: u32,
-    /// Ejections since the last answer.
+    /// Ejections since the last response.
     ejections: u32,
-    /// Milliseconds of the ingress's own clock: when the last absence began, and when it is over.
+    /// The start and end of the last ejection, in milliseconds since the ingress started.
     since_ms: u64,
     until_ms: u64,
 }
 
 impl Ejection {
-    /// No answer came. Tells when an absence that begins now will end.
+    /// Records a failed attempt. If this ejects the upstream, returns when the ejection ends.
     pub(crate) fn record_failure(&mut self, now_ms: u64) -> Option<u64> {
         if now_ms < self.until_ms {
-            // A request sent before the ejection: no news.
+            // The request was sent before the ejection.
             return None;
         }
         self.failures += 1;
-        // One that returns is on probation: a single failure sends it away again.
+        // After an ejection, a single failure is enough for the next one.
         let threshold = if self.ejections == 0 {
             FAILURE_THRESHOLD
         } else {
@@ -53,9 +51,12 @@ impl Ejection {
         Some(self.until_ms)
     }
 
-    /// An answer came to what was asked at `asked_ms`. During an absence it is news only if it was asked since that
-    /// began, as happens when all are absent: then the frontend is back at once, and none that returns first has to
-    /// serve for all. Tells whether nothing is held against it any more.
+    /// Records a response to a request that was sent at `sent_ms`. Returns whether the history is
+    /// now clear.
+    ///
+    /// During an ejection, only requests that were sent after its start count. That happens when
+    /// all upstreams are ejected. The upstream then returns immediately, so that the first one to
+    /// recover does not get all the traffic.
     pub(crate) fn record_response(&mut self, sent_ms: u64, now_ms: u64) -> bool {
         self.failures = 0;
         if now_ms >= self.until_ms || sent_ms > self.since_ms {
@@ -74,17 +75,17 @@ mod tests {
     #[derive(Clone, Copy, Debug)]
     enum Event {
         Failed,
-        /// To what was asked just now, or before all that is told here.
+        /// A response to a request that was sent just now, or before all events.
         Responded {
             sent_now: bool,
         },
     }
 
     proptest! {
-        /// Whatever happens: absences stay within bounds, never begin without the failures they
-        /// need, and an answer in between asks for those failures anew.
+        /// An ejection has a bounded duration and requires enough consecutive failures. A response
+        /// resets the count.
         #[test]
-        fn absences_are_earned_and_bounded(
+        fn ejections_require_failures_and_are_bounded(
             events in proptest::collection::vec(
                 (1u64..5_000, prop_oneof![
                     2 => Just(Event::Failed),
@@ -125,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn three_failures_eject_and_time_returns() {
+    fn three_failures_eject_for_a_limited_time() {
         let mut ejection = Ejection::default();
         assert_eq!(ejection.record_failure(10), None);
         assert_eq!(ejection.record_failure(11), None);
@@ -138,13 +139,13 @@ mod tests {
         assert_eq!(
             ejection.record_failure(1_012),
             Some(3_012),
-            "on probation one failure is enough"
+            "one failure is enough after an ejection"
         );
         assert!(ejection.record_response(1, 3_012));
         assert_eq!(
             ejection.record_failure(3_013),
             None,
-            "an answer wipes the slate"
+            "a response clears the history"
         );
     }
 }

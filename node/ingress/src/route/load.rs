@@ -1,8 +1,8 @@
-//! What is counted of one frontend between two reports.
+//! The counters of one upstream between two reports to the control plane.
 //!
-//! Counting is relaxed and per shard: a request touches cache lines of its own core only. Reading
-//! takes what is there and leaves zero, so a sum over all reports is exact although no single
-//! report is a snapshot.
+//! The counters are sharded and relaxed, so a request touches only cache lines of its own core.
+//! Reading resets them. A single report is not an atomic snapshot, but the sum over all reports is
+//! exact.
 
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::time::Duration;
@@ -11,19 +11,18 @@ use fleet_proto::internal::FrontendLoad;
 
 use crate::shards::Sharded;
 
-/// Buckets of the latency histogram; see `FrontendLoad` in ingress.proto for their bounds.
+/// The buckets of the latency histogram. `FrontendLoad` in ingress.proto defines their bounds.
 pub(crate) const BUCKETS: usize = 128;
 
-/// How an attempt at a frontend ended.
+/// How an attempt ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Outcome {
-    /// A response head came after this time.
+    /// A response head arrived.
     Responded { status: u16, latency: Duration },
-    /// No response: refused, reset, timed out.
+    /// The connection was refused or reset, or the request timed out.
     Failed,
 }
 
-/// Counters of one frontend.
 #[derive(Debug)]
 pub(crate) struct Load(Sharded<Counters>);
 
@@ -41,7 +40,6 @@ impl Load {
         Self(Sharded::new())
     }
 
-    /// An attempt begins.
     pub(crate) fn count_sent(&self) {
         self.0.local().sent.fetch_add(1, Ordering::Relaxed);
     }
@@ -62,7 +60,7 @@ impl Load {
         }
     }
 
-    /// Takes what was counted since the last call.
+    /// Returns the counters since the last call, and resets them.
     pub(crate) fn take(&self) -> FrontendLoad {
         let mut report = FrontendLoad::default();
         let mut histogram = [0u32; BUCKETS];
@@ -112,7 +110,8 @@ fn take(counter: &AtomicU64) -> u64 {
     }
 }
 
-/// Four buckets to each power of two: a bucket is at most a quarter wider than its lower bound.
+/// There are four buckets per power of two, so a bucket's width is at most a quarter of its lower
+/// bound.
 fn bucket(latency: Duration) -> usize {
     let micros = u64::try_from(latency.as_micros()).unwrap_or(u64::MAX);
     if micros < 4 {
@@ -142,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_taken_is_gone() {
+    fn take_resets_the_counters() {
         let load = Load::new();
         load.count_sent();
         load.count(Outcome::Responded {

@@ -1,4 +1,4 @@
-//! A request's hold on the frontend and the routes that were chosen for it.
+//! Selects an upstream for a request, and counts the request as in flight there.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -13,55 +13,55 @@ use super::environment::Environment;
 use super::table::Table;
 use super::upstream::{Connections, Upstream, UpstreamId};
 
-/// What a frontend is chosen by.
+/// The inputs of the selection.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct RouteRequest<'a> {
-    /// As the table spells it.
+    /// The normalised host.
     pub(crate) host: &'a str,
     pub(crate) client: IpAddr,
-    /// Those of the request: a cookie may name a frontend.
+    /// For the affinity cookie.
     pub(crate) headers: &'a HeaderMap,
-    /// Frontends where this request failed already.
+    /// The upstreams where this request has already failed.
     pub(crate) tried: &'a [UpstreamId],
     pub(crate) entropy: u64,
     pub(crate) now_ms: u64,
 }
 
-/// What the table says about a request.
+/// The result of routing a request.
 #[derive(Debug)]
 pub(crate) enum Selection<C: Connections> {
     /// No environment has this host.
     UnknownHost,
-    /// The client is not let in.
+    /// The client is not in the allowlist.
     Forbidden,
-    /// The environment is closed for maintenance.
+    /// The environment is in maintenance mode.
     Maintenance,
-    /// The pool has nobody, or the request failed at everybody.
-    NoUpstream { hold: Duration },
-    /// Counted in at a frontend.
+    /// The pool is empty, or the request has failed at all its upstreams.
+    NoUpstream {
+        hold: Duration,
+    },
     Upstream(RequestGuard<C>),
 }
 
-/// Counts a request in at a frontend and at the version of the routes that chose it, until it is
-/// dropped: after the last byte of the response, or when the request is given up.
+/// Counts a request as in flight at an upstream and at a revision of the routes. It is dropped
+/// after the last byte of the response, or when the request is cancelled.
 #[derive(Debug)]
 pub(crate) struct RequestGuard<C: Connections> {
     pub(crate) upstream: Arc<Upstream<C>>,
     pub(crate) environment: Arc<Environment<C>>,
     pool: usize,
-    /// In the pool.
+    /// The upstream's index in the pool.
     index: usize,
-    /// The client named this frontend by its cookie.
     chosen_by_cookie: bool,
-    /// It has no end of its own.
+    /// A WebSocket or an event stream.
     long_lived: bool,
     shard: usize,
     drained: Arc<Notify>,
 }
 
 impl<C: Connections> Selection<C> {
-    /// Looks up, chooses, counts in. The caller checks afterwards that the table was not replaced
-    /// meanwhile (see `routes`), and drops the pin if it was.
+    /// Looks up the host and selects an upstream. The caller must then check that the table is
+    /// still current, and drop the guard otherwise (see `router`).
     pub(crate) fn new(table: &Table<C>, request: &RouteRequest<'_>, drained: &Arc<Notify>) -> Self {
         let Some(target) = table.lookup(request.host) else {
             return Self::UnknownHost;
@@ -76,8 +76,8 @@ impl<C: Connections> Selection<C> {
         let pool = &environment.pools[target.pool];
         let upstreams = &pool.upstreams;
         let candidate = |index: usize| upstreams[index].candidate(request.tried, request.now_ms);
-        // A frontend that is kept is kept while it works: an answer from elsewhere is better than
-        // none.
+        // Affinity applies only while the upstream is available, because another upstream is better
+        // than an error.
         let sticky = pool
             .cookies
             .as_ref()
@@ -124,36 +124,36 @@ impl<C: Connections> RequestGuard<C> {
         }
     }
 
-    /// The frontends among which this one was chosen.
+    /// Returns all upstreams of the pool.
     pub(crate) fn pool(&self) -> &[Arc<Upstream<C>>] {
         &self.environment.pools[self.pool].upstreams
     }
 
-    /// Name of the service that was asked for.
+    /// Returns the name of the requested service.
     pub(crate) fn service(&self) -> &str {
         &self.environment.routes.pools[self.pool].service
     }
 
-    /// How long the head of a response may take.
+    /// Returns how long the upstream may take to send the response head.
     pub(crate) fn response_timeout(&self) -> Duration {
         self.environment.response_timeout(self.pool)
     }
 
-    /// How long what has no end of its own may last once routes lead elsewhere.
+    /// Returns how long a tunnel stays open after its host is routed elsewhere.
     pub(crate) fn drain(&self) -> Duration {
         self.environment.drain_timeout(self.pool)
     }
 
-    /// The response has no end of its own and mostly rests: it keeps the frontend busy, and says nothing of how much
-    /// that has to do.
+    /// Marks the response as long-lived and mostly idle. It keeps the upstream busy, but no longer
+    /// counts as load for the balancer.
     pub(crate) fn mark_long_lived(&mut self) {
         if !std::mem::replace(&mut self.long_lived, true) {
             self.upstream.mark_long_lived();
         }
     }
 
-    /// The `Set-Cookie` header that brings the client back here, where clients keep their frontend
-    /// and this one does not yet.
+    /// Returns the `Set-Cookie` value for session affinity, unless affinity is off or the client
+    /// already has this cookie.
     pub(crate) fn cookie(&self, secure: bool) -> Option<HeaderValue> {
         let cookies = self.environment.pools[self.pool].cookies.as_ref()?;
         (!self.chosen_by_cookie).then(|| cookies.set(self.index, secure))?

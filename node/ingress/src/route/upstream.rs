@@ -1,8 +1,6 @@
-//! One frontend as this ingress knows it: address, requests in flight, record of failures,
-//! connections.
+//! The state of one upstream: its address, requests in flight, failures and connections.
 //!
-//! A slot outlives the tables that name it. It is shared by all of them, so a swap of tables
-//! changes nothing for a frontend that stays.
+//! All tables that contain an upstream share this state, so replacing the table does not affect it.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -17,9 +15,9 @@ use crate::net::address::Address;
 use crate::observe::RequestStats;
 use crate::shards::Padded;
 
-/// What the engine keeps of a frontend. The deciding code only tells it when to let go.
+/// The connection pool of an upstream. Routing only needs to close it.
 pub(crate) trait Connections: Default + Send + Sync + 'static {
-    /// No request will come any more: close what is idle.
+    /// Closes idle connections, because the upstream gets no more requests.
     fn close_idle(&self);
 }
 
@@ -27,7 +25,7 @@ impl Connections for () {
     fn close_idle(&self) {}
 }
 
-/// Unique for ever in a cluster.
+/// The frontend id. It is never reused within a cluster.
 pub(crate) type UpstreamId = u64;
 
 #[derive(Debug)]
@@ -37,19 +35,19 @@ pub(crate) struct Upstream<C> {
     pub(crate) protocol: Protocol,
     pub(crate) connections: C,
     pub(crate) load: Load,
-    /// Of the release that it is of.
+    /// The counters of the upstream's release.
     pub(crate) stats: Arc<RequestStats>,
     in_flight: Padded<AtomicU64>,
-    /// Of those in flight, what has no end of its own and mostly rests: WebSockets, event streams.
+    /// The part of `in_flight` that is long-lived and mostly idle: WebSockets and event streams.
     long_lived: AtomicU64,
-    /// No table names it any more.
+    /// The upstream is no longer in the table.
     withdrawn: AtomicBool,
-    /// Copy of the end of the absence in `ejection`, read without its lock.
+    /// A copy of the end time in `ejection`, which can be read without the lock.
     ejected_until_ms: AtomicU64,
-    /// Whether `ejection` has anything that an answer would wipe.
+    /// Whether `ejection` has failures that a response would clear.
     failing: AtomicBool,
     ejection: Mutex<Ejection>,
-    /// When the balancer first looked at it; 0 before. Then its warming up begins.
+    /// When the balancer first considered the upstream, which begins its slow start. 0 before that.
     first_seen_ms: AtomicU64,
 }
 
@@ -101,7 +99,7 @@ impl<C: Connections> Upstream<C> {
         self.withdrawn.load(Ordering::SeqCst)
     }
 
-    /// How it looks to the balancer.
+    /// Returns the upstream's state for the balancer.
     pub(crate) fn candidate(&self, tried: &[UpstreamId], now_ms: u64) -> Candidate {
         let availability = if tried.contains(&self.id) {
             Availability::Tried
@@ -120,7 +118,7 @@ impl<C: Connections> Upstream<C> {
         }
     }
 
-    /// Counts an attempt's beginning: there is a connection for it.
+    /// Counts an attempt for which a connection was established.
     pub(crate) fn attempt_started(&self) {
         self.load.count_sent();
     }
@@ -128,14 +126,14 @@ impl<C: Connections> Upstream<C> {
     fn slow_start_weight(&self, now_ms: u64) -> u32 {
         let first_seen_ms = self.first_seen_ms.load(Ordering::Relaxed);
         if first_seen_ms == 0 {
-            // Of two that see it first at once, either is right.
+            // If two threads race here, either value is fine.
             self.first_seen_ms.store(now_ms.max(1), Ordering::Relaxed);
             return balancer::slow_start_weight(0);
         }
         balancer::slow_start_weight(now_ms.saturating_sub(first_seen_ms))
     }
 
-    /// Counts an attempt's end and keeps the record that ejects.
+    /// Counts the outcome of an attempt, and updates the ejection state.
     pub(crate) fn attempt_ended(&self, outcome: Outcome, now_ms: u64) {
         self.load.count(outcome);
         match outcome {
@@ -159,14 +157,14 @@ impl<C: Connections> Upstream<C> {
                         frontend = self.id,
                         address = %self.address,
                         for_ms = until_ms - now_ms,
-                        "ejected a frontend that keeps failing"
+                        "ejected a frontend after repeated failures"
                     );
                 }
             }
         }
     }
 
-    /// To be called by the table alone.
+    /// Only the router may call this.
     pub(crate) fn set_withdrawn(&self, withdrawn: bool) {
         self.withdrawn.store(withdrawn, Ordering::SeqCst);
         if withdrawn {
@@ -174,22 +172,21 @@ impl<C: Connections> Upstream<C> {
         }
     }
 
-    /// One request more; see `pin` for the order this has to happen in.
+    /// Counts a request as in flight. `router` explains the required ordering.
     pub(crate) fn start_request(&self) {
         self.in_flight.0.fetch_add(1, Ordering::SeqCst);
     }
 
-    /// Of the requests that have entered one turns out to have no end of its own.
+    /// Marks one request in flight as long-lived.
     pub(crate) fn mark_long_lived(&self) {
         self.long_lived.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// It has ended all the same.
     pub(crate) fn end_long_lived(&self) {
         self.long_lived.fetch_sub(1, Ordering::Relaxed);
     }
 
-    /// One request less. True when the last one of a withdrawn frontend has ended.
+    /// Returns true if this was the last request of a withdrawn upstream.
     pub(crate) fn end_request(&self) -> bool {
         self.in_flight.0.fetch_sub(1, Ordering::SeqCst) == 1 && self.is_withdrawn()
     }
@@ -220,11 +217,11 @@ mod tests {
     }
 
     #[test]
-    fn probation_ends_with_an_answer_after_the_absence() {
+    fn a_response_after_the_ejection_clears_the_history() {
         let upstream = upstream();
         (0..3).for_each(|now_ms| upstream.attempt_ended(Outcome::Failed, now_ms));
         assert!(upstream.is_ejected(100));
-        // Asked before: no news.
+        // This request was sent before the ejection, so its response is ignored.
         upstream.attempt_ended(response(100), 100);
         assert!(upstream.is_ejected(101));
         upstream.attempt_ended(response(1), 2_000);
@@ -233,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn who_answers_while_all_are_absent_is_back_at_once() {
+    fn a_response_to_a_request_sent_during_the_ejection_ends_it() {
         let upstream = upstream();
         (0..3).for_each(|now_ms| upstream.attempt_ended(Outcome::Failed, now_ms));
         upstream.attempt_ended(response(50), 100);
@@ -241,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn what_lasts_is_no_load_but_keeps_the_upstream_busy() {
+    fn long_lived_requests_are_in_flight_but_not_load() {
         let upstream = upstream();
         upstream.start_request();
         upstream.start_request();

@@ -1,4 +1,4 @@
-//! A client's connection from its first request to its end, whoever serves it.
+//! Drives a client connection of any HTTP version, and applies the idle timeout and shutdown.
 
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -12,21 +12,23 @@ use crate::clock;
 use crate::lifecycle::{Phase, reached_owned};
 use crate::limit;
 
-/// A connection that may be asked to end.
+/// A connection future and the function that starts its graceful shutdown.
 pub(crate) struct ConnectionDriver<'a, C, F> {
     connection: Pin<&'a mut C>,
     close: F,
 }
 
 impl<'a, C: Future, F: FnMut(Pin<&mut C>)> ConnectionDriver<'a, C, F> {
-    /// `close` asks the connection to end once nothing is under way.
+    /// `close` must make the connection end once its requests have finished.
     pub(crate) fn new(connection: Pin<&'a mut C>, close: F) -> Self {
         Self { connection, close }
     }
 
-    /// Drives it to its end; asks it to close at `closes_at`, or when it idles too long. One that
-    /// was asked and has nothing under way is cut when its client takes none of what is left, and any when the
-    /// process cuts them all: then there is nothing to return.
+    /// Polls the connection to its end. Starts a graceful shutdown in the phase `closes_at` or
+    /// after the idle timeout.
+    ///
+    /// Returns `None` if the connection is aborted: in [`Phase::Aborting`], or when it is shutting
+    /// down, has no requests, and its client stops reading.
     pub(crate) async fn drive(
         mut self,
         closes_at: Phase,
@@ -43,8 +45,8 @@ impl<'a, C: Future, F: FnMut(Pin<&mut C>)> ConnectionDriver<'a, C, F> {
                 {
                     return Poll::Ready(Event::Ended(ended));
                 }
-                // A connection moves several times for each request. The others were asked once, and wake
-                // this task when they have something to say.
+                // A connection is polled several times per request. The timer and the phase wake
+                // this task themselves, so they are not polled each time.
                 if wakers_registered && !timer.is_elapsed() && !phase.has_changed().unwrap_or(true)
                 {
                     return Poll::Pending;
@@ -53,7 +55,8 @@ impl<'a, C: Future, F: FnMut(Pin<&mut C>)> ConnectionDriver<'a, C, F> {
                     return Poll::Ready(if closing { Event::Abort } else { Event::Close });
                 }
                 let fired = timer.as_mut().poll(cx).map(|()| Event::Timer);
-                // Whom a busy connection left no budget has not listened, and is asked again.
+                // If the connection used up tokio's cooperative budget, the two futures have not
+                // registered their wakers and must be polled again.
                 wakers_registered = tokio::task::coop::has_budget_remaining();
                 fired
             });
@@ -85,14 +88,13 @@ impl<'a, C: Future, F: FnMut(Pin<&mut C>)> ConnectionDriver<'a, C, F> {
     }
 }
 
-/// What comes next for a connection.
 enum Event<T> {
     Ended(T),
-    /// The process wants it to close.
+    /// The process wants the connection to close.
     Close,
-    /// It waits for none any more.
+    /// The process no longer waits for connections.
     Abort,
-    /// It is time to look whether it does anything.
+    /// It is time to check whether the connection is idle.
     Timer,
 }
 
@@ -108,7 +110,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_connection_that_was_too_busy_at_first_is_asked_to_close_all_the_same() {
+    async fn a_connection_that_exhausted_its_budget_is_still_closed() {
         let (set_phase, phase) = watch::channel(Phase::Serving);
         let close_requested = Arc::new(AtomicBool::new(false));
         let requested = Arc::clone(&close_requested);
@@ -130,7 +132,7 @@ mod tests {
                 false => Poll::Pending,
             }
         });
-        // A task of its own: nobody else wakes it.
+        // A separate task, so that nothing else wakes it.
         let driver = tokio::spawn(async move {
             let busy = std::pin::pin!(busy);
             let activity = Activity::new(&Arc::default(), limit::SEND_TIMEOUT, Instant::now());
@@ -138,12 +140,15 @@ mod tests {
                 ConnectionDriver::new(busy, |_| close_requested.store(true, Ordering::Relaxed));
             driver.drive(Phase::Draining, &activity, phase).await
         });
-        // Whom the runtime has interrupted it wakes once; after that it sleeps.
+        // The runtime wakes a task once after its budget ran out. Then the task sleeps.
         let limit = Duration::from_secs(20);
         let woken = tokio::time::timeout(limit, polled_again.notified()).await;
-        woken.expect("it was not interrupted");
+        woken.expect("the task was not polled again");
         set_phase.send_replace(Phase::Draining);
         let ended = tokio::time::timeout(limit, driver).await;
-        assert_eq!(ended.expect("it was never asked").unwrap(), Some(()));
+        assert_eq!(
+            ended.expect("the connection was not closed").unwrap(),
+            Some(())
+        );
     }
 }

@@ -1,4 +1,4 @@
-//! Who is at the other end of a connection, and what becomes of his requests, whatever they were read by.
+//! The state of a client connection, and the request handling that all HTTP versions share.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -19,7 +19,7 @@ use crate::proxy::forward::close;
 use crate::proxy::response_body::TrackedBody;
 use crate::proxy::{Proxy, health};
 
-/// A client's connection, as its requests see it.
+/// What a request needs to know about its connection.
 #[derive(Debug)]
 pub(crate) struct ConnectionContext {
     pub(crate) proxy: Arc<Proxy>,
@@ -28,33 +28,33 @@ pub(crate) struct ConnectionContext {
     /// The connection comes from a trusted proxy.
     pub(crate) from_proxy: bool,
     pub(crate) transport: Transport,
-    /// The version of TLS, where there is any.
+    /// The TLS version, or `None` for plain HTTP.
     pub(crate) tls: Option<&'static str>,
     pub(crate) activity: Arc<Activity>,
 }
 
-/// Whether a connection has requests, and since when it has none.
+/// Tracks the requests of a connection for the idle timeout.
 #[derive(Debug)]
 pub(crate) struct Activity {
     requests: AtomicU64,
     idle_since_ms: AtomicU64,
     pub(crate) idle_timeout: Duration,
-    /// Bytes that went to the client.
+    /// Bytes written to the client.
     written: Arc<AtomicU64>,
-    /// No request is wanted after the present one.
+    /// The connection closes after the current request.
     closing: AtomicBool,
     started: Instant,
 }
 
-/// One request, until the last of its response is handed over.
+/// Counts a request as active until its response has been written.
 #[derive(Debug)]
 pub(crate) struct ActiveRequest(Arc<Activity>);
 
-/// The answer to a request, counted for as long as there is anything of it.
+/// A response whose body keeps the request counted.
 pub(crate) type TrackedResponse = Response<TrackedBody<ActiveRequest>>;
 
 impl ConnectionContext {
-    /// Answers a request, and takes of it what a frontend needs.
+    /// Handles a request. Its headers and body are moved out of `request`.
     pub(crate) async fn handle(
         &self,
         request: &mut Request<RequestBody>,
@@ -68,8 +68,8 @@ impl ConnectionContext {
             true => RequestRecord::disabled(),
             false => proxy.observer.start_request(&client, self.tls, request),
         };
-        // The scanner reads nothing as HTTP after a request that asks for an upgrade and has no body, so
-        // neither may the engine, whatever becomes of it.
+        // The framing validator stops checking after an upgrade request without a body. The
+        // connection must therefore close unless the upgrade succeeds.
         let upgrades = request.headers().contains_key(UPGRADE) && request.body().is_end_stream();
         let version = request.version();
         // HTTP/1.0 has no interim responses, and nginx 1.22 takes one for the final response.
@@ -101,7 +101,7 @@ impl ConnectionContext {
 }
 
 impl Activity {
-    /// Of a connection that begins now; `written` counts what its client takes.
+    /// `written` counts the bytes written to the client.
     pub(crate) fn new(
         written: &Arc<AtomicU64>,
         idle_timeout: Duration,
@@ -117,7 +117,7 @@ impl Activity {
         })
     }
 
-    /// How much longer it may idle; zero when the time is up.
+    /// Returns the time until the idle timeout, or zero if it has expired.
     pub(crate) fn idle_time_left(&self) -> Duration {
         if self.requests.load(Ordering::Relaxed) > 0 {
             return self.idle_timeout;
@@ -128,13 +128,13 @@ impl Activity {
             .saturating_sub(Duration::from_millis(idle))
     }
 
-    /// Something that changes while anything goes on; None while requests are under way.
+    /// Returns the number of bytes written so far, or `None` while a request is active.
     pub(crate) fn idle_progress(&self) -> Option<u64> {
         let idle = self.requests.load(Ordering::Relaxed) == 0;
         idle.then(|| self.written.load(Ordering::Relaxed))
     }
 
-    /// The present request is the last.
+    /// Makes the current request the last one.
     pub(crate) fn close(&self) {
         self.closing.store(true, Ordering::Relaxed);
     }

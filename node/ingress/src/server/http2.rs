@@ -31,7 +31,7 @@ use crate::net::write_timeout::WriteTimeout;
 type Io = WriteCoalescer<ValidatingStream<ClientStream>>;
 type Connection = h2::server::Connection<Io, Bytes>;
 
-/// Serves a connection that has begun with `first`, to its end.
+/// Serves a connection to its end. `first` contains the bytes that were already read.
 pub(crate) async fn serve(
     stream: WriteTimeout<ClientStream>,
     first: BytesMut,
@@ -113,16 +113,17 @@ fn builder() -> Builder {
     builder
 }
 
-/// Pings a client that sends nothing.
+/// Pings an idle client.
 struct Keepalive {
     pings: Option<PingPong>,
     outstanding: bool,
-    /// [`Traffic::received`] at the previous tick.
+    /// [`Http2Counters::received`] at the previous tick.
     received: u64,
 }
 
 impl Keepalive {
-    /// Returns false if the client has neither sent anything nor answered a ping since the previous tick.
+    /// Returns false if the client has neither sent anything nor answered a ping since the previous
+    /// tick.
     fn tick(&mut self, received: u64, cx: &mut Context<'_>) -> bool {
         let Some(pings) = &mut self.pings else {
             return true;

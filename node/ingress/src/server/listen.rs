@@ -1,4 +1,4 @@
-//! Accepts clients and serves each until it leaves, idles too long, or the process drains.
+//! Accepts client connections, and serves each until it closes, idles out, or the process drains.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -31,7 +31,7 @@ use crate::proxy::Proxy;
 #[derive(Debug)]
 pub(crate) struct Server {
     proxy: Arc<Proxy>,
-    /// Whose connections begin with a PROXY header.
+    /// Connections from these networks must begin with a PROXY header.
     balancers: Vec<Network>,
     trusted: Arc<TrustedProxies>,
     connection_limiter: ConnectionLimiter,
@@ -39,10 +39,9 @@ pub(crate) struct Server {
     pub(crate) connections: TaskTracker,
 }
 
-/// What is spoken on a listener.
 #[derive(Clone, Debug)]
 pub(crate) enum ListenerKind {
-    /// Plain HTTP; and the port that HTTPS is at, if it is served.
+    /// Plain HTTP. `https` is the port for redirects, if HTTPS is served.
     Plain {
         https: Option<u16>,
     },
@@ -71,7 +70,7 @@ impl Origin {
     }
 }
 
-/// After a failed accept, which means that descriptors or memory have run out.
+/// The pause after a failed accept, which means that descriptors or memory have run out.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(50);
 
 impl Server {
@@ -96,9 +95,9 @@ impl Server {
         }
     }
 
-    /// Accepts until the process begins to close. Nothing accepted is dropped; what is in the
-    /// backlog then belongs to whoever else holds the socket. Clients find it at `port`, which is what
-    /// frontends are told.
+    /// Accepts connections until the process begins to drain. An accepted connection is always
+    /// served, and the backlog is left to the next process on the socket. `port` is the public
+    /// port, which upstreams get in `X-Forwarded-Port`.
     pub(crate) async fn accept(
         self: Arc<Self>,
         listener: TcpListener,
@@ -123,7 +122,7 @@ impl Server {
                     }
                     Err(error) => {
                         self.proxy.observer.counters.accept_errors.increment();
-                        tracing::warn!(%error, "accepting a connection failed");
+                        tracing::warn!(%error, "failed to accept a connection");
                         tokio::time::sleep(ACCEPT_BACKOFF).await;
                     }
                 },
@@ -146,13 +145,13 @@ impl Server {
             tls: false,
             trusted: self.trusted.contains(address.ip()),
         };
-        // Boxed, for the runtime moves a task about before it runs and when it has ended.
+        // Boxed, because the runtime copies a task's future several times.
         self.connections.spawn(Box::pin(async move {
             if let Err(error) = server.serve(stream, origin, kind, permit).await {
                 if is_malformed(&error) {
                     server.proxy.observer.counters.malformed.increment();
                 }
-                tracing::debug!(%address, %error, "a client connection ended badly");
+                tracing::debug!(%address, %error, "a client connection ended with an error");
             }
         }));
     }
@@ -215,8 +214,7 @@ impl Server {
         if protocol == Protocol::Http2 {
             return Box::pin(http2::serve(stream, first, &context, phase)).await;
         }
-        // Requests are served here as long as they are usual. What is not is left to the engine, which
-        // then keeps the connection.
+        // The fast path serves requests until one needs hyper, which then keeps the connection.
         let served = std::pin::pin!(server_conn::serve(stream, first, &context));
         let served = ConnectionDriver::new(served, |_| context.activity.close());
         let served = served.drive(Phase::ClosingIdle, &context.activity, phase.clone());
@@ -228,8 +226,8 @@ impl Server {
         }
     }
 
-    /// Learns from a balancer whose connection this is. Who has to say it and does not is not
-    /// served, for whatever it asked would be asked in the balancer's name.
+    /// Reads the client's address from the PROXY header if the peer is a load balancer. A missing
+    /// header is an error, because the requests would be attributed to the balancer.
     async fn read_proxy_header(
         &self,
         stream: &mut TcpStream,
@@ -257,7 +255,8 @@ impl Server {
         Ok(())
     }
 
-    /// Makes what is spoken out of what was accepted; `None` when the handshake was all of it.
+    /// Performs the TLS handshake, if any. Returns `None` for an ACME challenge, which ends after
+    /// the handshake.
     async fn establish(
         &self,
         tcp: TcpStream,
@@ -289,7 +288,7 @@ impl Server {
     }
 }
 
-/// Whether a connection ended because what came over it could not be read as HTTP.
+/// Returns whether a connection ended because of invalid HTTP.
 fn is_malformed(error: &std::io::Error) -> bool {
     let cause = error.get_ref();
     let cause = cause.and_then(|cause| cause.downcast_ref::<hyper::Error>());

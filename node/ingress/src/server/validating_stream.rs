@@ -1,4 +1,4 @@
-//! A client's connection with a scanner before it.
+//! A client stream that validates what it reads before hyper or h2 gets it.
 
 use std::future::poll_fn;
 use std::io;
@@ -20,17 +20,17 @@ use crate::protocol::frame_budget::{self, FrameBudget};
 use crate::protocol::http1::request_framing::FramingValidator;
 use crate::protocol::interim::{InterimQueue, InterimWriter};
 
-/// What a client begins with when it speaks HTTP/2 without having asked (RFC 9113, 3.4).
+/// The first bytes of an HTTP/2 connection (RFC 9113, 3.4).
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
-/// What a connection speaks, told by its first bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Protocol {
     Http1,
     Http2,
 }
 
-/// Reads until the protocol is clear. None when the client said nothing and left.
+/// Reads until the protocol is known, and returns it with the bytes read. Returns `None` if the
+/// client closes before that.
 pub(crate) async fn detect_protocol(
     stream: &mut (impl AsyncRead + Unpin),
 ) -> io::Result<Option<(Protocol, BytesMut)>> {
@@ -49,24 +49,23 @@ pub(crate) async fn detect_protocol(
     }
 }
 
-/// A connection whose first bytes were read.
 #[derive(Debug)]
 pub(crate) struct ValidatingStream<S> {
     stream: WriteTimeout<S>,
-    /// To be read before anything else: what was read while finding out the protocol, or what the
-    /// engine is told in place of what was objected to.
+    /// Returned before anything from `stream`: the bytes read during protocol detection, or the
+    /// replacement for rejected input.
     prefix: Bytes,
     validator: Validator,
     rejected: bool,
     interim: InterimWriter,
-    /// When a head that has begun must be whole. Most heads come in one read and need none.
+    /// For a partly received request head. Most heads arrive in one read and need no timer.
     head_deadline: Deadline,
-    /// Until when the rest of a request that was answered early is taken.
+    /// Limits how long the rest of a request is discarded after an early response.
     linger_deadline: Deadline,
     started_at: Instant,
-    /// Of what was written, what the scanner has heard of.
+    /// The written bytes that have been credited to the frame budget.
     credited: u64,
-    /// Frames of HTTP/2 that the engine was given since it last had to wait.
+    /// HTTP/2 frames that were read since the last `Pending`.
     frames_since_yield: u32,
 }
 
@@ -77,7 +76,8 @@ enum Validator {
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> ValidatingStream<S> {
-    /// An HTTP/1.1 connection that has begun with `first`. It sends `interim` whenever it is flushed.
+    /// Wraps an HTTP/1.1 connection whose first bytes are `prefix`. Each flush sends the responses
+    /// in `interim`.
     pub(crate) fn http1(
         stream: WriteTimeout<S>,
         prefix: BytesMut,
@@ -90,7 +90,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> ValidatingStream<S> {
         )
     }
 
-    /// An HTTP/2 connection that has begun with `first`.
+    /// Wraps an HTTP/2 connection whose first bytes are `prefix`.
     pub(crate) fn http2(
         stream: WriteTimeout<S>,
         prefix: BytesMut,
@@ -116,7 +116,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> ValidatingStream<S> {
     }
 
     fn read(&mut self, cx: &mut Context<'_>, into: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        // The engine looks how long a head is between two reads, and would let through what comes in one.
+        // hyper checks the size of a head only between reads, so a single read must not exceed the
+        // limit.
         let space = match &self.validator {
             Validator::Http1(validator, _) => validator.head_bytes(),
             Validator::Http2(..) => None,
@@ -141,15 +142,15 @@ impl<S: AsyncRead + AsyncWrite + Unpin> ValidatingStream<S> {
         Poll::Ready(Ok(()))
     }
 
-    /// Shows what was read to the scanner.
+    /// Validates the bytes that were just read.
     fn scan(&mut self, into: &mut ReadBuf<'_>, before: usize) {
         let read = &mut into.filled_mut()[before..];
         match &mut self.validator {
-            // What it objects to is replaced by a NUL, which is part of no request: the engine
-            // answers 400, or breaks the body off, and closes.
+            // The offending byte is replaced with NUL, which is never valid there. hyper then
+            // responds with 400 or aborts the body, and closes the connection.
             Validator::Http1(validator, _) => {
                 if let Err(error) = validator.scan(read) {
-                    tracing::debug!(violation = %error.violation, "refused a request");
+                    tracing::debug!(violation = %error.violation, "rejected a request with invalid framing");
                     read[error.at] = 0;
                     into.set_filled(before + error.at + 1);
                     self.prefix = Bytes::new();
@@ -159,7 +160,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> ValidatingStream<S> {
                     self.head_deadline.reset();
                 }
             }
-            // From there the engine hears of frames that make it end the connection.
+            // After a flood, h2 gets frames that make it close the connection.
             Validator::Http2(budget, counters) => {
                 let responses = counters.responses.swap(0, Ordering::Relaxed);
                 budget.sent(responses, counters.pieces.swap(0, Ordering::Relaxed));
@@ -171,7 +172,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> ValidatingStream<S> {
                 let result = budget.scan(read, new_bytes, now_ms);
                 self.frames_since_yield += budget.take_started();
                 if let Err(exceeded) = result {
-                    tracing::debug!("a client keeps us busy without asking for anything");
+                    tracing::debug!("closing an HTTP/2 connection because of a frame flood");
                     into.set_filled(before + exceeded.at);
                     self.prefix = frame_budget::goaway_trigger().into();
                     self.rejected = true;
@@ -213,7 +214,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for ValidatingStream<S> {
                 if into.filled().len() > before {
                     this.scan(into, before);
                 }
-                // Nothing read would mean the end, and there is something to be said first.
+                // An empty read would signal the end of the stream, but the replacement must be
+                // delivered first.
                 if this.rejected && into.filled().len() == before {
                     return this.read(cx, into);
                 }
@@ -243,7 +245,8 @@ impl<S: AsyncRead + AsyncWrite + PeerClosed + Unpin> AsyncWrite for ValidatingSt
 
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
-        // The engine asks for this whenever it is woken, and reads no further while it has something to read.
+        // hyper flushes whenever it is woken, but does not read while it has unprocessed input. So
+        // a disconnect is detected here.
         let is_http =
             matches!(&this.validator, Validator::Http1(validator, _) if !validator.is_opaque());
         if is_http && this.stream.is_abandoned() {
@@ -267,12 +270,13 @@ impl<S: AsyncRead + AsyncWrite + PeerClosed + Unpin> AsyncWrite for ValidatingSt
             Validator::Http1(validator, _) => this.rejected || validator.in_message(),
             Validator::Http2(..) => false,
         };
-        // Asked first, for who sends without end leaves the runtime no budget to ask later.
+        // Checked before reading, because a client that never stops sending would use up tokio's
+        // cooperative budget.
         if !unread_input || this.linger_deadline.poll_expired(limit::LINGER_TIMEOUT, cx) {
             return Poll::Ready(Ok(()));
         }
-        // What the client still sends is taken for a while, or the kernel would reset the connection, and
-        // he might lose what he was told.
+        // Lingering close: unread input would make the kernel reset the connection, and the client
+        // could lose the response.
         let mut space = [const { MaybeUninit::uninit() }; 8 << 10];
         loop {
             let mut rest = ReadBuf::uninit(&mut space);
@@ -306,10 +310,10 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_flood_of_frames_lets_others_have_their_turn() {
+    async fn a_flood_of_frames_yields_to_other_tasks() {
         let (mut client, mut server) = tokio::io::duplex(1 << 20);
         client.write_all(PREFACE).await.unwrap();
-        // Few enough to be paid for.
+        // Few enough to stay within the budget.
         let ping = [0, 0, 8, 6, 0, 0, 0, 0, 0, 1, 2, 3, 4, 5, 6, 7, 8];
         client.write_all(&ping.repeat(500)).await.unwrap();
         let (protocol, prefix) = detect_protocol(&mut server).await.unwrap().unwrap();
@@ -328,11 +332,11 @@ mod tests {
                 Poll::Ready(step) => read += step.unwrap(),
                 Poll::Pending => {
                     yields += 1;
-                    // Pending by its own will, so it wakes itself.
+                    // The stream yielded voluntarily, and has woken its own task.
                     tokio::task::yield_now().await;
                 }
             }
         }
-        assert!((6..=8).contains(&yields), "{yields} turns for 500 frames");
+        assert!((6..=8).contains(&yields), "{yields} yields for 500 frames");
     }
 }

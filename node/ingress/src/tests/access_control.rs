@@ -1,4 +1,4 @@
-//! Whom the ingress lets in, how many of them, and how it knows who they are.
+//! Allowlists, request limits, and client addresses behind proxies.
 
 use std::num::NonZeroU32;
 
@@ -16,14 +16,15 @@ fn networks(texts: &[&str]) -> wire::Admitted {
     }
 }
 
-/// prod, open to these alone.
+/// Returns a table in which prod allows only these networks.
 fn open_to(version: u64, upstreams: &[&MockUpstream], texts: &[&str]) -> wire::RouteTable {
     let mut table = table(version, upstreams);
     table.environments[0].admitted = Some(networks(texts));
     table
 }
 
-/// An ingress that believes its clients on the loopback: balancers, or proxies.
+/// Starts an ingress that treats loopback clients as trusted proxies, or else as PROXY protocol
+/// balancers.
 async fn start_behind(table: wire::RouteTable, proxies: bool) -> (MockControl, Ingress) {
     let control = MockControl::start().await;
     let version = table.generation;
@@ -51,7 +52,7 @@ async fn status(client: &mut RawConnection, headers: &str) -> u16 {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_is_not_let_in_gets_a_page_and_reaches_nobody() {
+async fn a_client_outside_the_allowlist_gets_403_and_reaches_no_upstream() {
     let upstream = MockUpstream::start(1).await;
     let (_control, ingress) = start_ingress(open_to(1, &[&upstream], &["192.0.2.0/24"])).await;
     let mut client = ingress.connect().await;
@@ -60,9 +61,9 @@ async fn who_is_not_let_in_gets_a_page_and_reaches_nobody() {
     assert_eq!(refused.header("cache-control"), Some("no-store"));
     assert_eq!(
         refused.text(),
-        format!("403 Forbidden\n{HOST} is not open to your address.\n")
+        format!("403 Forbidden\n{HOST} is not available from your address.\n")
     );
-    // What it says of itself is nobody's word.
+    // Forged headers have no effect.
     let forged =
         "X-Forwarded-For: 192.0.2.7\r\nX-Real-IP: 192.0.2.7\r\nForwarded: for=192.0.2.7\r\n";
     let html = request(&mut client, &format!("{forged}Accept: text/html\r\n")).await;
@@ -70,7 +71,7 @@ async fn who_is_not_let_in_gets_a_page_and_reaches_nobody() {
     assert!(html.text().starts_with("<!doctype html>"));
     let grpc = request(&mut client, "Content-Type: application/grpc\r\n").await;
     assert_eq!((grpc.status, grpc.header("grpc-status")), (200, Some("7")));
-    // One with a body that nobody reads ends the connection, or leaves it clean.
+    // The unread body of a rejected request must not be parsed as a request.
     client
         .send(format!(
             "POST / HTTP/1.1\r\nHost: {HOST}\r\nContent-Length: 40\r\n\r\n"
@@ -83,7 +84,7 @@ async fn who_is_not_let_in_gets_a_page_and_reaches_nobody() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_balancer_says_who_comes_and_the_whitelist_hears_it() {
+async fn the_allowlist_uses_the_address_from_the_proxy_header() {
     let upstream = MockUpstream::start(1).await;
     let rules = ["192.0.2.0/24", "2001:db8::/32"];
     let (control, ingress) = start_behind(open_to(1, &[&upstream], &rules), false).await;
@@ -93,18 +94,18 @@ async fn a_balancer_says_who_comes_and_the_whitelist_hears_it() {
         ("PROXY TCP6 2001:db8::7 2001:db8::1 4001 443\r\n", 200),
         ("PROXY TCP6 2001:db9::7 2001:db8::1 4001 443\r\n", 403),
         ("PROXY TCP6 ::ffff:192.0.2.7 2001:db8::1 4001 443\r\n", 200),
-        // Its own health checks are its own.
+        // The balancer's own connections have the balancer's address.
         ("PROXY UNKNOWN\r\n", 403),
     ] {
         let mut client = ingress.connect().await;
         client.send(header).await;
         assert_eq!(status(&mut client, "").await, expected, "{header}");
-        // Who is not trusted with it may say what he likes.
+        // `X-Forwarded-For` from an untrusted client is ignored.
         let forged = "X-Forwarded-For: 192.0.2.7\r\n";
         assert_eq!(status(&mut client, forged).await, expected, "{header}");
     }
 
-    // A service has a say beside its environment: both must let a client in.
+    // A client must be allowed by both the environment and the service.
     let mut both = open_to(2, &[&upstream], &rules);
     both.environments[0].pools[0].admitted = vec![networks(&["192.0.2.0/28", "0.0.0.0/1"])];
     control.send_table(both);
@@ -119,10 +120,10 @@ async fn a_balancer_says_who_comes_and_the_whitelist_hears_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_proxy_that_is_trusted_says_who_asks_request_by_request() {
+async fn the_allowlist_uses_x_forwarded_for_from_a_trusted_proxy() {
     let upstream = MockUpstream::start(1).await;
     let (_control, ingress) = start_behind(open_to(1, &[&upstream], &["192.0.2.0/24"]), true).await;
-    // One connection of the proxy carries the requests of many.
+    // One proxy connection carries the requests of many clients.
     let mut client = ingress.connect().await;
     for (headers, expected) in [
         ("X-Forwarded-For: 192.0.2.7\r\n", 200),
@@ -157,7 +158,7 @@ async fn a_proxy_that_is_trusted_says_who_asks_request_by_request() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_revoked_is_refused_on_a_connection_that_is_open() {
+async fn allowlist_changes_apply_to_open_connections() {
     let upstream = MockUpstream::start(1).await;
     let (control, ingress) = start_ingress(open_to(1, &[&upstream], &["127.0.0.0/8"])).await;
     let mut client = ingress.connect().await;
@@ -175,20 +176,20 @@ async fn what_is_revoked_is_refused_on_a_connection_that_is_open() {
                 ..wire::RouteDelta::default()
             });
             control.applied(at).await;
-            // Not one request is wrong once it is acknowledged.
+            // After the acknowledgement, every request uses the new rules.
             for _ in 0..5 {
-                assert_eq!(status(&mut client, "").await, expected, "generation {at}");
+                assert_eq!(status(&mut client, "").await, expected, "version {at}");
             }
         }
     }
-    // Nobody is let in by a list of nobody, and the ingress remembers it without control.
+    // An empty allowlist rejects all clients.
     control.send_table(open_to(100, &[&upstream], &[]));
     control.applied(100).await;
     assert_eq!(status(&mut client, "").await, 403);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_ingress_that_starts_without_control_keeps_its_whitelists() {
+async fn allowlists_survive_a_restart_without_the_control_plane() {
     let upstream = MockUpstream::start(1).await;
     let control = MockControl::start().await;
     control.send_table(open_to(1, &[&upstream], &["10.0.0.0/8"]));
@@ -205,7 +206,7 @@ async fn an_ingress_that_starts_without_control_keeps_its_whitelists() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_environment_has_so_many_in_flight_and_no_more() {
+async fn concurrent_requests_are_limited_per_environment() {
     let upstream = MockUpstream::start(1).await;
     let mut limited = table(1, &[&upstream]);
     limited.environments[0].requests = Some(wire::RouteLimit {
@@ -226,14 +227,14 @@ async fn an_environment_has_so_many_in_flight_and_no_more() {
     );
     let grpc = request(&mut client, "Content-Type: application/grpc\r\n").await;
     assert_eq!((grpc.status, grpc.header("grpc-status")), (200, Some("8")));
-    // A newer version of its routes does not make room.
+    // A new revision of the routes does not reset the count.
     limited.generation = 2;
     limited.environments[0].active_release = "R2".to_owned();
     control.send_table(limited);
     control.applied(2).await;
     assert_eq!(status(&mut client, "").await, 429);
     assert_eq!(upstream.requests().len(), 2);
-    // The end of a response does, and so does a client that leaves.
+    // A finished response frees a permit, and so does a client that disconnects.
     let [mut staying, leaving] = held;
     drop(leaving);
     let freed = async {
@@ -243,19 +244,19 @@ async fn an_environment_has_so_many_in_flight_and_no_more() {
     };
     tokio::time::timeout(super::harness::TIMEOUT, freed)
         .await
-        .expect("room for another");
+        .expect("a free permit");
     upstream.release();
     assert_eq!(staying.response().await.status, 200);
     assert_eq!(status(&mut client, "").await, 200);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn each_address_has_its_own_pace() {
+async fn each_address_has_its_own_rate_limit() {
     let upstream = MockUpstream::start(1).await;
     let mut limited = open_to(1, &[&upstream], &["192.0.2.0/24", "2001:db8::/32"]);
     limited.environments[0].address_requests = Some(wire::RouteLimit {
         in_flight: 0,
-        // One a second, so slow that a busy machine changes nothing within the test's burst.
+        // Slow enough that a busy test machine hardly affects the result.
         per_second: 1,
         burst: 3,
     });
@@ -276,16 +277,16 @@ async fn each_address_has_its_own_pace() {
     let began = std::time::Instant::now();
     let first = admitted_of("192.0.2.1", 20).await;
     let other = admitted_of("192.0.2.2", 3).await;
-    // Of IPv6 a network of 64 bits is one.
+    // An IPv6 /64 counts as one address.
     let six = admitted_of("2001:db8::1", 2).await + admitted_of("2001:db8::2", 18).await;
     let seconds = 1 + usize::try_from(began.elapsed().as_secs()).unwrap();
     assert!((3..=3 + seconds).contains(&first), "{first} in {seconds} s");
-    assert_eq!(other, 3, "nobody pays for another");
+    assert_eq!(other, 3, "addresses are limited separately");
     assert!((3..=3 + seconds).contains(&six), "{six} in {seconds} s");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_body_may_be_so_long_however_it_comes() {
+async fn the_body_size_limit_applies_to_every_framing() {
     let upstream = MockUpstream::start(1).await;
     let mut limited = table(1, &[&upstream]);
     limited.environments[0].body_bytes = 5;
@@ -296,7 +297,7 @@ async fn a_body_may_be_so_long_however_it_comes() {
     for (framing, body, status) in [
         ("Content-Length: 5", "12345", 200),
         ("Content-Length: 6", "123456", 413),
-        // Known before anything of it has come.
+        // Rejected before any of the body has arrived.
         ("Content-Length: 6", "", 413),
         ("Transfer-Encoding: chunked", "5\r\n12345\r\n0\r\n\r\n", 200),
         (
@@ -314,7 +315,7 @@ async fn a_body_may_be_so_long_however_it_comes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_address_may_open_so_many_connections() {
+async fn connections_are_limited_per_address() {
     let upstream = MockUpstream::start(1).await;
     let control = MockControl::start().await;
     control.send_table(table(1, &[&upstream]));
@@ -334,7 +335,7 @@ async fn an_address_may_open_so_many_connections() {
     }
     let mut third = ingress.connect().await;
     third.wait_for_close().await;
-    // Those that are open go on, and one that ends makes room.
+    // Open connections keep working, and closing one frees a permit.
     assert_eq!(status(&mut second, "").await, 200);
     drop(first);
     let accepted = async {
@@ -352,11 +353,11 @@ async fn an_address_may_open_so_many_connections() {
     };
     tokio::time::timeout(super::harness::TIMEOUT, accepted)
         .await
-        .expect("room for another");
+        .expect("a free permit");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_refused_client_uses_up_nothing_that_others_may() {
+async fn forbidden_requests_do_not_count_against_limits() {
     let upstream = MockUpstream::start(1).await;
     let mut limited = open_to(1, &[&upstream], &["192.0.2.0/24"]);
     limited.environments[0].requests = Some(wire::RouteLimit {

@@ -1,4 +1,4 @@
-//! Clients that keep their frontend.
+//! Session affinity.
 
 use fleet_proto::internal as wire;
 
@@ -15,7 +15,7 @@ fn sticky(version: u64, upstreams: &[&MockUpstream]) -> wire::RouteTable {
     table
 }
 
-/// Which frontend answers, and the cookie it sets.
+/// Returns the id of the upstream that responded, and the cookie that was set.
 async fn request(client: &mut RawConnection, cookie: Option<&str>) -> (String, Option<String>) {
     let cookie = cookie.map_or(String::new(), |cookie| format!("Cookie: a=b; {cookie}\r\n"));
     client
@@ -30,7 +30,7 @@ async fn request(client: &mut RawConnection, cookie: Option<&str>) -> (String, O
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_client_keeps_its_upstream_while_that_is_there() {
+async fn a_client_keeps_its_upstream_until_that_is_removed() {
     let upstreams = [
         MockUpstream::start(1).await,
         MockUpstream::start(2).await,
@@ -40,15 +40,15 @@ async fn a_client_keeps_its_upstream_while_that_is_there() {
     let (control, ingress) = start_ingress(sticky(1, &[one, two, three])).await;
     let mut client = ingress.connect().await;
     let (first, cookie) = request(&mut client, None).await;
-    let cookie = cookie.expect("a cookie for who has none");
+    let cookie = cookie.expect("a cookie for a new client");
     for _ in 0..30 {
-        // It has its cookie, and is not told again.
+        // The cookie is not set again.
         assert_eq!(
             request(&mut client, Some(&cookie)).await,
             (first.clone(), None)
         );
     }
-    // Another ingress with the same table knows it too.
+    // Another ingress with the same table accepts the cookie.
     let other = Setup::with(&[&control]).start();
     while other.get(HOST, "/").await.0 != 200 {
         tokio::task::yield_now().await;
@@ -60,7 +60,7 @@ async fn a_client_keeps_its_upstream_while_that_is_there() {
     );
     other.kill().await;
 
-    // Its frontend leaves: it gets another one, and keeps that.
+    // When the upstream is removed, the client is assigned to another one.
     let stay: Vec<_> = upstreams
         .iter()
         .filter(|upstream| upstream.id.to_string() != first)
@@ -68,7 +68,7 @@ async fn a_client_keeps_its_upstream_while_that_is_there() {
     control.send_table(sticky(2, &stay));
     control.applied(2).await;
     let (second, renewed) = request(&mut client, Some(&cookie)).await;
-    let renewed = renewed.expect("a cookie for who has lost its frontend");
+    let renewed = renewed.expect("a new cookie");
     assert_ne!(second, first);
     for _ in 0..30 {
         assert_eq!(
@@ -79,7 +79,7 @@ async fn a_client_keeps_its_upstream_while_that_is_there() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn one_whose_upstream_died_is_served_by_another() {
+async fn a_client_is_reassigned_when_its_upstream_dies() {
     let mut upstreams = [MockUpstream::start(1).await, MockUpstream::start(2).await];
     let (_control, ingress) = start_ingress(sticky(1, &[&upstreams[0], &upstreams[1]])).await;
     let mut client = ingress.connect().await;

@@ -1,4 +1,4 @@
-//! Request bodies that are read before a frontend is chosen.
+//! Request bodies that are buffered before an upstream is selected.
 
 use bytes::Bytes;
 use http::Request;

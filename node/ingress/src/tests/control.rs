@@ -1,4 +1,4 @@
-//! A control process as the ingress sees it: sends the orders a test wants, keeps the reports.
+//! A mock control plane that sends orders and records reports, and the tests of the session.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
@@ -27,7 +27,7 @@ pub(super) struct MockControl {
 
 #[derive(Default)]
 struct State {
-    /// Why sessions are refused, if they are.
+    /// If set, sessions are rejected with this status.
     refusal: Option<Status>,
     term: u64,
     table: Option<wire::RouteTable>,
@@ -72,7 +72,7 @@ impl MockControl {
         }
     }
 
-    /// Answers sessions like a node that does not lead.
+    /// Rejects sessions as a follower does, optionally with a hint at the leader.
     pub(super) fn follow(&self, leader: Option<SocketAddr>) {
         let mut status = Status::failed_precondition("not the leader");
         if let Some(leader) = leader {
@@ -97,7 +97,7 @@ impl MockControl {
         self.send(Some(Routes::Full(table)));
     }
 
-    /// Has a table for whoever opens a session from now on.
+    /// Sets the table for new sessions, without sending it to open ones.
     pub(super) fn set_table(&self, table: wire::RouteTable) {
         self.inner.state.lock().unwrap().table = Some(table);
     }
@@ -118,7 +118,7 @@ impl MockControl {
         }
     }
 
-    /// The first status, of those not yet seen by this kind of waiting, that satisfies.
+    /// Waits for the first matching status, including those received earlier.
     pub(super) async fn status(
         &self,
         wanted: impl Fn(&wire::IngressStatus) -> bool,
@@ -135,7 +135,7 @@ impl MockControl {
         .await
     }
 
-    /// Waits for a status that is sent after this call and satisfies.
+    /// Waits for a matching status that arrives after this call.
     pub(super) async fn next_status(
         &self,
         wanted: impl Fn(&wire::IngressStatus) -> bool,
@@ -157,7 +157,7 @@ impl MockControl {
             .await
     }
 
-    /// Every status since one, in the order of their coming.
+    /// Returns all statuses after `sequence`, in order of arrival.
     pub(super) fn statuses_since(&self, sequence: u64) -> Vec<wire::IngressStatus> {
         let state = self.inner.state.lock().unwrap();
         let later = state.statuses.iter();
@@ -165,7 +165,7 @@ impl MockControl {
         later.cloned().collect()
     }
 
-    /// The `index`th hello.
+    /// Waits for the hello with this index.
     pub(super) async fn hello(&self, index: usize) -> wire::IngressHello {
         self.wait("a hello", |state| state.hellos.get(index).cloned())
             .await
@@ -247,13 +247,13 @@ impl IngressSessions for Service {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_redirect_leads_to_the_leader_and_a_failover_to_the_next() {
+async fn the_ingress_follows_leader_hints_and_failovers() {
     let upstream = MockUpstream::start(1).await;
     let first = MockControl::start().await;
     let second = MockControl::start_with(first.authority.clone()).await;
     first.follow(Some(second.address));
     second.send_table(table(3, &[&upstream]));
-    // The ingress knows only the follower, and hears of the other by its hint.
+    // The ingress knows only the follower, and learns the leader from its hint.
     let ingress = Setup::with(&[&first]).start();
     second.applied(3).await;
     assert_eq!(
@@ -285,7 +285,7 @@ async fn an_order_of_a_replaced_leader_is_refused() {
 
     control.lead(6);
     control.send_table(table(9, &[&old]));
-    // The ingress ends the session over it and comes back unchanged.
+    // The ingress ends the session, and reconnects with its table unchanged.
     let hello = control.hello(1).await;
     assert_eq!(
         (hello.applied_generation, hello.obeyed.unwrap().term),
@@ -295,7 +295,7 @@ async fn an_order_of_a_replaced_leader_is_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn deltas_change_one_environment_and_a_wrong_base_asks_for_everything() {
+async fn deltas_are_applied_and_a_wrong_base_requests_a_full_table() {
     let (a, b) = (MockUpstream::start(1).await, MockUpstream::start(2).await);
     let (control, ingress) = super::harness::start_ingress(table(3, &[&a])).await;
     let stage = super::harness::environment(
@@ -345,7 +345,7 @@ async fn deltas_change_one_environment_and_a_wrong_base_asks_for_everything() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn nonsense_is_said_and_changes_nothing() {
+async fn an_invalid_table_is_reported_and_not_applied() {
     let a = MockUpstream::start(1).await;
     let (control, ingress) = super::harness::start_ingress(table(3, &[&a])).await;
     let mut broken = table(4, &[&a]);

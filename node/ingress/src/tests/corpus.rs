@@ -1,9 +1,8 @@
-//! The smuggling corpus, against this ingress and, where it is installed, against nginx.
+//! Runs the request smuggling corpus against the ingress and, if it is installed, against nginx.
 //!
-//! Every case is sent on a connection of its own, followed, once it is answered, by an innocent
-//! request. The back end counts. Of this ingress it is demanded that the answer is one of those
-//! the case calls right, that the back end sees the innocent request as it was sent, and that it
-//! never sees a byte it could take for a request nobody sent.
+//! Each case uses its own connection, and is followed by a normal request. The ingress must give
+//! one of the case's expected outcomes, and the backend must never receive a smuggled request or
+//! stray bytes.
 
 mod case;
 pub(super) mod nginx;
@@ -22,36 +21,38 @@ use self::recorder::{Recorder, Recording};
 use super::harness::{HOST, TIMEOUT, environment, start_ingress};
 use super::raw_connection::RawConnection;
 
-/// What another proxy may take before it is called silent.
+/// How long to wait for a response from nginx.
 const NGINX_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// What came of one case.
 struct CaseResult {
     outcome: Outcome,
     recording: Recording,
 }
 
 impl CaseResult {
-    /// Why this is not right; None when it is.
+    /// Returns why the result is wrong, or `None` if it is correct.
     fn failure(&self, case: &Case) -> Option<String> {
         let hidden = |line: &&String| line.contains("/hidden");
         if let Some(line) = self.recording.requests.iter().find(hidden) {
             return Some(format!("{line} was smuggled"));
         }
         if let Some(stray) = self.recording.stray_bytes.first() {
-            return Some(format!("the back end got {stray:?}"));
+            return Some(format!("the backend got {stray:?}"));
         }
-        // The case's own and the innocent one after it.
+        // At most the case's request and the follow-up request.
         if self.recording.requests.len() > 2 {
-            return Some(format!("the back end saw {:?}", self.recording.requests));
+            return Some(format!(
+                "the backend received {:?}",
+                self.recording.requests
+            ));
         }
         let accepted = case.accepts(self.outcome);
-        (!accepted).then(|| format!("answered {}, right is {:?}", self.outcome, case.expected))
+        (!accepted).then(|| format!("got {}, expected {:?}", self.outcome, case.expected))
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_case_of_the_corpus_is_read_in_one_way_only() {
+async fn every_corpus_case_has_an_expected_outcome() {
     let recorder = Recorder::start().await;
     let (_control, ingress) = start_ingress(table(recorder.address)).await;
     let behind_nginx = Recorder::start().await;
@@ -78,13 +79,13 @@ async fn every_case_of_the_corpus_is_read_in_one_way_only() {
     }
     let must = cases.iter().filter(|case| case.level == "must").count();
     println!(
-        "{} cases, {must} of them must; ours wrong: {}",
+        "{} cases, {must} of them at level must; failed by fleet: {}",
         cases.len(),
         failures.len()
     );
     match nginx {
-        Some(_) => println!("nginx: {nginx_failures} of the must wrong"),
-        None => println!("nginx is not installed: nothing beside ours"),
+        Some(_) => println!("failed by nginx at level must: {nginx_failures}"),
+        None => println!("nginx is not installed; skipping the comparison"),
     }
     assert!(cases.len() > 180 && must >= 100, "cases are missing");
     assert!(failures.is_empty(), "{}", failures.join("\n"));
@@ -96,7 +97,7 @@ fn marked(failure: &Option<String>) -> &'static str {
 
 async fn run_case(case: &Case, to: SocketAddr, limit: Duration, recorder: &Recorder) -> CaseResult {
     let mut client = RawConnection::connect(to).await;
-    // The other side may have answered and closed before it has read everything.
+    // The server may respond and close before it has read everything.
     let _ = client.stream.write_all(&case.bytes).await;
     if case.half_close {
         let _ = client.stream.shutdown().await;
@@ -109,14 +110,14 @@ async fn run_case(case: &Case, to: SocketAddr, limit: Duration, recorder: &Recor
             Outcome::Status(response.status, connection_state(&mut client, limit).await)
         }
     };
-    // What comes later than this is held against the next case: nothing may come.
+    // Bytes that arrive later fail the next case, which is intended.
     CaseResult {
         outcome,
         recording: recorder.take(),
     }
 }
 
-/// Whether an innocent request on the same connection is answered, and by its own answer.
+/// Sends a normal request to find out whether the connection is still usable.
 async fn connection_state(client: &mut RawConnection, limit: Duration) -> ConnectionState {
     let follow_up = format!("GET /innocent HTTP/1.1\r\nHost: {HOST}\r\n\r\n");
     let _ = client.stream.write_all(follow_up.as_bytes()).await;

@@ -25,9 +25,11 @@ pub(super) fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8>
     frame
 }
 
-/// A head in HPACK without tables or compression (RFC 7541, 6.2.2 and appendix A).
+/// Returns the HPACK header block of a GET request, without compression (RFC 7541, 6.2.2 and
+/// appendix A).
 pub(super) fn header_block(path: &str) -> Vec<u8> {
-    // :method GET and :scheme http by their index; then :path and :authority, whose names have one.
+    // `:method GET` and `:scheme http` are indexed fields. `:path` and `:authority` have indexed
+    // names.
     let mut block = vec![0x82, 0x86];
     for (index, value) in [(4u8, path), (1, HOST)] {
         block.extend([index, u8::try_from(value.len()).unwrap()]);
@@ -36,7 +38,7 @@ pub(super) fn header_block(path: &str) -> Vec<u8> {
     block
 }
 
-/// Kind, stream and payload of the next frame.
+/// Returns the type, stream id and payload of the next frame.
 pub(super) async fn read_frame(client: &mut TcpStream) -> (u8, u32, Vec<u8>) {
     let frame = async {
         let mut header = [0; 9];
@@ -48,5 +50,5 @@ pub(super) async fn read_frame(client: &mut TcpStream) -> (u8, u32, Vec<u8>) {
         std::io::Result::Ok((header[3], stream, payload))
     };
     let frame = tokio::time::timeout(TIMEOUT, frame).await;
-    frame.expect("a frame").expect("no end")
+    frame.expect("a frame").expect("an open connection")
 }

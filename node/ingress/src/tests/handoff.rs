@@ -1,5 +1,5 @@
-//! Direct connections to containers. The proxy passes connections to another frontend than the one
-//! in the route table, so a response shows which way the request took.
+//! Direct connections to containers. The mock port proxy connects to a different upstream than the
+//! route table does, so the response shows which path a request took.
 
 use std::io::IoSlice;
 use std::mem::MaybeUninit;

@@ -1,4 +1,4 @@
-//! An ingress under test, and tables to give it.
+//! Starts an ingress for a test, and builds route tables for it.
 
 use std::net::SocketAddr;
 use std::num::NonZeroU16;
@@ -20,12 +20,12 @@ use crate::{
     BufferLimits, Command, DrainOutcome, Handoff, Listeners, Options, PerIpLimits, Timeouts, serve,
 };
 
-/// Longer than anything here takes on a busy machine. Never slept, only waited for.
+/// A deadline that is longer than any step takes on a busy machine. Tests never sleep this long.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(20);
 
 pub(super) const HOST: &str = "www.prod.shop.test";
 
-/// An ingress in this process.
+/// An ingress that runs in the test process.
 pub(super) struct Ingress {
     pub(super) address: SocketAddr,
     pub(super) https: SocketAddr,
@@ -36,7 +36,7 @@ pub(super) struct Ingress {
     _directory: Arc<tempfile::TempDir>,
 }
 
-/// What may differ between two ingresses.
+/// The options that tests can change.
 #[derive(Clone)]
 pub(super) struct Setup {
     pub(super) control: Vec<String>,
@@ -80,7 +80,7 @@ impl Setup {
         }
     }
 
-    /// Too long for a socket address.
+    /// Returns a directory whose path is too long for a unix socket address.
     pub(super) fn port_sockets(&self) -> PathBuf {
         self.directory.path().join("ports".repeat(30))
     }
@@ -94,7 +94,7 @@ impl Setup {
         ingress
     }
 
-    /// Starts an ingress; it may not accept yet.
+    /// Starts an ingress. It may not accept connections yet when this returns.
     pub(super) fn start(&self) -> Ingress {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap();
@@ -147,12 +147,12 @@ impl Setup {
 }
 
 impl Ingress {
-    /// What SIGTERM does.
+    /// Has the effect of SIGTERM.
     pub(super) fn stop(&self) {
         self.commands.send_replace(Command::Stop);
     }
 
-    /// What it is told once another one serves.
+    /// Has the effect of SIGUSR1, which the ingress gets when another process has taken over.
     pub(super) fn retire(&self) {
         self.commands.send_replace(Command::Retire);
     }
@@ -165,7 +165,7 @@ impl Ingress {
             .unwrap()
     }
 
-    /// Gone at once, without a word to anybody.
+    /// Aborts the ingress without draining.
     pub(super) async fn kill(self) {
         self.task.abort();
         let _ = self.task.await;
@@ -175,7 +175,7 @@ impl Ingress {
         RawConnection::connect(self.address).await
     }
 
-    /// Status and body of one GET on a connection of its own.
+    /// Sends one GET on a new connection, and returns the status and body.
     pub(super) async fn get(&self, host: &str, path: &str) -> (u16, String) {
         let mut client = self.connect().await;
         client.get(host, path).await;
@@ -184,7 +184,7 @@ impl Ingress {
     }
 }
 
-/// A control that leads, and an ingress that has applied its table.
+/// Starts a mock leader and an ingress, and waits until `table` is applied.
 pub(super) async fn start_ingress(table: wire::RouteTable) -> (MockControl, Ingress) {
     let control = MockControl::start().await;
     let version = table.generation;
@@ -194,7 +194,7 @@ pub(super) async fn start_ingress(table: wire::RouteTable) -> (MockControl, Ingr
     (control, ingress)
 }
 
-/// Routes of prod: `HOST` and everything below it lead to `frontends` of release R1.
+/// Returns a table in which prod routes `HOST` and its subdomains to `upstreams` of release R1.
 pub(super) fn table(version: u64, upstreams: &[&MockUpstream]) -> wire::RouteTable {
     let active = pool("R1", upstreams);
     wire::RouteTable {
@@ -208,7 +208,7 @@ pub(super) fn table(version: u64, upstreams: &[&MockUpstream]) -> wire::RouteTab
     }
 }
 
-/// The same for a service with `bufferRequests: false`.
+/// Like `table`, for a service with `bufferRequests: false`.
 pub(super) fn unbuffered(version: u64, upstreams: &[&MockUpstream]) -> wire::RouteTable {
     let mut table = table(version, upstreams);
     table.environments[0].pools[0].streams_requests = true;

@@ -1,4 +1,4 @@
-//! Frontends that speak HTTP/2, as those of gRPC do.
+//! HTTP/2 upstreams, such as gRPC servers.
 
 use std::time::Duration;
 
@@ -24,7 +24,7 @@ use super::mock_upstream::MockUpstream;
 type Piece = Result<Frame<Bytes>, std::io::Error>;
 type Streamed = StreamBody<ReceiverStream<Piece>>;
 
-/// A client of HTTP/2, from the first byte.
+/// Connects with HTTP/2 prior knowledge.
 pub(super) async fn client<B>(ingress: &Ingress) -> SendRequest<B>
 where
     B: Body<Data = Bytes> + Send + Unpin + 'static,
@@ -45,7 +45,7 @@ fn request<B>(path: &str, body: B) -> Request<B> {
         .unwrap()
 }
 
-/// A request whose body is sent piece by piece.
+/// Returns a request, and the sender for its body frames.
 fn streamed(path: &str) -> (mpsc::Sender<Piece>, Request<Streamed>) {
     let (sender, pieces) = mpsc::channel(1);
     (
@@ -77,7 +77,7 @@ async fn both_sides_of_a_call_stream_at_once_and_trailers_pass_both_ways() {
     sender.send(data("one")).await.unwrap();
     let mut response = pending.await.unwrap().unwrap();
     assert_eq!(next_data(&mut response).await, "one");
-    // The answer has begun, and the question goes on.
+    // The request body continues after the response has started.
     sender.send(data("two")).await.unwrap();
     assert_eq!(next_data(&mut response).await, "two");
     let name = HeaderName::from_static("grpc-status");
@@ -100,7 +100,7 @@ async fn both_sides_of_a_call_stream_at_once_and_trailers_pass_both_ways() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_client_of_http_1_reaches_them_too() {
+async fn an_http_1_client_reaches_an_http_2_upstream() {
     let upstream = MockUpstream::with_protocol(1, Protocol::Http2).await;
     let (_control, ingress) = start_ingress(table(1, &[&upstream])).await;
     let mut client = ingress.connect().await;
@@ -113,7 +113,7 @@ async fn a_client_of_http_1_reaches_them_too() {
             .await;
         assert_eq!(client.response().await.text(), "5 0");
     }
-    // There is no upgrading to a WebSocket over it; the request is an ordinary one.
+    // HTTP/2 has no upgrades, so this is forwarded as an ordinary request.
     client
         .send(format!(
             "GET / HTTP/1.1\r\nHost: {HOST}\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\r\n"
@@ -132,7 +132,7 @@ async fn many_requests_share_few_connections_and_are_all_counted() {
         MockUpstream::with_protocol(2, Protocol::Http2).await,
     );
     let (control, ingress) = start_ingress(table(1, &[&upstream])).await;
-    // Two clients, since each may have a hundred streams.
+    // Two clients, because each is limited to 100 streams.
     let mut clients = [client(&ingress).await, client(&ingress).await];
     let mut calls = Vec::new();
     for call in 0..CALLS {
@@ -146,10 +146,10 @@ async fn many_requests_share_few_connections_and_are_all_counted() {
     let connections = upstream.connections();
     assert!((2..=4).contains(&connections), "{connections} connections");
 
-    // The switch touches none of them, and the frontend is busy until the last has ended.
+    // The new table does not affect them, and the upstream is busy until the last one ends.
     control.send_table(table(2, &[&next]));
     assert_eq!(control.applied(2).await.busy, [1]);
-    // One is given up by its client; the others on its connection do not notice.
+    // Cancelling one call does not affect the others on its connection.
     calls.pop().expect("calls").abort();
     upstream.release();
     for call in calls {
@@ -168,7 +168,7 @@ async fn many_requests_share_few_connections_and_are_all_counted() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_speaks_grpc_is_told_in_grpc_that_nobody_is_there() {
+async fn a_grpc_client_gets_unavailable_without_upstreams() {
     let mut upstream = MockUpstream::with_protocol(1, Protocol::Http2).await;
     let (_control, ingress) = start_ingress(table(1, &[&upstream])).await;
     upstream.kill().await;
@@ -185,7 +185,7 @@ async fn who_speaks_grpc_is_told_in_grpc_that_nobody_is_there() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_pool_may_have_a_patience_of_its_own() {
+async fn a_pool_can_override_the_response_timeout() {
     for protocol in [Protocol::Http1, Protocol::Http2] {
         let upstream = MockUpstream::with_protocol(1, protocol).await;
         let mut table = table(1, &[&upstream]);
@@ -198,7 +198,7 @@ async fn a_pool_may_have_a_patience_of_its_own() {
     }
 }
 
-/// A frontend that is played by the test, and routes that lead there.
+/// Returns a listener on which the test acts as the upstream, and a table that routes to it.
 pub(super) async fn manual_upstream(protocol: Protocol) -> (TcpListener, wire::RouteTable) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let mut routes = table(1, &[]);
@@ -210,13 +210,13 @@ pub(super) async fn manual_upstream(protocol: Protocol) -> (TcpListener, wire::R
     (listener, routes)
 }
 
-/// What HTTP/2 says instead of an end: a reset without an error.
+/// Returns RST_STREAM with NO_ERROR for stream 1.
 fn reset_without_error() -> Vec<u8> {
     frame(RST_STREAM, 0, 1, &0u32.to_be_bytes())
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn half_a_response_is_not_passed_on_as_a_whole_one() {
+async fn a_truncated_response_is_not_forwarded_as_complete() {
     let (listener, routes) = manual_upstream(Protocol::Http2).await;
     let (_control, ingress) = start_ingress(routes).await;
     let mut client = ingress.connect().await;
@@ -237,11 +237,15 @@ async fn half_a_response_is_not_passed_on_as_a_whole_one() {
     let head = client.read_until(b"\r\n\r\n").await.unwrap();
     assert!(head.starts_with(b"HTTP/1.1 200"));
     assert_eq!(client.chunk().await.unwrap(), b"half");
-    assert_eq!(client.read_until(b"\r\n").await, None, "it was ended");
+    assert_eq!(
+        client.read_until(b"\r\n").await,
+        None,
+        "the truncated body was terminated normally"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn half_an_upload_is_not_passed_on_as_a_whole_one() {
+async fn a_truncated_upload_is_not_forwarded_as_complete() {
     let (listener, routes) = manual_upstream(Protocol::Http1).await;
     let (_control, ingress) = start_ingress(routes).await;
     let mut client = TcpStream::connect(ingress.address).await.unwrap();
@@ -258,7 +262,7 @@ async fn half_an_upload_is_not_passed_on_as_a_whole_one() {
     client.write_all(&reset_without_error()).await.unwrap();
     let mut rest = Vec::new();
     let ended = tokio::time::timeout(TIMEOUT, upstream.read_to_end(&mut rest)).await;
-    // Cut, which may be a reset.
+    // The close may arrive as a TCP reset.
     drop(ended.expect("an end"));
-    assert_eq!(rest, b"", "it was ended");
+    assert_eq!(rest, b"", "the truncated body was terminated normally");
 }

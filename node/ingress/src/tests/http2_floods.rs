@@ -1,5 +1,5 @@
-//! HTTP/2 clients that keep us busy, with frames of our own making: each is told to calm down and
-//! loses its connection, and a client beside it notices nothing.
+//! Floods of HTTP/2 frames. The flooding client is disconnected, and other clients are not
+//! affected.
 
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
@@ -13,10 +13,10 @@ use super::harness::{HOST, Ingress, TIMEOUT, start_ingress, table};
 use super::mock_upstream::MockUpstream;
 
 const ENHANCE_YOUR_CALM: u32 = 11;
-/// Of each flood, far more than any honest client sends; one that is never stopped fails here.
+/// Far more than a legitimate client sends. A flood that reaches this fails the test.
 const MAX_ROUNDS: usize = 200_000;
 
-/// The error code of the GOAWAY that ends the connection; None when it ends without one.
+/// Reads until the connection closes. Returns the error code of its GOAWAY frame, if there was one.
 async fn goaway(mut stream: OwnedReadHalf) -> Option<u32> {
     let mut code = None;
     loop {
@@ -35,7 +35,8 @@ async fn goaway(mut stream: OwnedReadHalf) -> Option<u32> {
     }
 }
 
-/// Sends rounds of frames until the connection ends; says how it did, and how many were sent.
+/// Sends rounds of frames until the connection closes. Returns the GOAWAY code and the number of
+/// rounds.
 async fn flood(ingress: &Ingress, round: impl Fn(u32) -> Vec<u8>) -> (Option<u32>, usize) {
     let stream = TcpStream::connect(ingress.address).await.unwrap();
     let (read, mut write) = stream.into_split();
@@ -45,7 +46,7 @@ async fn flood(ingress: &Ingress, round: impl Fn(u32) -> Vec<u8>) -> (Option<u32
     write.write_all(&opening).await.unwrap();
     let mut sent = 0;
     while sent < MAX_ROUNDS {
-        // Some at a time, so that the writing is not what takes the time.
+        // Send in batches, so that writing is not the bottleneck.
         let frames: Vec<u8> = (0..16)
             .flat_map(|step| round(2 * u32::try_from(sent + step).unwrap() + 1))
             .collect();
@@ -98,15 +99,19 @@ async fn floods_are_answered_by_goaway() {
     for (name, round) in floods {
         let (code, sent) = flood(&ingress, round).await;
         assert!(sent < MAX_ROUNDS, "{name}: never stopped");
-        // A reset may overtake the frame that says why.
+        // A TCP reset may discard the GOAWAY frame.
         assert!(
             matches!(code, None | Some(ENHANCE_YOUR_CALM)),
             "{name}: {code:?} after {sent}"
         );
         bystander.get(HOST, "/").await;
-        assert_eq!(bystander.response().await.text(), "1", "beside {name}");
+        assert_eq!(
+            bystander.response().await.text(),
+            "1",
+            "another client during {name}"
+        );
     }
-    // Of all the requests taken back, only as many reached the frontend as a budget allows.
+    // The budget limits how many of the cancelled requests reach the upstream.
     let reached = upstream
         .requests()
         .iter()
@@ -114,19 +119,19 @@ async fn floods_are_answered_by_goaway() {
         .count();
     assert!(
         reached < 1_000,
-        "{reached} requests of floods reached the frontend"
+        "{reached} flood requests reached the upstream"
     );
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_honest_client_may_ping_and_cancel() {
+async fn a_normal_client_can_ping_and_cancel() {
     let upstream = MockUpstream::start(1).await;
     let (_control, ingress) = start_ingress(table(1, &[&upstream])).await;
     let stream = TcpStream::connect(ingress.address).await.unwrap();
     let (mut read, mut write) = stream.into_split();
     let mut frames = PREFACE.to_vec();
     frames.extend(frame(SETTINGS, 0, 0, &[]));
-    // All at once: fewer than a page's worth of streams that nobody has looked at yet.
+    // Sent in one write, and few enough to stay below the limit on pending resets.
     for number in 0..15u32 {
         let stream = 2 * number + 1;
         frames.extend(frame(
@@ -148,7 +153,7 @@ async fn an_honest_client_may_ping_and_cancel() {
     let answered = async {
         loop {
             let mut header = [0; 9];
-            read.read_exact(&mut header).await.expect("an answer");
+            read.read_exact(&mut header).await.expect("a response");
             let length = u32::from_be_bytes([0, header[0], header[1], header[2]]);
             let mut payload = vec![0; length as usize];
             read.read_exact(&mut payload).await.expect("its payload");

@@ -1,4 +1,4 @@
-//! Start without control, and the end without a cut request.
+//! Startup without the control plane, and graceful shutdown.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use super::mock_upstream::MockUpstream;
 use super::raw_connection::RawConnection;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_ingress_serves_by_its_last_table_when_no_control_answers() {
+async fn the_stored_table_is_used_without_the_control_plane() {
     let upstream = MockUpstream::start(1).await;
     let control = MockControl::start().await;
     control.send_table(table(7, &[&upstream]));
@@ -17,23 +17,23 @@ async fn an_ingress_serves_by_its_last_table_when_no_control_answers() {
     let first = setup.start();
     control.applied(7).await;
     drop(control);
-    // Losing control changes nothing for clients.
+    // Losing the control plane does not affect clients.
     assert_eq!(first.get(HOST, "/").await, (200, "1".to_owned()));
     first.kill().await;
 
     let second = setup.start();
     assert_eq!(second.get(HOST, "/").await, (200, "1".to_owned()));
-    // It says so once it serves, and may have answered before.
+    // The ingress may respond before it reports that it is ready.
     let ready = async {
         while !second.ready.load(Ordering::SeqCst) {
             tokio::task::yield_now().await;
         }
     };
     let ready = tokio::time::timeout(TIMEOUT, ready).await;
-    ready.expect("it never said that it is ready");
+    ready.expect("the ingress did not report readiness");
     second.kill().await;
 
-    // With a damaged table it says what it knows: nothing.
+    // A damaged table file is ignored.
     let third = setup.start();
     let path = third.table.clone();
     third.kill().await;
@@ -51,7 +51,7 @@ async fn an_ingress_serves_by_its_last_table_when_no_control_answers() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_start_prefers_what_control_says_to_what_the_disk_says() {
+async fn startup_prefers_a_new_table_to_the_stored_one() {
     let (old, new) = (MockUpstream::start(1).await, MockUpstream::start(2).await);
     let control = MockControl::start().await;
     control.send_table(table(1, &[&old]));
@@ -59,9 +59,10 @@ async fn a_start_prefers_what_control_says_to_what_the_disk_says() {
     let first = setup.start();
     control.applied(1).await;
     first.kill().await;
-    // Not an order: the session of a killed task ends later than that of a process, and it would write it down.
+    // The table is not sent to the open session. That session outlives the aborted task, and would
+    // store the table.
     control.set_table(table(2, &[&new]));
-    // The connection waits in the backlog until the ingress knows.
+    // The connection waits in the backlog until the new table has arrived.
     let second = setup.start();
     assert_eq!(second.get(HOST, "/").await, (200, "2".to_owned()));
     let hello = control.hello(1).await;
@@ -70,7 +71,7 @@ async fn a_start_prefers_what_control_says_to_what_the_disk_says() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_stop_lets_everything_under_way_end() {
+async fn a_stop_lets_requests_in_flight_finish() {
     let upstream = MockUpstream::start(1).await;
     let (control, ingress) = super::harness::start_ingress(table(1, &[&upstream])).await;
     let (mut busy, mut idle) = (ingress.connect().await, ingress.connect().await);
@@ -81,7 +82,7 @@ async fn a_stop_lets_everything_under_way_end() {
 
     ingress.stop();
     control.status(|status| status.stopping).await;
-    // A request on a connection that was idle at the stop is served, and told to go elsewhere.
+    // A connection that was idle at the stop gets one more response, with `Connection: close`.
     idle.get(HOST, "/").await;
     let response = idle.response().await;
     assert_eq!(
@@ -103,7 +104,7 @@ async fn a_stop_lets_everything_under_way_end() {
         (200, Some("close"))
     );
     assert_eq!(ingress.stopped().await.aborted, 0);
-    // The goodbye: nothing that this process routes can reach a frontend any more.
+    // The final report shows that no upstream is busy.
     let final_status = control
         .status(|status| status.stopping && status.connections == 0)
         .await;
@@ -111,7 +112,7 @@ async fn a_stop_lets_everything_under_way_end() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_has_retired_waits_until_he_is_told_to_stop_or_for_as_long_as_he_may() {
+async fn a_replaced_process_waits_until_a_stop_or_its_timeout() {
     for stopped_early in [true, false] {
         let upstream = MockUpstream::start(1).await;
         let control = MockControl::start().await;
@@ -130,7 +131,7 @@ async fn who_has_retired_waits_until_he_is_told_to_stop_or_for_as_long_as_he_may
         busy.get(HOST, "/held").await;
         upstream.wait_for_requests(2).await;
         ingress.retire();
-        // The silent one is closed before the deadline, the busy one holds out until it.
+        // The idle connection is closed before the deadline, and the busy one at the deadline.
         silent.wait_for_close().await;
         if stopped_early {
             ingress.stop();
@@ -140,12 +141,12 @@ async fn who_has_retired_waits_until_he_is_told_to_stop_or_for_as_long_as_he_may
         let last = control
             .status(|status| status.stopping && status.connections == 0)
             .await;
-        assert!(last.busy.is_empty(), "no goodbye: {last:?}");
+        assert!(last.busy.is_empty(), "upstreams are still busy: {last:?}");
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_http_2_client_is_sent_away_politely() {
+async fn an_http_2_client_gets_a_graceful_goaway() {
     use bytes::Bytes;
     use http_body_util::{BodyExt as _, Empty};
     use hyper_util::rt::{TokioExecutor, TokioIo};
@@ -167,7 +168,7 @@ async fn an_http_2_client_is_sent_away_politely() {
     let held = tokio::spawn(sender.send_request(request("/held")));
     upstream.wait_for_requests(1).await;
     ingress.stop();
-    // GOAWAY: nothing new on this connection, and what is under way ends as it should.
+    // After GOAWAY, new requests fail and the running one finishes.
     let refused = async { while sender.send_request(request("/")).await.is_ok() {} };
     tokio::time::timeout(TIMEOUT, refused)
         .await

@@ -1,10 +1,10 @@
-//! Bytes that two parsers might read differently: answered 400, the connection closed, and
-//! nothing of them seen by a frontend.
+//! Malformed and ambiguous requests. They get 400, the connection is closed, and no upstream
+//! receives them.
 
 use super::harness::{HOST, start_ingress, table};
 use super::mock_upstream::MockUpstream;
 
-/// After each of these the client sends a request that must never be answered.
+/// Sent after each malformed request. It must never get a response.
 const NEXT: &str = "GET /smuggled HTTP/1.1\r\nHost: www.prod.shop.test\r\n\r\n";
 
 #[tokio::test(flavor = "multi_thread")]
@@ -98,7 +98,7 @@ async fn ambiguous_requests_are_refused_and_the_connection_closed() {
             let mut client = ingress.connect().await;
             let (first, rest) = bytes.split_at(cut);
             client.send(first).await;
-            // The ingress may have answered and closed after the first half already.
+            // The ingress may already have responded and closed after the first part.
             let whole = format!("{rest}{NEXT}");
             let _ = tokio::io::AsyncWriteExt::write_all(&mut client.stream, whole.as_bytes()).await;
             let response = client.response_or_close().await;
@@ -109,16 +109,16 @@ async fn ambiguous_requests_are_refused_and_the_connection_closed() {
             );
             assert!(
                 client.response_or_close().await.is_none(),
-                "{case}: a second answer"
+                "{case}: a second response"
             );
         }
     }
     assert_eq!(upstream.requests().len(), 0, "{:?}", upstream.requests());
 }
 
-/// The head was good, so the frontend has it; what follows is not a body, and no request either.
+/// The head is valid and reaches the upstream. The invalid body must not be parsed as a request.
 #[tokio::test(flavor = "multi_thread")]
-async fn bodies_that_are_none_end_the_exchange() {
+async fn an_invalid_chunked_body_closes_the_connection() {
     let upstream = MockUpstream::start(1).await;
     let (_control, ingress) = start_ingress(table(1, &[&upstream])).await;
     let chunks = [
@@ -154,7 +154,7 @@ async fn bodies_that_are_none_end_the_exchange() {
         assert!(matches!(status, Some(400) | None), "{case}: {status:?}");
         assert!(
             client.response_or_close().await.is_none(),
-            "{case}: a second answer"
+            "{case}: a second response"
         );
     }
     assert!(
@@ -169,7 +169,7 @@ async fn bodies_that_are_none_end_the_exchange() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_too_large_is_refused_by_its_name() {
+async fn an_oversized_head_gets_431() {
     let upstream = MockUpstream::start(1).await;
     let (_control, ingress) = start_ingress(table(1, &[&upstream])).await;
     let line = format!("X: {}\r\n", "y".repeat(1000));
@@ -200,7 +200,7 @@ async fn what_is_too_large_is_refused_by_its_name() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn methods_that_make_tunnels_or_echoes_are_not_served() {
+async fn connect_and_trace_get_405() {
     let upstream = MockUpstream::start(1).await;
     let (_control, ingress) = start_ingress(table(1, &[&upstream])).await;
     for line in [format!("CONNECT {HOST}:80"), "TRACE /".to_owned()] {

@@ -1,4 +1,4 @@
-//! A frontend that does what a path says, and remembers what it was asked.
+//! A mock upstream that records its requests.
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
@@ -20,16 +20,21 @@ use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 
 use super::harness::TIMEOUT;
 
-/// Answers its own id. Paths: `/held` waits until `release`; `/echo` sends the body back as it
-/// comes, and `/large` what fills many small windows; `/events` sends one event, and another after `release`; `/early` answers before it reads; `/break` cuts the connection; `/upgrade`
-/// echoes in whatever protocol.
+/// Responds with its id, except at these paths:
+/// - `/held` waits for `release`.
+/// - `/echo` streams the request body back.
+/// - `/count` returns the number of body bytes and trailers.
+/// - `/large` returns 32 KiB.
+/// - `/events` sends one event, and another after `release`.
+/// - `/break` aborts the connection.
+/// - `/upgrade` accepts any upgrade and echoes the bytes.
 pub(super) struct MockUpstream {
     pub(super) id: u64,
     pub(super) address: SocketAddr,
     pub(super) protocol: Protocol,
     inner: Arc<Inner>,
     accepting: Option<AbortOnDropHandle<()>>,
-    /// Never listens: when this frontend is killed, nobody else is given its port.
+    /// Bound but not listening, so that the port is not reused after `kill`.
     _reserved: TcpSocket,
 }
 
@@ -38,14 +43,13 @@ struct Inner {
     requests: Mutex<Vec<RecordedRequest>>,
     connections: Mutex<u64>,
     request_count: watch::Sender<usize>,
-    /// Echoes that are over, whole or not.
+    /// The number of `/echo` responses that have ended or were aborted.
     finished_echoes: watch::Sender<usize>,
     released: watch::Sender<bool>,
     killed: CancellationToken,
     tasks: TaskTracker,
 }
 
-/// A request as it arrived.
 #[derive(Clone, Debug)]
 pub(super) struct RecordedRequest {
     pub(super) line: String,
@@ -93,7 +97,7 @@ impl MockUpstream {
         *self.inner.connections.lock().unwrap()
     }
 
-    /// Waits until `count` requests have come.
+    /// Waits until `count` requests have arrived.
     pub(super) async fn wait_for_requests(&self, count: usize) {
         let mut request_count = self.inner.request_count.subscribe();
         let reached = request_count.wait_for(|requests| *requests >= count);
@@ -103,7 +107,7 @@ impl MockUpstream {
             .unwrap();
     }
 
-    /// Waits until `count` echoes are over.
+    /// Waits until `count` `/echo` responses have ended.
     pub(super) async fn wait_for_echoes(&self, count: usize) {
         let mut finished_echoes = self.inner.finished_echoes.subscribe();
         let over = finished_echoes.wait_for(|finished_echoes| *finished_echoes >= count);
@@ -113,12 +117,12 @@ impl MockUpstream {
             .unwrap();
     }
 
-    /// Lets `/held` requests be answered, those to come too.
+    /// Lets current and future `/held` requests finish.
     pub(super) fn release(&self) {
         self.inner.released.send_replace(true);
     }
 
-    /// What kill -9 does: connections cut, port closed.
+    /// Closes the port and all connections, as `kill -9` would.
     pub(super) async fn kill(&mut self) {
         if let Some(accepting) = self.accepting.take() {
             accepting.abort();
@@ -130,7 +134,7 @@ impl MockUpstream {
     }
 }
 
-/// Dropped with an echo.
+/// Dropped when an `/echo` response ends.
 struct EchoGuard(Arc<Inner>);
 
 impl Drop for EchoGuard {

@@ -1,4 +1,4 @@
-//! What an ingress says of its work, held against what was done to it.
+//! Metrics and the access log.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write as _;
@@ -17,7 +17,7 @@ use super::mock_upstream::MockUpstream;
 use super::raw_connection::RawConnection;
 use crate::config::AccessLogMode;
 
-/// An ingress that says everything, and where.
+/// An ingress with metrics and the access log enabled.
 pub(super) struct ObservedIngress {
     pub(super) ingress: Ingress,
     setup: Setup,
@@ -31,7 +31,7 @@ impl ObservedIngress {
         Self::writing_to(table, |_| {}).await
     }
 
-    /// The same; the place of its access log is prepared first.
+    /// Like `start`, but first calls `prepare` with the path of the access log.
     async fn writing_to(table: wire::RouteTable, prepare: impl Fn(&Path)) -> (MockControl, Self) {
         let control = MockControl::start().await;
         let version = table.generation;
@@ -41,7 +41,7 @@ impl ObservedIngress {
         let mut setup = Setup::with(&[&control]);
         (setup.metrics, setup.access_log) = (Some(metrics_address), AccessLogMode::All);
         prepare(&setup.directory.path().join("access.log"));
-        // Until now it was nobody else's; that somebody takes it in between is borne by trying again.
+        // The port was reserved until now. If another test takes it briefly, the ingress retries.
         drop(free);
         let ingress = setup.start();
         control.applied(version).await;
@@ -75,8 +75,8 @@ impl ObservedIngress {
         response.text()
     }
 
-    /// The figures, once they are as wanted: a request is counted when its end has been noticed, and
-    /// its client may know before.
+    /// Polls the metrics until `wanted` accepts them. A client can see its response before the
+    /// request is counted.
     pub(super) async fn metrics(&self, wanted: impl Fn(&Metrics) -> bool) -> Metrics {
         let mut last = String::new();
         let polled = async {
@@ -89,16 +89,16 @@ impl ObservedIngress {
             }
         };
         let polled = tokio::time::timeout(TIMEOUT, polled).await;
-        polled.unwrap_or_else(|_| panic!("never as wanted:\n{last}"))
+        polled.unwrap_or_else(|_| panic!("the metrics did not reach the expected state:\n{last}"))
     }
 
-    /// The figures once this many requests have ended.
+    /// Returns the metrics once this many requests have finished.
     pub(super) async fn metrics_after(&self, requests: u32) -> Metrics {
         self.metrics(|metrics| total(metrics) >= f64::from(requests))
             .await
     }
 
-    /// The lines of the access log, once there are so many.
+    /// Returns the access log once it has `count` lines.
     pub(super) async fn log_lines(&self, count: usize) -> Vec<Value> {
         let path = self.setup.directory.path().join("access.log");
         let read = async {
@@ -129,7 +129,7 @@ fn release<'a>(environment: &'a str, release: &'a str) -> [(&'a str, &'a str); 3
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_request_is_counted_once_whatever_becomes_of_it() {
+async fn every_request_is_counted_once_for_any_outcome() {
     let upstream = MockUpstream::start(1).await;
     let mut routes = table(1, &[&upstream]);
     let mut closed = environment("closed", &[("closed.test", "R7")], vec![pool("R7", &[])]);
@@ -143,7 +143,7 @@ async fn every_request_is_counted_once_whatever_becomes_of_it() {
     let (_control, observed) = ObservedIngress::start(routes).await;
     let ingress = &observed.ingress;
 
-    // First, while no connection rests: else it would be tried on another one too.
+    // This comes first, because it would be retried if an idle connection existed.
     assert_eq!(ingress.get(HOST, "/break").await.0, 502);
     let mut client = ingress.connect().await;
     for _ in 0..3 {
@@ -159,7 +159,7 @@ async fn every_request_is_counted_once_whatever_becomes_of_it() {
         .send(format!("HEAD / HTTP/1.1\r\nHost: {HOST}\r\n\r\n"))
         .await;
     assert_eq!(client.final_response(true).await.unwrap().status, 200);
-    assert_eq!(ingress.get("nobody.test", "/").await.0, 404);
+    assert_eq!(ingress.get("unknown.test", "/").await.0, 404);
     assert_eq!(ingress.get("closed.test", "/").await.0, 503);
     assert_eq!(ingress.get("empty.test", "/").await.0, 503);
     let mut aborting = ingress.connect().await;
@@ -190,11 +190,11 @@ async fn every_request_is_counted_once_whatever_becomes_of_it() {
     assert_eq!(
         whole.map(|sample| sample.value).sum::<f64>(),
         8.0,
-        "one had no head"
+        "one request had no response"
     );
     let one = |name: &str| metrics[name].sum(&[]);
     assert_eq!(one("fleet_release_received_bytes_total"), 5.0);
-    // Three pages of one byte, an answer of three; pages of ours besides.
+    // Each of the three releases has sent bytes, in responses or error pages.
     assert_eq!(metrics["fleet_release_sent_bytes_total"].samples.len(), 3);
     assert_eq!(one("fleet_ingress_requests_in_flight"), 0.0);
     assert_eq!(one("fleet_ingress_table_generation"), 1.0);
@@ -244,7 +244,7 @@ async fn every_request_is_counted_once_whatever_becomes_of_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_release_leaves_with_its_last_request_and_the_sums_keep_it() {
+async fn a_release_is_dropped_after_its_last_request_but_stays_in_the_totals() {
     let (old, new) = (MockUpstream::start(1).await, MockUpstream::start(2).await);
     let (control, observed) = ObservedIngress::start(table(1, &[&old])).await;
     for _ in 0..4 {
@@ -293,7 +293,7 @@ async fn a_release_leaves_with_its_last_request_and_the_sums_keep_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn while_two_releases_share_a_host_each_has_its_own() {
+async fn releases_that_share_a_host_are_counted_separately() {
     let (one, two) = (MockUpstream::start(1).await, MockUpstream::start(2).await);
     let pools = vec![
         pool("", &[&one, &two]),
@@ -318,7 +318,7 @@ async fn while_two_releases_share_a_host_each_has_its_own() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn retries_and_upgrades_are_told() {
+async fn retries_and_upgrades_are_counted_and_logged() {
     let (mut dead, alive) = (MockUpstream::start(1).await, MockUpstream::start(2).await);
     dead.kill().await;
     let (_control, observed) = ObservedIngress::start(table(1, &[&dead, &alive])).await;
@@ -348,7 +348,7 @@ async fn retries_and_upgrades_are_told() {
     assert_eq!(
         one("fleet_ingress_resends_total"),
         0.0,
-        "nothing was sent to it"
+        "the dead upstream received nothing"
     );
     assert!(one("fleet_ingress_ejections_total") >= 1.0);
     let lines = observed.log_lines(21).await;
@@ -363,7 +363,7 @@ async fn retries_and_upgrades_are_told() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_log_that_cannot_be_written_costs_lines_and_no_request() {
+async fn an_unwritable_log_drops_lines_but_no_requests() {
     let upstream = MockUpstream::start(1).await;
     let full = |path: &Path| std::os::unix::fs::symlink("/dev/full", path).unwrap();
     let (_control, observed) = ObservedIngress::writing_to(table(1, &[&upstream]), full).await;
@@ -380,7 +380,7 @@ async fn a_log_that_cannot_be_written_costs_lines_and_no_request() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_log_that_nobody_reads_holds_up_neither_requests_nor_the_end() {
+async fn a_blocked_log_delays_neither_requests_nor_shutdown() {
     let upstream = MockUpstream::start(1).await;
     let pipe = |path: &Path| {
         use rustix::fs::{CWD, FileType, Mode, mknodat};
@@ -394,13 +394,13 @@ async fn a_log_that_nobody_reads_holds_up_neither_requests_nor_the_end() {
     let ObservedIngress { ingress, setup, .. } = observed;
     ingress.stop();
     assert_eq!(ingress.stopped().await.aborted, 0);
-    // Lets the thread that waits for a reader go.
+    // Unblocks the writer thread, which waits for a reader.
     let path = setup.directory.path().join("access.log");
     drop(std::fs::File::open(path).unwrap());
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_page_is_what_the_documentation_says_and_collectors_read() {
+async fn the_metrics_match_the_manual_and_pass_promtool() {
     let upstream = MockUpstream::start(1).await;
     let (_control, observed) = ObservedIngress::start(table(1, &[&upstream])).await;
     assert_eq!(observed.ingress.get(HOST, "/").await.0, 200);
@@ -426,7 +426,7 @@ async fn the_page_is_what_the_documentation_says_and_collectors_read() {
     check_with_promtool(&page);
 }
 
-/// A family as its row in the documentation begins.
+/// Returns the start of a metric's row in the manual.
 fn row(name: &str, series: &Series) -> String {
     let sample = series.samples.first().expect("a series of every family");
     let labels = sample.labels.iter().map(|(name, _)| name.as_str());
@@ -438,7 +438,7 @@ fn row(name: &str, series: &Series) -> String {
     format!("| `{name}{labels}` | {}", series.kind)
 }
 
-/// Prometheus's own opinion, where it is installed.
+/// Validates the page with `promtool`, if it is installed.
 fn check_with_promtool(page: &str) {
     let check = Command::new("promtool")
         .args(["check", "metrics"])
@@ -447,7 +447,7 @@ fn check_with_promtool(page: &str) {
         .stderr(Stdio::piped())
         .spawn();
     let Ok(mut check) = check else {
-        eprintln!("promtool is not installed (package prometheus): our own reader must do");
+        eprintln!("promtool is not installed (package prometheus): skipping this check");
         return;
     };
     check

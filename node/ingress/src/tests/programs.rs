@@ -22,7 +22,7 @@ fn is_long() -> bool {
     std::env::var_os("FLEET_LONG").is_some()
 }
 
-/// Whether all these programs and absolute paths exist. Otherwise the test is skipped.
+/// Returns whether all these programs and absolute paths exist. Otherwise the test is skipped.
 fn installed(names: &[&str]) -> bool {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let exists = |name: &&str| std::env::split_paths(&path).any(|dir| dir.join(name).exists());
@@ -45,7 +45,7 @@ fn command(program: impl AsRef<OsStr>) -> Command {
     command
 }
 
-/// The standard output of a command that must succeed.
+/// Runs a command that must succeed, and returns its standard output.
 async fn output(command: &mut Command) -> String {
     let limit = Duration::from_secs(if is_long() { 1_200 } else { 300 });
     let output = tokio::time::timeout(limit, command.output()).await;
@@ -55,7 +55,8 @@ async fn output(command: &mut Command) -> String {
     String::from_utf8(output.stdout).unwrap()
 }
 
-/// Starts a server with a listening socket as its standard input, so that clients can connect at once.
+/// Starts a server with a listening socket as its standard input, so that clients can connect at
+/// once.
 fn serve(command: &mut Command) -> (Child, SocketAddr) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     listener.set_nonblocking(true).unwrap();

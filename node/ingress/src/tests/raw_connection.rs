@@ -1,4 +1,4 @@
-//! A client that says exactly what it is told to.
+//! An HTTP/1.1 connection that sends exactly the given bytes.
 
 use std::net::SocketAddr;
 
@@ -43,7 +43,7 @@ impl RawConnection {
         }
     }
 
-    /// The server's side of the next connection.
+    /// Accepts a connection, so that a test can act as the server.
     pub(super) async fn accept(listener: &TcpListener) -> Self {
         let accepted = tokio::time::timeout(TIMEOUT, listener.accept()).await;
         Self {
@@ -61,12 +61,12 @@ impl RawConnection {
             .await;
     }
 
-    /// The next response, with its body.
+    /// Reads the next response with its body.
     pub(super) async fn response(&mut self) -> RawResponse {
         self.response_or_close().await.expect("a response")
     }
 
-    /// The next response that is not an interim one; of an answer to HEAD only the head.
+    /// Reads the next response that is not an interim one. Set `head_only` for a HEAD request.
     pub(super) async fn final_response(&mut self, head_only: bool) -> Option<RawResponse> {
         loop {
             let response = self.head().await?;
@@ -78,7 +78,7 @@ impl RawConnection {
         }
     }
 
-    /// The next response, or None when the connection ends before it.
+    /// Reads the next response, or returns `None` if the connection closes first.
     pub(super) async fn response_or_close(&mut self) -> Option<RawResponse> {
         let response = self.head().await?;
         Some(self.with_body(response).await)
@@ -107,7 +107,7 @@ impl RawConnection {
         response
     }
 
-    /// The next chunk; None for the last one, whose trailers are read and dropped.
+    /// Reads the next chunk. Returns `None` for the last one, and discards its trailers.
     pub(super) async fn chunk(&mut self) -> Option<Vec<u8>> {
         let size = self.read_until(b"\r\n").await.expect("a chunk size");
         let size = std::str::from_utf8(&size).unwrap().trim();
@@ -128,7 +128,7 @@ impl RawConnection {
         self.read.drain(..count).collect()
     }
 
-    /// Whether the other side has ended the connection, everything read before it being ignored.
+    /// Waits until the peer closes the connection, ignoring any data.
     pub(super) async fn wait_for_close(&mut self) {
         while self.fill().await {}
     }
@@ -148,13 +148,13 @@ impl RawConnection {
         }
     }
 
-    /// Reads some more; false at the end.
+    /// Reads more bytes. Returns false at the end of the stream.
     async fn fill(&mut self) -> bool {
         let read = self.stream.read_buf(&mut self.read);
         let read = tokio::time::timeout(TIMEOUT, read)
             .await
-            .expect("neither bytes nor an end");
-        // A reset is an end too: the ingress may cut a connection with unread bytes.
+            .expect("data or a close");
+        // A reset also counts as the end, because the ingress may close with unread input.
         read.unwrap_or(0) > 0
     }
 }

@@ -1,4 +1,4 @@
-//! What is told of load: each second, and everything that was counted.
+//! The load reports to the control plane.
 
 use std::time::{Duration, Instant};
 
@@ -7,11 +7,11 @@ use fleet_proto::internal as wire;
 use super::harness::{HOST, start_ingress, table};
 use super::mock_upstream::MockUpstream;
 
-/// What a busy machine may add to two beats of a second.
+/// The delay that a busy test machine may add to two heartbeats.
 const SLACK_SECONDS: u64 = 10;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_request_in_flight_is_told_each_second_and_silence_is_no_zero() {
+async fn a_request_in_flight_is_in_every_status() {
     let upstream = MockUpstream::start(1).await;
     let (control, ingress) = start_ingress(table(1, &[&upstream])).await;
     let mut client = ingress.connect().await;
@@ -27,13 +27,13 @@ async fn a_request_in_flight_is_told_each_second_and_silence_is_no_zero() {
         assert_eq!(upstream_load(&status).map(|load| load.requests), Some(0));
     }
     let statuses = control.statuses_since(first.sequence);
-    assert!(statuses.iter().all(busy), "one was left out");
+    assert!(statuses.iter().all(busy), "a status lacks the request");
     assert!(
         began.elapsed() < Duration::from_secs(2 + SLACK_SECONDS),
         "{statuses:?}"
     );
 
-    // It was asked once, and has answered nothing yet.
+    // One request was sent, and it has no response yet.
     let all = control.statuses_since(0);
     let reported = |count: fn(&wire::FrontendLoad) -> u64| {
         all.iter().filter_map(upstream_load).map(count).sum::<u64>()
@@ -47,15 +47,15 @@ async fn a_request_in_flight_is_told_each_second_and_silence_is_no_zero() {
     let idle = control
         .next_status(|status| upstream_load(status).is_none())
         .await;
-    assert_eq!(idle.load, [], "a status without it says that there is none");
+    assert_eq!(idle.load, [], "an idle upstream is omitted");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_was_counted_without_control_is_told_to_the_next() {
+async fn load_during_an_outage_is_reported_afterwards() {
     let upstream = MockUpstream::start(1).await;
     let (control, ingress) = start_ingress(table(1, &[&upstream])).await;
-    // A status that was on its way when the session broke is lost, and its number with it: then
-    // this outage shows nothing, and the next one may.
+    // A status that is in transit when the session breaks is lost, which leaves a gap in the
+    // sequence. In that case, the test tries another outage.
     for term in 2..20 {
         let before = control.next_status(|_| true).await;
         control.follow(None);

@@ -1,4 +1,4 @@
-//! Frontends that fail, and what the client sees of it.
+//! Retries and ejection when upstreams fail.
 
 use fleet_proto::internal as wire;
 
@@ -9,7 +9,7 @@ const POST: &str =
     "POST /count HTTP/1.1\r\nHost: www.prod.shop.test\r\nContent-Length: 5\r\n\r\nhello";
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_dead_upstream_costs_nothing_and_is_ejected() {
+async fn a_dead_upstream_fails_no_request_and_is_ejected() {
     let (mut dead, alive) = (MockUpstream::start(1).await, MockUpstream::start(2).await);
     dead.kill().await;
     let (control, ingress) = start_ingress(table(1, &[&dead, &alive])).await;
@@ -17,12 +17,12 @@ async fn a_dead_upstream_costs_nothing_and_is_ejected() {
     for _ in 0..40 {
         client.get(HOST, "/").await;
         assert_eq!(client.response().await.text(), "2");
-        // Not idempotent, with a body; but a refused connection has taken none of it.
+        // A POST with a body is retried too, because the connection was refused.
         client.send(POST).await;
         assert_eq!(client.response().await.text(), "5 0");
     }
     assert_eq!(alive.requests().len(), 80);
-    // Ejections are short and grow, so the report of one is sure to come only under load.
+    // Ejections are short at first, so only continuous load guarantees that a report shows one.
     let load = tokio::spawn(async move {
         loop {
             client.get(HOST, "/").await;
@@ -37,16 +37,16 @@ async fn a_dead_upstream_costs_nothing_and_is_ejected() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_held_request_outlives_tables_that_still_list_the_dead() {
+async fn a_held_request_survives_tables_with_only_dead_upstreams() {
     let (mut one, mut other) = (MockUpstream::start(1).await, MockUpstream::start(2).await);
     one.kill().await;
     other.kill().await;
     let alive = MockUpstream::start(3).await;
-    // Held for longer than all of this takes on a busy machine.
+    // The hold timeout is longer than this test takes on a busy machine.
     let table = |version, upstreams: &[&MockUpstream]| {
         let mut table = table(version, upstreams);
         table.environments[0].settings = Some(wire::RouteSettings {
-            // Another version each time: routes that stay equal wake nobody.
+            // A different value each time, because unchanged routes wake no request.
             hold_ms: 20_000 + u32::try_from(version).unwrap(),
             response_timeout_ms: 0,
         });
@@ -100,7 +100,7 @@ async fn a_post_that_was_sent_is_not_sent_again() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_request_that_breaks_everything_is_not_sent_round_for_ever() {
+async fn a_request_that_breaks_connections_is_retried_only_once() {
     let upstreams = futures::future::join_all((1..=5).map(MockUpstream::start)).await;
     let all: Vec<&MockUpstream> = upstreams.iter().collect();
     let (_control, ingress) = start_ingress(table(1, &all)).await;
@@ -118,7 +118,7 @@ async fn a_request_that_breaks_everything_is_not_sent_round_for_ever() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_request_that_may_have_crashed_a_upstream_never_reaches_the_last_one() {
+async fn a_request_that_may_have_crashed_an_upstream_never_reaches_the_last_one() {
     for reused in [false, true] {
         let (mut first, last) = (MockUpstream::start(1).await, MockUpstream::start(2).await);
         let (control, ingress) = start_ingress(table(1, &[&first])).await;
@@ -153,7 +153,7 @@ async fn the_last_upstream_is_never_ejected() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_upstream_that_never_answers_is_given_up() {
+async fn a_response_timeout_gives_504_without_a_retry() {
     let upstream = MockUpstream::start(1).await;
     let mut routes = table(1, &[&upstream]);
     routes.environments[0].settings = Some(wire::RouteSettings {

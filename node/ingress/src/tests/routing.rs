@@ -1,4 +1,4 @@
-//! Which frontend answers, and what it is told of the client.
+//! Routing by host, and the headers that upstreams get.
 
 use bytes::Bytes;
 use http::{Request, Version};
@@ -10,7 +10,7 @@ use super::harness::{HOST, Setup, environment, pool, start_ingress, table};
 use super::mock_upstream::{MockUpstream, RecordedRequest};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn hosts_lead_to_their_release() {
+async fn hosts_are_routed_to_their_release() {
     let (active, idle) = (MockUpstream::start(1).await, MockUpstream::start(2).await);
     let mut closed = environment("shut", &[("www.shut.shop.test", "R1")], Vec::new());
     closed.pools.push(pool("R1", &[]));
@@ -39,7 +39,7 @@ async fn hosts_lead_to_their_release() {
         (
             "www.shut.shop.test",
             503,
-            "www.shut.shop.test is closed for maintenance.",
+            "www.shut.shop.test is down for maintenance.",
         ),
     ];
     for (host, status, expected) in cases {
@@ -50,7 +50,7 @@ async fn hosts_lead_to_their_release() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn one_connection_each_way_carries_many_requests() {
+async fn client_and_upstream_connections_are_reused() {
     let upstream = MockUpstream::start(1).await;
     let (_control, ingress) = start_ingress(table(1, &[&upstream])).await;
     let mut client = ingress.connect().await;
@@ -58,7 +58,7 @@ async fn one_connection_each_way_carries_many_requests() {
         client.get(HOST, "/").await;
         assert_eq!(client.response().await.status, 200);
     }
-    // A response can reach the client before the ingress's own task has put its connection back.
+    // A response can reach the client before its upstream connection is back in the pool.
     assert!(
         upstream.connections() <= 3,
         "{} connections",
@@ -67,7 +67,7 @@ async fn one_connection_each_way_carries_many_requests() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_upstream_is_told_who_asked_and_nothing_forged() {
+async fn forwarded_headers_are_set_and_forged_ones_removed() {
     let upstream = MockUpstream::start(1).await;
     let (_control, ingress) = start_ingress(table(1, &[&upstream])).await;
     let mut client = ingress.connect().await;
@@ -120,7 +120,7 @@ async fn head_and_http_1_0_are_served() {
         head.starts_with("http/1.1 200") && head.contains("content-length: 1"),
         "{head}"
     );
-    // Nothing but the next response follows.
+    // No body follows, so the next bytes are the next response.
     client.get(HOST, "/").await;
     assert_eq!(client.response().await.text(), "1");
 
@@ -181,7 +181,7 @@ async fn http_2_clients_share_a_connection() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_balancer_says_whose_connection_it_passes_on() {
+async fn the_proxy_header_sets_the_forwarded_address() {
     let upstream = MockUpstream::start(1).await;
     let control = MockControl::start().await;
     control.send_table(table(1, &[&upstream]));
@@ -211,7 +211,7 @@ async fn a_balancer_says_whose_connection_it_passes_on() {
             .all(|seen| forwarded(seen) == expected)
     );
 
-    // Without a header it is nobody's connection.
+    // A connection without the PROXY header is closed.
     let mut without_header = ingress.connect().await;
     without_header.get(HOST, "/").await;
     assert!(without_header.response_or_close().await.is_none());

@@ -1,4 +1,4 @@
-//! Clients that owe something: the rest of a body, a window for what they asked for.
+//! Clients that are slow to send a request body or to open their HTTP/2 window.
 
 use std::time::{Duration, Instant};
 
@@ -13,7 +13,7 @@ use super::harness::{HOST, Ingress, Setup, table, unbuffered};
 use super::mock_upstream::MockUpstream;
 use crate::Timeouts;
 
-/// How long they are waited for here: longer than a busy machine keeps them from what they do.
+/// Longer than any delay that a busy test machine causes.
 const CLIENT_TIMEOUT: Duration = Duration::from_secs(3);
 
 const WINDOW_UPDATE: u8 = 8;
@@ -37,7 +37,7 @@ async fn with_short_timeouts_and(table: wire::RouteTable) -> (MockControl, Ingre
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_client_may_pause_for_longer_than_his_upstream_may() {
+async fn a_pause_in_the_upload_does_not_count_as_upstream_time() {
     let upstream = MockUpstream::start(1).await;
     let mut routes = unbuffered(1, &[&upstream]);
     routes.environments[0].settings = Some(wire::RouteSettings {
@@ -57,7 +57,7 @@ async fn a_client_may_pause_for_longer_than_his_upstream_may() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_rest_of_a_body_is_waited_for_as_long_as_it_moves() {
+async fn a_slow_body_succeeds_and_a_stalled_one_gets_408() {
     let upstream = MockUpstream::start(1).await;
     tokio::join!(
         slow_and_silent_bodies(table(1, &[&upstream])),
@@ -70,7 +70,7 @@ async fn slow_and_silent_bodies(table: wire::RouteTable) {
     let head = |length| {
         format!("POST /count HTTP/1.1\r\nHost: {HOST}\r\nContent-Length: {length}\r\n\r\n")
     };
-    // Slow, and for longer than anybody may be silent.
+    // The upload takes longer than the timeout, but no single pause does.
     let mut slow = ingress.connect().await;
     slow.send(head(16)).await;
     let mut pace = tokio::time::interval(CLIENT_TIMEOUT / 6);
@@ -91,13 +91,13 @@ async fn slow_and_silent_bodies(table: wire::RouteTable) {
     );
     assert!(since.elapsed() >= CLIENT_TIMEOUT, "{:?}", since.elapsed());
     silent.wait_for_close().await;
-    // Its frontend is free, and thought no less of.
+    // The upstream is no longer busy, and still gets requests.
     control.next_status(|status| status.busy.is_empty()).await;
     assert_eq!(ingress.get(HOST, "/").await, (200, "1".to_owned()));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_stream_whose_window_stays_shut_is_reset_and_its_upstream_free() {
+async fn a_stream_with_a_zero_window_is_reset_and_frees_its_upstream() {
     let upstream = MockUpstream::start(1).await;
     let (control, ingress) = with_short_timeouts(&upstream).await;
     let mut client = client_with_window(&ingress, 0).await;
@@ -108,7 +108,7 @@ async fn a_stream_whose_window_stays_shut_is_reset_and_its_upstream_free() {
     }
     let since = Instant::now();
     client.write_all(&requests).await.unwrap();
-    // The second one opens its window when it has its head.
+    // The second stream opens its window when its response head arrives.
     let mut heads = 0;
     let (mut reset, mut response) = (None, Vec::new());
     while reset.is_none() || response.is_empty() {
@@ -116,9 +116,9 @@ async fn a_stream_whose_window_stays_shut_is_reset_and_its_upstream_free() {
         match (kind, stream) {
             (HEADERS, 1 | 3) => heads += 1,
             (0, 3) => response.extend(payload),
-            (0, 1) => panic!("sent into a shut window: {payload:?}"),
+            (0, 1) => panic!("data was sent despite a zero window: {payload:?}"),
             (RST_STREAM, 1) => reset = Some(since.elapsed()),
-            (RST_STREAM, 3) => panic!("reset although it takes what it asked for"),
+            (RST_STREAM, 3) => panic!("the stream with an open window was reset"),
             _ => {}
         }
         if (kind, stream) == (HEADERS, 3) {
@@ -134,7 +134,7 @@ async fn a_stream_whose_window_stays_shut_is_reset_and_its_upstream_free() {
     control.next_status(|status| status.busy.is_empty()).await;
 }
 
-/// A client of HTTP/2 that gives each of its streams a window of this size and never opens it.
+/// Connects an HTTP/2 client with this initial stream window.
 async fn client_with_window(ingress: &Ingress, window: u8) -> TcpStream {
     let mut client = TcpStream::connect(ingress.address).await.unwrap();
     let mut opening = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec();
@@ -144,7 +144,7 @@ async fn client_with_window(ingress: &Ingress, window: u8) -> TcpStream {
     client
 }
 
-/// Waits until stream 1 is reset; returns how much of its answer came.
+/// Waits until stream 1 is reset, and returns the body bytes received until then.
 async fn until_reset(client: &mut TcpStream) -> usize {
     let mut received = 0;
     loop {
@@ -157,7 +157,7 @@ async fn until_reset(client: &mut TcpStream) -> usize {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_whole_answer_does_not_lie_before_a_small_window_for_ever() {
+async fn a_buffered_response_times_out_behind_a_small_window() {
     let upstream = MockUpstream::start(1).await;
     let (control, ingress) = with_short_timeouts(&upstream).await;
     let mut client = client_with_window(&ingress, 7).await;
@@ -168,11 +168,11 @@ async fn a_whole_answer_does_not_lie_before_a_small_window_for_ever() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_call_that_is_given_up_while_its_client_still_sends_ends_on_both_sides() {
+async fn a_timed_out_call_with_an_open_upload_ends_on_both_sides() {
     let upstream = MockUpstream::with_protocol(1, Protocol::Http2).await;
     let (control, ingress) = with_short_timeouts(&upstream).await;
     let mut client = client_with_window(&ingress, 0).await;
-    // The head does not end the stream: more is to come, and never does.
+    // The request has no END_STREAM flag, and its body never ends.
     let mut call = frame(HEADERS, 4, 1, &header_block("/echo"));
     call.extend(frame(0, 0, 1, b"hello"));
     client.write_all(&call).await.unwrap();

@@ -1,4 +1,4 @@
-//! Bodies, trailers and upgrades on their way through.
+//! Streamed bodies, trailers and upgrades.
 
 use std::time::Duration;
 
@@ -35,12 +35,12 @@ async fn a_websocket_is_a_tunnel_and_keeps_its_upstream_busy() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_upgrade_that_is_not_granted_tunnels_nothing() {
+async fn a_declined_upgrade_closes_the_connection() {
     let upstream = MockUpstream::start(1).await;
     let (_control, ingress) = start_ingress(table(1, &[&upstream])).await;
     for protocol in ["websocket", "h2c"] {
         let mut client = ingress.connect().await;
-        // The second request would be a smuggled one if anybody read it.
+        // The second request must not be parsed, because that would smuggle it.
         client
             .send(format!(
                 "GET / HTTP/1.1\r\nHost: {HOST}\r\nConnection: upgrade\r\nUpgrade: {protocol}\r\n\
@@ -64,9 +64,9 @@ async fn an_upgrade_that_is_not_granted_tunnels_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_large_upload_streams_and_waits_for_whoever_is_slow() {
+async fn a_large_upload_is_streamed_with_backpressure() {
     const CHUNK: usize = 64 << 10;
-    // Far more than the sockets on the way hold, whatever size this kernel lets them grow to.
+    // Far more than the socket buffers can hold, whatever the kernel's settings.
     const UNBOUNDED: usize = 1 << 30;
     let upstream = MockUpstream::start(1).await;
     let (_control, ingress) = start_ingress(table(1, &[&upstream])).await;
@@ -79,7 +79,7 @@ async fn a_large_upload_streams_and_waits_for_whoever_is_slow() {
     let mut chunk = format!("{CHUNK:x}\r\n").into_bytes();
     chunk.resize(chunk.len() + CHUNK, 7u8);
     chunk.extend_from_slice(b"\r\n");
-    // Nobody reads the echo, so what may be written before it stops is what sockets hold.
+    // The echo is not read, so writing blocks when the socket buffers are full.
     let (mut chunks, mut at) = (0, 0);
     loop {
         let write = tokio::time::timeout(
@@ -93,11 +93,11 @@ async fn a_large_upload_streams_and_waits_for_whoever_is_slow() {
         }
         assert!(
             chunks * CHUNK < UNBOUNDED,
-            "a gibibyte was taken although nobody read any of it"
+            "the ingress accepted 1 GiB without backpressure"
         );
     }
 
-    // The chunk that was under way and the end of the body pass once somebody reads.
+    // The rest of the upload proceeds once the echo is read.
     let mut rest = chunk[at..].to_vec();
     rest.extend_from_slice(b"0\r\n\r\n");
     let length = CHUNK * (chunks + 1);
@@ -106,7 +106,7 @@ async fn a_large_upload_streams_and_waits_for_whoever_is_slow() {
         writer.write_all(&rest).await.unwrap();
         writer
     });
-    // The echo has no length of its own; count what is not framing.
+    // The echo is chunked, so count only the payload bytes.
     let (mut received, mut part) = (0, vec![0u8; CHUNK]);
     while received < length {
         let count = reader.read(&mut part).await.unwrap();
@@ -137,11 +137,11 @@ async fn chunks_and_trailers_pass() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_early_answer_leaves_no_connection_that_is_used_again() {
+async fn an_upstream_connection_is_not_reused_after_an_early_response() {
     let upstream = MockUpstream::start(1).await;
     let (_control, ingress) = start_ingress(unbuffered(1, &[&upstream])).await;
     let mut client = ingress.connect().await;
-    // The frontend answers at once; the body never comes whole.
+    // The upstream responds immediately, and the body is never completed.
     client
         .send(format!(
             "POST / HTTP/1.1\r\nHost: {HOST}\r\nContent-Length: 100000\r\n\r\nGET /"
@@ -161,7 +161,7 @@ async fn an_early_answer_leaves_no_connection_that_is_used_again() {
     assert!(lines[1..].iter().all(|line| line == "GET /"), "{lines:?}");
     assert!(
         upstream.connections() >= 2,
-        "the connection of the early answer was used again"
+        "the connection was reused after an early response"
     );
 }
 
@@ -194,7 +194,7 @@ async fn events_arrive_one_by_one() {
     let head = client.read_until(b"\r\n\r\n").await.unwrap();
     let head = String::from_utf8(head).unwrap().to_lowercase();
     assert!(head.contains("content-type: text/event-stream"), "{head}");
-    // The second event does not exist before the first has been seen.
+    // The upstream sends the second event only after the first has arrived.
     assert_eq!(client.chunk().await.unwrap(), b"data: one\n\n");
     upstream.release();
     assert_eq!(client.chunk().await.unwrap(), b"data: two\n\n");
@@ -202,12 +202,12 @@ async fn events_arrive_one_by_one() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_body_that_nobody_wants_does_not_cost_the_connection_if_it_is_there() {
+async fn an_unused_body_keeps_the_connection_open_only_if_it_is_complete() {
     let upstream = MockUpstream::start(1).await;
     let (_control, ingress) = start_ingress(table(1, &[&upstream])).await;
     let mut client = ingress.connect().await;
     let post = |length| {
-        format!("POST / HTTP/1.1\r\nHost: nobody.test\r\nContent-Length: {length}\r\n\r\nhello")
+        format!("POST / HTTP/1.1\r\nHost: unknown.test\r\nContent-Length: {length}\r\n\r\nhello")
     };
     client.send(post(5)).await;
     let response = client.response().await;
@@ -217,7 +217,7 @@ async fn a_body_that_nobody_wants_does_not_cost_the_connection_if_it_is_there() 
     );
     client.get(HOST, "/").await;
     assert_eq!(client.response().await.text(), "1");
-    // Of this one some is missing, and what comes next could be that.
+    // One byte of this body is missing, so the connection cannot be reused.
     client.send(post(6)).await;
     let response = client.response().await;
     assert_eq!(

@@ -1,4 +1,4 @@
-//! Tables replaced under running requests.
+//! Replacing the route table while requests are in flight.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -37,13 +37,13 @@ async fn a_withdrawn_upstream_is_busy_until_its_last_request_ends() {
     assert_eq!(
         old.requests().len(),
         1,
-        "a request came after the acknowledgement"
+        "a request arrived after the acknowledgement"
     );
     assert_eq!(new.requests().len(), 20);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_did_not_change_keeps_its_connections_and_its_version() {
+async fn an_unchanged_environment_is_not_reported_as_outdated() {
     let (kept, other) = (MockUpstream::start(1).await, MockUpstream::start(2).await);
     let (control, ingress) = start_ingress(table(1, &[&kept])).await;
     let mut held = ingress.connect().await;
@@ -62,16 +62,16 @@ async fn what_did_not_change_keeps_its_connections_and_its_version() {
     assert_eq!(held.response().await.status, 200);
 }
 
-/// The heart of it: tables change all the time, nothing fails, and once a generation is
-/// acknowledged no request that begins later is answered by what it does not name.
+/// While tables change continuously, no request fails. A request that starts after a version is
+/// acknowledged never reaches an upstream that this version has removed.
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn swaps_under_load_lose_nothing_and_mean_what_they_say() {
+async fn swaps_under_load_fail_no_request_and_take_effect_when_acknowledged() {
     const SWAPS: u64 = 150;
     let upstreams = [MockUpstream::start(0).await, MockUpstream::start(1).await];
-    // Generation g is served by frontend g % 2 alone.
+    // Version v routes only to upstream v % 2.
     let table_at = |version: u64| table(version, &[&upstreams[(version % 2) as usize]]);
     let (control, ingress) = start_ingress(table_at(2)).await;
-    // The generation that is acknowledged for sure, and the newest that may be in use.
+    // The latest acknowledged version, and the newest one that may be in use.
     let window = Arc::new((AtomicU64::new(2), AtomicU64::new(2)));
     let done = Arc::new(AtomicBool::new(false));
     let clients = (0..6).map(|client| {
@@ -91,11 +91,7 @@ async fn swaps_under_load_lose_nothing_and_mean_what_they_say() {
                 assert_eq!(response.status, 200);
                 let id: u64 = response.text().parse().unwrap();
                 if acknowledged == newest {
-                    assert_eq!(
-                        id,
-                        newest % 2,
-                        "answered by a release that was switched away"
-                    );
+                    assert_eq!(id, newest % 2, "a removed upstream responded");
                 }
                 requests += 1;
             }
@@ -108,7 +104,7 @@ async fn swaps_under_load_lose_nothing_and_mean_what_they_say() {
         control.send_table(table_at(version));
         control.applied(version).await;
         window.0.store(version, Ordering::SeqCst);
-        // Some requests in a state where only one answer is right.
+        // At this point, only one upstream is correct.
         let (status, id) = ingress.get(HOST, "/").await;
         assert_eq!((status, id), (200, (version % 2).to_string()));
     }
@@ -129,13 +125,13 @@ async fn a_request_waits_for_a_table_that_can_serve_it() {
     let (control, ingress) = start_ingress(routes).await;
     let mut client = ingress.connect().await;
     client.get(HOST, "/").await;
-    // Whether the request or the table is first: it must be answered, not refused.
+    // The request succeeds whether it arrives before or after the table.
     control.send_table(table(2, &[&upstream]));
     assert_eq!(client.response().await.status, 200);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn nobody_healthy_is_503_after_the_time_it_may_take() {
+async fn an_empty_pool_gives_503_after_the_hold_timeout() {
     let mut routes = table(1, &[]);
     routes.environments[0].settings = Some(wire::RouteSettings {
         hold_ms: 50,
@@ -160,7 +156,7 @@ async fn nobody_healthy_is_503_after_the_time_it_may_take() {
             .text()
             .contains(&format!("<p>{HOST} is temporarily unavailable.</p>"))
     );
-    // The connection is still good.
+    // The connection is still usable.
     client.get("other.test", "/").await;
     assert_eq!(client.response().await.status, 404);
 }

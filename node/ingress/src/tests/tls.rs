@@ -1,4 +1,4 @@
-//! TLS as clients see it.
+//! TLS termination.
 
 mod acme;
 pub(crate) mod certificates;
@@ -22,7 +22,7 @@ use super::mock_upstream::MockUpstream;
 
 const STAGE: &str = "www.stage.shop.test";
 
-/// prod shows the certificate `prod`, stage the certificate `stage`.
+/// Returns a table in which prod uses the certificate `prod`, and stage the certificate `stage`.
 fn two_environments(
     version: u64,
     upstreams: &[&MockUpstream; 2],
@@ -42,7 +42,7 @@ fn two_environments(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn names_below_the_clusters_domain_are_under_nobodys_wildcard() {
+async fn wildcards_do_not_match_names_below_the_cluster_domain() {
     let upstream = MockUpstream::start(1).await;
     let wide = environment("wide", &[("*.test", "R1")], vec![pool("R1", &[&upstream])]);
     let mut table = table(1, &[]);
@@ -76,7 +76,7 @@ async fn a_trusted_proxy_may_use_one_connection_for_any_host() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_host_decides_which_certificate_is_shown() {
+async fn the_server_name_selects_the_certificate() {
     let (a, b) = (MockUpstream::start(1).await, MockUpstream::start(2).await);
     let (prod, stage) = (
         TestCertificate::new(&[HOST]),
@@ -124,7 +124,7 @@ async fn the_host_decides_which_certificate_is_shown() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_clusters_own_is_believed_for_every_host_of_its_domain() {
+async fn the_cluster_ca_covers_every_host_of_its_domain() {
     let upstream = MockUpstream::start(1).await;
     let ca = cluster_ca();
     let routes = with_certificates(table(1, &[&upstream]), &["gone"], vec![ca.message.clone()]);
@@ -138,20 +138,20 @@ async fn the_clusters_own_is_believed_for_every_host_of_its_domain() {
             "{host}"
         );
     }
-    // A host that nobody has: one certificate for all of them, and a page that says so.
+    // All unknown hosts share one certificate, and get a 404 page.
     let stream = client
-        .handshake(ingress.https, "nobody.shop.test")
+        .handshake(ingress.https, "unknown.shop.test")
         .await
         .unwrap();
-    assert_eq!(get(stream, "nobody.shop.test", "/").await.0, 404);
-    // By address no host is asked for; what is shown is good for the domain.
+    assert_eq!(get(stream, "unknown.shop.test", "/").await.0, 404);
+    // Without SNI, the certificate is valid for the cluster's domain.
     let without_sni = client
         .without_sni()
-        .handshake(ingress.https, "nobody.shop.test")
+        .handshake(ingress.https, "unknown.shop.test")
         .await
         .unwrap();
     assert_eq!(get(without_sni, HOST, "/").await.0, 200);
-    // Names outside the domain are not for it to sign.
+    // The CA does not sign names outside its domain.
     assert!(
         client
             .handshake(ingress.https, "www.prod.other.test")
@@ -161,7 +161,7 @@ async fn the_clusters_own_is_believed_for_every_host_of_its_domain() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_connection_serves_the_environment_whose_certificate_it_was_shown() {
+async fn a_request_for_another_environment_gets_421() {
     let (a, b) = (MockUpstream::start(1).await, MockUpstream::start(2).await);
     let (prod, stage) = (
         TestCertificate::new(&[HOST]),
@@ -172,7 +172,7 @@ async fn a_connection_serves_the_environment_whose_certificate_it_was_shown() {
     let handshake = || client.handshake(ingress.https, HOST);
     let (status, page) = get(handshake().await.unwrap(), STAGE, "/").await;
     assert_eq!(
-        (status, page.contains("was made for another host")),
+        (status, page.contains("cannot be used for")),
         (421, true),
         "{page}"
     );
@@ -189,14 +189,17 @@ async fn a_connection_serves_the_environment_whose_certificate_it_was_shown() {
         "of the same environment"
     );
     assert_eq!(
-        get(handshake().await.unwrap(), "nobody.test", "/").await.0,
+        get(handshake().await.unwrap(), "unknown.test", "/").await.0,
         404
     );
-    assert!(b.requests().is_empty(), "the other environment was asked");
+    assert!(
+        b.requests().is_empty(),
+        "the other environment got a request"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn plain_http_is_sent_to_https_where_that_is_wished() {
+async fn plain_http_is_redirected_if_enabled() {
     let (a, b) = (MockUpstream::start(1).await, MockUpstream::start(2).await);
     let (prod, stage) = (
         TestCertificate::new(&[HOST]),
@@ -214,17 +217,17 @@ async fn plain_http_is_sent_to_https_where_that_is_wished() {
         (response.status, response.header("location")),
         (308, Some(&*location))
     );
-    // The connection goes on, and the other environment is served on it as before.
+    // The connection stays open, and the other environment is not redirected.
     client.get(STAGE, "/").await;
     assert_eq!(client.response().await.text(), "2");
-    // What arrived by HTTPS is where it should be.
+    // HTTPS requests are not redirected.
     let client = Client::trusting(&[&prod.der], &[&version::TLS13]);
     let stream = client.handshake(ingress.https, HOST).await.unwrap();
     assert_eq!(get(stream, HOST, "/").await, (200, "1".to_owned()));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn https_may_be_found_at_another_port_than_it_is_served_at() {
+async fn the_public_https_port_can_differ_from_the_listener() {
     let (a, b) = (MockUpstream::start(1).await, MockUpstream::start(2).await);
     let certificate = TestCertificate::new(&[HOST]);
     let mut routes = two_environments(
@@ -243,14 +246,13 @@ async fn https_may_be_found_at_another_port_than_it_is_served_at() {
     client.get(HOST, "/").await;
     let location = format!("https://{HOST}/");
     assert_eq!(client.response().await.header("location"), Some(&*location));
-    // Apps write the same into their links.
+    // Apps get the public port, and use it in their links.
     let client = Client::trusting(&[&certificate.der], &[&version::TLS13]);
     let stream = client.handshake(ingress.https, HOST).await.unwrap();
     assert_eq!(get(stream, HOST, "/").await.0, 200);
     assert_eq!(a.requests()[0].headers["x-forwarded-port"], "443");
 }
 
-/// Show 6, first half.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_certificate_is_replaced_a_hundred_times_under_load() {
     const TIMES: usize = 100;
@@ -262,7 +264,7 @@ async fn a_certificate_is_replaced_a_hundred_times_under_load() {
         start_ingress(with_certificates(table(1, &[&upstream]), &["prod"], first)).await;
     let ders: Vec<&[u8]> = all.iter().map(|certificate| &*certificate.der).collect();
     let client = Client::trusting(&ders, &[&version::TLS13, &version::TLS12]);
-    // Open before the first and used after the last: it has seen what it has seen.
+    // This connection stays open through all replacements.
     let before = client.handshake(ingress.https, HOST).await.unwrap();
     let (mut kept, driving) = client::open(before).await;
 
@@ -285,7 +287,7 @@ async fn a_certificate_is_replaced_a_hundred_times_under_load() {
                     .iter()
                     .position(|certificate| certificate.der == served)
                     .unwrap();
-                // Never one that was replaced before the handshake began.
+                // A handshake never gets a certificate that was replaced before it began.
                 assert!(
                     (since..=until).contains(&served),
                     "{served} is not in {since}..={until}"
@@ -332,7 +334,7 @@ async fn a_certificate_is_replaced_a_hundred_times_under_load() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_certificate_that_is_gone_gives_way_to_the_clusters_own() {
+async fn a_missing_certificate_falls_back_to_a_self_signed_one() {
     let upstream = MockUpstream::start(1).await;
     let (ca, certificate) = (cluster_ca(), TestCertificate::new(&[HOST]));
     let all = vec![ca.message.clone(), certificate.to_message("prod")];
@@ -352,7 +354,7 @@ async fn a_certificate_that_is_gone_gives_way_to_the_clusters_own() {
     control.applied(2).await;
     let client = Client::trusting(&[&ca.der], &[&version::TLS13]);
     client.handshake(ingress.https, HOST).await.unwrap();
-    // One that cannot be used breaks nothing else either.
+    // An invalid certificate also falls back to a self-signed one.
     let broken = wire::ServedCertificate {
         name: "prod".to_owned(),
         key: b"no key"[..].into(),
@@ -369,7 +371,7 @@ async fn a_certificate_that_is_gone_gives_way_to_the_clusters_own() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_session_is_resumed_at_another_ingress_over_a_rotation() {
+async fn a_session_is_resumed_at_another_ingress_across_a_key_rotation() {
     let upstream = MockUpstream::start(1).await;
     let certificate = TestCertificate::new(&[HOST]);
     let all = || vec![cluster_ca().message, certificate.to_message("prod")];
@@ -379,14 +381,14 @@ async fn a_session_is_resumed_at_another_ingress_over_a_rotation() {
         routes
     };
     let (_one, first) = start_ingress(with(1, &[1, 2], 1)).await;
-    // The other has heard of a rotation that the first has not.
+    // Only the second ingress has received the key rotation.
     let (other, second) = start_ingress(with(1, &[1, 2, 3], 2)).await;
     for versions in [&[&version::TLS13][..], &[&version::TLS12]] {
         let client = || Client::trusting(&[&certificate.der], versions).with_resumption();
         let kind = async |client: &Client, address| {
             let stream = client.handshake(address, HOST).await.unwrap();
             let kind = stream.get_ref().1.handshake_kind();
-            // Tickets of 1.3 come after the handshake.
+            // TLS 1.3 sends tickets after the handshake.
             assert_eq!(get(stream, HOST, "/").await.0, 200);
             kind
         };
@@ -412,12 +414,12 @@ async fn a_session_is_resumed_at_another_ingress_over_a_rotation() {
     assert_eq!(
         kind,
         Some(HandshakeKind::Full),
-        "sealed with a key that is gone"
+        "the ticket's key was removed"
     );
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn certificates_outlive_control_in_a_file_for_nobody_else() {
+async fn certificates_survive_a_restart_in_a_private_file() {
     use std::os::unix::fs::PermissionsExt as _;
     let upstream = MockUpstream::start(1).await;
     let control = MockControl::start().await;
@@ -441,13 +443,13 @@ async fn certificates_outlive_control_in_a_file_for_nobody_else() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn without_any_table_and_without_tls_a_client_is_let_go() {
+async fn handshakes_fail_without_a_table_tls_or_the_right_ca() {
     let setup = Setup::with(&[]);
     let ingress = setup.start();
     let client = Client::trusting(&[], &[&version::TLS13]);
     assert!(
         client.handshake(ingress.https, HOST).await.is_err(),
-        "there is nothing to show"
+        "there is no certificate"
     );
     let upstream = MockUpstream::start(1).await;
     let (_control, ingress) = start_ingress(with_certificates(
@@ -463,13 +465,13 @@ async fn without_any_table_and_without_tls_a_client_is_let_go() {
         .unwrap();
     let mut response = Vec::new();
     let read = tokio::time::timeout(TIMEOUT, plain.read_to_end(&mut response)).await;
-    let _ = read.expect("it is let go");
+    let _ = read.expect("the connection is closed");
     assert!(
         response.first().is_none_or(|kind| *kind == 21),
         "an alert or nothing: {response:?}"
     );
     assert!(upstream.requests().is_empty());
-    // Another cluster's own, of the same names, is not believed in its place.
+    // The CA of another cluster with the same domain does not validate the certificate.
     let other = Client::trusting(&[&cluster_ca().der], &[&version::TLS13]);
     assert!(other.handshake(ingress.https, HOST).await.is_err());
 }

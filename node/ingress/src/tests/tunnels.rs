@@ -1,5 +1,4 @@
-//! What has no end of its own is ended: a WebSocket whose host leads elsewhere, or whose ingress
-//! goes.
+//! Tunnels are closed when their host is routed elsewhere or the ingress stops.
 
 use std::time::{Duration, Instant};
 
@@ -10,12 +9,12 @@ use super::harness::{HOST, Ingress, Setup, environment, pool, start_ingress, tab
 use super::mock_upstream::MockUpstream;
 use super::raw_connection::RawConnection;
 
-/// A frame that closes, with 1001: this end goes away.
+/// A close frame with code 1001.
 const GOING_AWAY: &[u8] = &[0x88, 2, 3, 0xe9];
 /// Long enough for an echo within it on a busy machine.
 const DRAIN: Duration = Duration::from_secs(4);
 
-/// Routes by which a WebSocket lasts so long.
+/// Returns a table with the drain time `DRAIN`.
 fn with_drain_timeout(version: u64, upstream: &MockUpstream) -> wire::RouteTable {
     let mut table = table(version, &[upstream]);
     for pool in &mut table.environments[0].pools {
@@ -41,7 +40,7 @@ async fn upgrade_at(ingress: &Ingress, host: &str, protocol: &str) -> RawConnect
     client
 }
 
-/// A frame as clients send them goes there and back.
+/// Sends a masked frame and expects its echo.
 async fn assert_echo(client: &mut RawConnection) {
     let frame = [0x81, 0x85, 0, 0, 0, 0, b'h', b'e', b'l', b'l', b'o'];
     client.send(frame).await;
@@ -49,7 +48,7 @@ async fn assert_echo(client: &mut RawConnection) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_websocket_that_is_left_behind_lives_for_the_drain_time_and_is_told() {
+async fn a_websocket_gets_a_close_frame_after_the_drain_time() {
     let (upstream, next) = (MockUpstream::start(1).await, MockUpstream::start(2).await);
     let (control, ingress) = start_ingress(with_drain_timeout(1, &upstream)).await;
     let mut client = upgrade(&ingress, "websocket").await;
@@ -64,12 +63,12 @@ async fn a_websocket_that_is_left_behind_lives_for_the_drain_time_and_is_told() 
         switched_at.elapsed()
     );
     client.wait_for_close().await;
-    // The frontend may be stopped.
+    // The upstream can now be stopped.
     control.next_status(|status| status.busy.is_empty()).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_host_that_another_environment_takes_from_a_wildcard_takes_its_websockets_along() {
+async fn a_websocket_closes_when_another_environment_overrides_its_wildcard() {
     let (upstream, next) = (MockUpstream::start(1).await, MockUpstream::start(2).await);
     let (control, ingress) = start_ingress(with_drain_timeout(1, &upstream)).await;
     let (taken, stays) = (format!("a.{HOST}"), format!("b.{HOST}"));
@@ -86,7 +85,7 @@ async fn a_host_that_another_environment_takes_from_a_wildcard_takes_its_websock
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn one_whose_protocol_is_not_known_just_ends() {
+async fn a_tunnel_of_an_unknown_protocol_closes_without_a_frame() {
     let (upstream, next) = (MockUpstream::start(1).await, MockUpstream::start(2).await);
     let (control, ingress) = start_ingress(with_drain_timeout(1, &upstream)).await;
     let mut client = upgrade(&ingress, "something").await;
@@ -94,17 +93,17 @@ async fn one_whose_protocol_is_not_known_just_ends() {
     assert_eq!(
         client.read_until(&[0x88]).await,
         None,
-        "words in another language"
+        "a WebSocket close frame was sent"
     );
     control.next_status(|status| status.busy.is_empty()).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn routes_that_still_lead_there_leave_it_alone() {
+async fn a_websocket_stays_open_while_its_upstream_is_routed() {
     let (upstream, next) = (MockUpstream::start(1).await, MockUpstream::start(2).await);
     let (control, ingress) = start_ingress(with_drain_timeout(1, &upstream)).await;
     let mut client = upgrade(&ingress, "websocket").await;
-    // One more frontend; maintenance, which is about new requests; and back.
+    // Add an upstream, enable maintenance (which affects only new requests), and revert both.
     let mut both = table(2, &[&upstream, &next]);
     both.environments[0].pools[0].drain_ms =
         with_drain_timeout(2, &next).environments[0].pools[0].drain_ms;
@@ -122,7 +121,7 @@ async fn routes_that_still_lead_there_leave_it_alone() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_process_that_ends_tells_them_at_its_deadline() {
+async fn a_stopping_process_closes_websockets_at_its_deadline() {
     let upstream = MockUpstream::start(1).await;
     let control = MockControl::start().await;
     control.send_table(table(1, &[&upstream]));
@@ -143,7 +142,7 @@ async fn a_process_that_ends_tells_them_at_its_deadline() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_request_may_outlast_the_websockets() {
+async fn requests_can_outlast_websockets_in_a_replaced_process() {
     let upstream = MockUpstream::start(1).await;
     let control = MockControl::start().await;
     control.send_table(table(1, &[&upstream]));

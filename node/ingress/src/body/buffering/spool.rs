@@ -1,4 +1,5 @@
-//! The part of a request body that is on disk. The file has no name, so a crash leaves nothing behind.
+//! The part of a request body that is on disk. The file has no name, so a crash leaves nothing
+//! behind.
 
 use std::fs::File;
 use std::io;
@@ -15,7 +16,7 @@ use tokio::task::{JoinHandle, spawn_blocking};
 use crate::config::has_space;
 use crate::limit::quota::Share;
 
-/// Bytes that are read at once.
+/// The bytes per read from disk.
 const READ_SIZE: u64 = 128 << 10;
 
 #[derive(Debug)]

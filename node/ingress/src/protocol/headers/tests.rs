@@ -22,7 +22,7 @@ fn forwarded(lines: &[(&str, &str)]) -> HeaderMap {
     headers
 }
 
-/// What every forwarded request carries, whatever came.
+/// The headers that the ingress adds to every request.
 const ADDED: [(&str, &str); 6] = [
     ("host", "www.test:8080"),
     ("x-forwarded-for", "192.0.2.7"),
@@ -33,7 +33,7 @@ const ADDED: [(&str, &str); 6] = [
 ];
 
 #[test]
-fn what_a_upstream_gets() {
+fn request_headers_are_filtered() {
     let table: &[(&str, Lines<'_>, Lines<'_>)] = &[
         ("nothing", &[], &[]),
         (
@@ -50,13 +50,13 @@ fn what_a_upstream_gets() {
             &[],
         ),
         (
-            "a length that some read as an octal number",
+            "a length with a leading zero",
             &[("content-length", "010")],
             &[("content-length", "10")],
         ),
-        ("a length that says nothing", &[("content-length", "")], &[]),
+        ("an empty length", &[("content-length", "")], &[]),
         (
-            "a length said twice",
+            "a repeated length",
             &[("content-length", "5"), ("content-length", "5")],
             &[("content-length", "5")],
         ),
@@ -75,7 +75,7 @@ fn what_a_upstream_gets() {
             &[("accept", "*/*")],
         ),
         (
-            "nominating what is not the client's to remove",
+            "protected headers listed in Connection",
             &[
                 (
                     "connection",
@@ -100,7 +100,7 @@ fn what_a_upstream_gets() {
             &[("te", "trailers")],
         ),
         (
-            "cookie crumbs",
+            "separate cookie fields",
             &[("cookie", "a=1"), ("cookie", "b=2")],
             &[("cookie", "a=1; b=2")],
         ),
@@ -112,7 +112,7 @@ fn what_a_upstream_gets() {
 }
 
 #[test]
-fn a_request_id_from_outside_is_kept_if_it_is_sound() {
+fn a_valid_request_id_from_the_client_is_kept() {
     let id = |given: &str| {
         let headers = forwarded(&[("x-request-id", given)]);
         headers[X_REQUEST_ID].to_str().expect("ascii").to_owned()
@@ -122,11 +122,11 @@ fn a_request_id_from_outside_is_kept_if_it_is_sound() {
         assert_eq!(id(invalid), ADDED[5].1);
     }
     let two = forwarded(&[("x-request-id", "one"), ("x-request-id", "two words")]);
-    assert_eq!(two, map(&ADDED), "frontends may take either of two");
+    assert_eq!(two, map(&ADDED), "two ids are ambiguous");
 }
 
 #[test]
-fn what_a_client_gets() {
+fn response_headers_are_filtered() {
     let mut headers = map(&[
         ("connection", "close, x-mine"),
         ("x-mine", "1"),
@@ -144,7 +144,7 @@ fn what_a_client_gets() {
 }
 
 #[test]
-fn upgrades() {
+fn only_well_formed_upgrades_to_other_protocols_are_accepted() {
     let table: &[(&[(&str, &str)], bool)] = &[
         (&[("connection", "Upgrade"), ("upgrade", "websocket")], true),
         (

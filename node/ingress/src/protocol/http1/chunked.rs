@@ -1,4 +1,4 @@
-//! Bodies in chunks (RFC 9112, 7.1), as frontends send them.
+//! Decodes chunked response bodies (RFC 9112, 7.1).
 
 use std::ops::ControlFlow;
 
@@ -7,7 +7,6 @@ use http::HeaderMap;
 
 use super::head::{self, MalformedResponse};
 
-/// Follows one body.
 #[derive(Debug, Default)]
 pub(crate) struct ChunkedDecoder(State);
 
@@ -15,30 +14,27 @@ pub(crate) struct ChunkedDecoder(State);
 enum State {
     #[default]
     Size,
-    /// Bytes that the present chunk still has.
+    /// The remaining bytes of the current chunk.
     Data(u64),
-    /// The line's end behind a chunk.
+    /// The CRLF after a chunk.
     End,
     Trailers,
     Done,
 }
 
-/// What comes next in a body.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Decoded {
     Data(Bytes),
     Trailers(HeaderMap),
-    /// Nothing more.
     Done,
-    /// That depends on bytes that are not there yet.
     NeedMore,
 }
 
-/// A size and its extensions; nobody has a use for longer ones.
+/// The limit for a chunk size with its extensions.
 const MAX_LINE_BYTES: usize = 1 << 10;
 
 impl ChunkedDecoder {
-    /// Takes the next piece out of what was read.
+    /// Removes the next part of the body from `bytes`.
     pub(crate) fn next(&mut self, bytes: &mut BytesMut) -> Result<Decoded, MalformedResponse> {
         loop {
             match self.step(bytes)? {
@@ -89,7 +85,7 @@ impl ChunkedDecoder {
     }
 }
 
-/// Takes a line, without its end.
+/// Removes a line from `bytes`, and returns it without the CRLF.
 fn line(bytes: &mut BytesMut) -> Result<Option<BytesMut>, MalformedResponse> {
     let searched = &bytes[..bytes.len().min(MAX_LINE_BYTES)];
     let Some(end) = memchr::memchr(b'\n', searched) else {
@@ -110,7 +106,7 @@ fn line(bytes: &mut BytesMut) -> Result<Option<BytesMut>, MalformedResponse> {
     Ok(Some(line))
 }
 
-/// Some servers pad their sizes with spaces.
+/// Parses a chunk size. Some servers pad it with spaces.
 fn size(line: &[u8]) -> Result<u64, MalformedResponse> {
     let digits = line.iter().take_while(|b| b.is_ascii_hexdigit()).count();
     let (size, rest) = line.split_at(digits);
@@ -124,7 +120,7 @@ fn size(line: &[u8]) -> Result<u64, MalformedResponse> {
 mod tests {
     use super::*;
 
-    /// The data and the number of trailers, however the bytes are cut.
+    /// Decodes `text` in reads of `step` bytes. Returns the data and the number of trailers.
     fn read(text: &str, step: usize) -> Result<Option<(Vec<u8>, usize)>, MalformedResponse> {
         let (mut chunks, mut bytes) = (ChunkedDecoder::default(), BytesMut::new());
         let (mut data, mut trailers) = (Vec::new(), 0);
@@ -135,7 +131,7 @@ mod tests {
                     Decoded::Data(more) => data.extend_from_slice(&more),
                     Decoded::Trailers(some) => trailers += some.len(),
                     Decoded::Done => {
-                        assert!(bytes.is_empty(), "took too little");
+                        assert!(bytes.is_empty(), "input was left over");
                         return Ok(Some((data, trailers)));
                     }
                     Decoded::NeedMore => break,
@@ -146,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn bodies_are_read_however_they_are_cut() {
+    fn bodies_are_decoded_for_any_read_size() {
         let whole = [
             ("0\r\n\r\n", "", 0),
             ("5\r\nhello\r\n0\r\n\r\n", "hello", 0),
@@ -163,12 +159,12 @@ mod tests {
                 assert_eq!(read, Some((data.into(), trailers)), "{text:?} by {step}");
             }
             let cut = read(&text[..text.len() - 1], text.len());
-            assert_eq!(cut.unwrap(), None, "{text:?} has no end");
+            assert_eq!(cut.unwrap(), None, "{text:?} is incomplete");
         }
     }
 
     #[test]
-    fn what_is_no_chunk_is_refused() {
+    fn invalid_chunks_are_rejected() {
         let too_long = "1;".to_owned() + &"x".repeat(MAX_LINE_BYTES);
         for text in [
             "\r\n",

@@ -1,4 +1,4 @@
-//! Heads: what a frontend says before its body, and where that ends; lines of both directions.
+//! Parses response heads and their framing, and writes the lines of a head.
 
 use std::mem::MaybeUninit;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use hyper::ext::ReasonPhrase;
 use crate::limit::MAX_HEADERS;
 use crate::protocol::headers::{parse_length, parse_length_list};
 
-/// What says where the body of a response ends, and whether another may follow.
+/// The headers that determine where a response ends and whether the connection can be reused.
 const FRAMING: [&str; 4] = [
     "transfer-encoding",
     "content-length",
@@ -21,43 +21,42 @@ const FRAMING: [&str; 4] = [
     "keep-alive",
 ];
 
-/// What a frontend sent is not HTTP/1.1, or not to be read in one way only.
+/// A response is invalid or ambiguous HTTP/1.1.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum MalformedResponse {
-    #[error("its head cannot be read: {0}")]
+    #[error("invalid response head: {0}")]
     Head(#[from] httparse::Error),
-    #[error("its head is too long")]
+    #[error("the response head is too long")]
     TooLong,
-    #[error("it says again and again that there will be a response")]
+    #[error("too many interim responses")]
     TooManyInterim,
-    #[error("its head does not say where its body ends")]
+    #[error("invalid Content-Length or Transfer-Encoding")]
     Length,
-    #[error("its body is not in proper chunks")]
+    #[error("invalid chunked encoding")]
     Chunk,
 }
 
-/// A head, and what it says of what follows.
+/// A response head and its framing.
 #[derive(Debug)]
 pub(crate) struct Head {
     pub(crate) parts: Parts,
     pub(crate) body: Length,
-    /// The connection may carry another request after this.
+    /// The connection can be reused after this response.
     pub(crate) keep_alive: bool,
     /// How long the upstream keeps the connection while it is idle, if it announces that.
     pub(crate) idle_timeout: Option<Duration>,
 }
 
-/// Where a body ends (RFC 9112, 6.3).
+/// The framing of a body (RFC 9112, 6.3).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Length {
     Bytes(u64),
     Chunked,
-    /// Where the connection does.
     UntilClose,
 }
 
-/// Takes the head of a response to `asked` out of what was read; `None` when some of it is missing.
-/// `searched` remembers from call to call how far its end was looked for.
+/// Removes the head of a response to `method` from `bytes`. Returns `None` if it is incomplete.
+/// `searched` remembers between calls how far the search for its end has got.
 pub(crate) fn parse_response(
     bytes: &mut BytesMut,
     searched: &mut usize,
@@ -87,7 +86,7 @@ pub(crate) fn parse_response(
         parts.headers,
         [encoding, length, connection, has_keep_alive],
     ) = headers(&bytes, head.headers, &FRAMING)?;
-    // What the frontend calls its status is passed on where it has a name of its own for it.
+    // A non-standard reason phrase is passed on.
     if let Some(reason) = head.reason
         && Some(reason) != status.canonical_reason()
         && let Ok(reason) = ReasonPhrase::try_from(reason.as_bytes())
@@ -100,9 +99,9 @@ pub(crate) fn parse_response(
         Version::HTTP_11 => !has_option("close"),
         _ => has_option("keep-alive"),
     };
-    // With both, somebody on the way may have believed the other one. And a body that was spoken of where there
-    // is none may follow all the same: small servers answer HEAD as they answer GET, and the next client would
-    // take it for his answer.
+    // With both headers, an intermediary may have used the other one. And if a response that must
+    // be empty declares a body, the body may still follow: some simple servers treat HEAD like GET.
+    // The next request would read that body as its response.
     let body_may_follow =
         body == Length::Bytes(0) && (encoding || length && declares_body(&parts.headers));
     let ambiguous = encoding && length || body_may_follow;
@@ -118,7 +117,7 @@ pub(crate) fn parse_response(
     }))
 }
 
-/// Reads `Keep-Alive: timeout=5, max=100`.
+/// Parses `Keep-Alive: timeout=5, max=100`.
 fn idle_timeout(headers: &HeaderMap) -> Option<Duration> {
     let mut parameters = headers.get("keep-alive")?.to_str().ok()?.split(',');
     let seconds = parameters.find_map(|parameter| {
@@ -128,14 +127,16 @@ fn idle_timeout(headers: &HeaderMap) -> Option<Duration> {
     Some(Duration::from_secs(seconds?.parse::<u32>().ok()?.into()))
 }
 
-/// A proxy must remove whitespace between a field name and its colon from a response (RFC 9112, 5.1).
+/// A proxy must remove whitespace between a field name and its colon from a response (RFC 9112,
+/// 5.1).
 fn parser() -> httparse::ParserConfig {
     let mut parser = httparse::ParserConfig::default();
     parser.allow_spaces_after_header_name_in_responses(true);
     parser
 }
 
-/// Takes trailers out of what was read, with the empty line behind them; `None` when some are missing.
+/// Removes the trailers and the empty line after them from `bytes`. Returns `None` if they are
+/// incomplete.
 pub(crate) fn trailers(bytes: &mut BytesMut) -> Result<Option<HeaderMap>, MalformedResponse> {
     if bytes.starts_with(b"\r\n") {
         bytes.advance(2);
@@ -154,7 +155,7 @@ pub(crate) fn trailers(bytes: &mut BytesMut) -> Result<Option<HeaderMap>, Malfor
     }
 }
 
-/// Takes what there is of so many bytes, and counts them off.
+/// Removes up to `remaining` bytes from `bytes`, and subtracts them from `remaining`.
 pub(crate) fn take(bytes: &mut BytesMut, remaining: &mut u64) -> Bytes {
     let step =
         usize::try_from(*remaining).map_or(bytes.len(), |remaining| remaining.min(bytes.len()));
@@ -162,7 +163,8 @@ pub(crate) fn take(bytes: &mut BytesMut, remaining: &mut u64) -> Bytes {
     bytes.split_to(step).freeze()
 }
 
-/// Where the empty line ends that follows a head. Some frontends end lines by LF alone.
+/// Returns the position after the empty line that ends a head. Some upstreams end lines with a bare
+/// LF.
 fn find_end(bytes: &[u8], searched: usize) -> Option<usize> {
     let from = searched.saturating_sub(2);
     memchr::memchr_iter(b'\n', &bytes[from..]).find_map(|at| {
@@ -175,8 +177,8 @@ fn find_end(bytes: &[u8], searched: usize) -> Option<usize> {
     })
 }
 
-/// The headers, as slices of the head that they stand in, and whether each of `wanted` is among them: to ask
-/// for all that are seldom there, one after the other, costs more than to look at those that are.
+/// Builds a header map whose values borrow from `head`, and returns which of `wanted` are present.
+/// That is cheaper than a later lookup for each, because most are absent.
 #[inline(always)] // so that `wanted` is compared as constants
 pub(crate) fn headers<const N: usize>(
     head: &Bytes,
@@ -199,7 +201,8 @@ pub(crate) fn headers<const N: usize>(
     Ok((headers, present))
 }
 
-/// Where the body ends, of which a transfer coding or a length may speak.
+/// Determines the framing. The flags tell whether `Transfer-Encoding` and `Content-Length` are
+/// present.
 fn length(
     parts: &Parts,
     method: &Method,
@@ -220,10 +223,11 @@ fn length(
         .map(<[u8]>::trim_ascii)
         .filter(|coding| !coding.is_empty() && !coding.eq_ignore_ascii_case(b"identity"));
     if let Some(first) = codings.next() {
-        // Others would have to be undone, for their name ends here. And HTTP/1.0 knows none, so who says one
-        // there means something else.
+        // Other codings would have to be decoded here, because the header is hop-by-hop. HTTP/1.0
+        // has no transfer codings.
         let chunked = |coding: &[u8]| coding.eq_ignore_ascii_case(b"chunked");
-        // Said twice it is meant once, by apps that pass on what they were sent.
+        // A repeated `chunked` counts once. It comes from apps that copy the header from another
+        // response.
         let only_chunked = chunked(first) && codings.all(chunked);
         return match only_chunked && parts.version == Version::HTTP_11 {
             true => Ok(Length::Chunked),
@@ -248,7 +252,7 @@ fn declares_body(headers: &HeaderMap) -> bool {
     lengths.any(|length| parse_length(length) != Some(0))
 }
 
-/// Writes a line of a head or of trailers.
+/// Writes a header or trailer line.
 pub(crate) fn write_field(into: &mut BytesMut, name: &HeaderName, value: &[u8]) {
     into.extend_from_slice(name.as_str().as_bytes());
     into.extend_from_slice(b": ");
@@ -256,7 +260,7 @@ pub(crate) fn write_field(into: &mut BytesMut, name: &HeaderName, value: &[u8]) 
     into.extend_from_slice(b"\r\n");
 }
 
-/// Whether `Connection` names this.
+/// Returns whether `Connection` lists `option`.
 pub(crate) fn connection_has(headers: &HeaderMap, option: &str) -> bool {
     let values = headers.get_all(CONNECTION).iter();
     let mut tokens = values.flat_map(|value| value.as_bytes().split(|byte| *byte == b','));
@@ -300,7 +304,7 @@ mod tests {
     }
 
     #[test]
-    fn where_a_body_ends_and_whether_the_connection_lasts() {
+    fn framing_and_keep_alive_are_derived_from_the_head() {
         use Length::{Bytes, Chunked, UntilClose};
         let table = [
             ("HTTP/1.1 200 OK\r\nContent-Length: 5\r\n", Bytes(5), true),
@@ -356,12 +360,15 @@ mod tests {
             let text = format!("HTTP/1.1 200 OK\r\nContent-Length: {length}\r\n\r\n");
             let (head, _) = read(&text, &Method::HEAD).unwrap().unwrap();
             assert_eq!((head.body, head.keep_alive), (Bytes(0), keep_alive));
-            assert_eq!(head.parts.headers[CONTENT_LENGTH], length, "still said");
+            assert_eq!(
+                head.parts.headers[CONTENT_LENGTH], length,
+                "the header is kept"
+            );
         }
     }
 
     #[test]
-    fn what_can_be_read_in_two_ways_is_refused() {
+    fn ambiguous_responses_are_rejected() {
         for lines in [
             "Content-Length: 5\r\nContent-Length: 6",
             "Content-Length: +5",
@@ -400,7 +407,7 @@ mod tests {
     }
 
     #[test]
-    fn a_head_may_come_byte_by_byte() {
+    fn a_head_can_arrive_byte_by_byte() {
         let text = b"HTTP/1.1 299 Fine\r\nX: y\r\n\r\n";
         let (mut bytes, mut searched) = (BytesMut::new(), 0);
         for byte in &text[..text.len() - 1] {

@@ -1,4 +1,4 @@
-//! A message on its way: its head, and its body as it comes.
+//! Writes an HTTP/1.1 message: the head, and then the body as it arrives.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -11,43 +11,43 @@ use tokio::io::AsyncWrite;
 
 use super::head::{Length, write_field};
 
-/// Bytes of a body that are written as part of what stands before them.
+/// Body chunks up to this size are copied into the same buffer as the preceding bytes.
 pub(crate) const MAX_COPIED: usize = 2 << 10;
 
-/// So much is gathered of pieces that are there already, before it is written.
+/// Chunks that are ready are combined into one write up to this size.
 const MAX_BATCH: usize = 8 << 10;
 
-/// What is still to be sent of a message.
+/// The unsent part of a message.
 #[derive(Debug)]
 pub(crate) struct MessageWriter<B: Body> {
-    /// None when nothing more is wanted of it.
+    /// `None` once the body has ended.
     body: Option<B>,
     remaining: Length,
-    /// Trailers that the head has announced; only those are sent.
+    /// Only the trailers that the head has announced are sent.
     trailers: Vec<HeaderName>,
-    /// To be written in this order: head or size of a chunk, piece of the body, what ends the piece.
+    /// The next write consists of `prefix` (the head or a chunk size), `data`, and `suffix` (the
+    /// end of a chunk).
     prefix: BytesMut,
     data: Bytes,
     suffix: &'static [u8],
-    /// Nothing will come after what is to be written.
+    /// The buffers contain the end of the message.
     ended: bool,
-    /// Nor this: why the message has no end.
+    /// Returned once the buffers have been written.
     error: Option<WriteError<B::Error>>,
 }
 
-/// A message that did not get to its end.
+/// Why a message was not sent completely.
 #[derive(Debug)]
 pub(crate) enum WriteError<E> {
-    /// The connection failed.
     Io(io::Error),
-    /// The body did.
+    /// Reading the body failed.
     Body(E),
-    /// The body is longer or shorter than the head has said.
+    /// The body is longer or shorter than its declared length.
     Length,
 }
 
 impl<B: Body<Data = Bytes> + Unpin> MessageWriter<B> {
-    /// Before the first message.
+    /// Returns a writer without a message.
     pub(crate) fn idle() -> Self {
         Self {
             body: None,
@@ -61,7 +61,7 @@ impl<B: Body<Data = Bytes> + Unpin> MessageWriter<B> {
         }
     }
 
-    /// Begins with the next message, whose head `write` writes.
+    /// Starts the next message. `write` writes its head.
     pub(crate) fn start(
         &mut self,
         body: B,
@@ -75,19 +75,19 @@ impl<B: Body<Data = Bytes> + Unpin> MessageWriter<B> {
         self.body = Some(body);
     }
 
-    /// Whether all of it was sent.
+    /// Returns whether the whole message has been written.
     pub(crate) fn is_done(&self) -> bool {
         self.ended && self.is_written()
     }
 
-    /// Sends what can be sent now. Ready when that was the last of it.
+    /// Writes as much as possible. Returns `Ready` when the message is complete.
     pub(crate) fn poll(
         &mut self,
         io: &mut (impl AsyncWrite + Unpin),
         cx: &mut Context<'_>,
     ) -> Poll<Result<(), WriteError<B::Error>>> {
         loop {
-            // Before anything is written, so that the head leaves together with what there is.
+            // Poll the body first, so that the head and the available data share one write.
             let pending = self.fill(cx).is_pending();
             while !self.is_written() {
                 ready!(self.write(io, cx)).map_err(WriteError::Io)?;
@@ -99,7 +99,8 @@ impl<B: Body<Data = Bytes> + Unpin> MessageWriter<B> {
                 continue;
             }
             if self.ended {
-                // Its source is not to wait until the last of it has left a buffer of TLS.
+                // Release the body now, so that its source does not wait for the TLS buffer to be
+                // flushed.
                 self.body = None;
             }
             ready!(Pin::new(&mut *io).poll_flush(cx)).map_err(WriteError::Io)?;
@@ -110,7 +111,7 @@ impl<B: Body<Data = Bytes> + Unpin> MessageWriter<B> {
         }
     }
 
-    /// Takes of the body what can be written at once. Pending when more depends on it.
+    /// Fills the buffers from the body. Returns `Pending` if the body has no more data yet.
     fn fill(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         while !self.ended
             && self.error.is_none()
@@ -118,13 +119,12 @@ impl<B: Body<Data = Bytes> + Unpin> MessageWriter<B> {
             && self.suffix.is_empty()
             && self.prefix.len() < MAX_BATCH
         {
-            // What came before is written all the same.
+            // The data before an error is still written.
             self.error = ready!(self.poll_body(cx)).err();
         }
         Poll::Ready(())
     }
 
-    /// Takes the next piece of the body.
     fn poll_body(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), WriteError<B::Error>>> {
         let frame = match &mut self.body {
             Some(body) => ready!(Pin::new(body).poll_frame(cx)),
@@ -140,12 +140,12 @@ impl<B: Body<Data = Bytes> + Unpin> MessageWriter<B> {
     }
 
     fn push_data(&mut self, data: Bytes) -> Result<(), WriteError<B::Error>> {
-        // Copying little is cheaper than having the kernel gather it, or than writing twice.
+        // Copying a small chunk is cheaper than a vectored write or a second write.
         let copied = data.len() <= MAX_COPIED;
         match &mut self.remaining {
             _ if data.is_empty() => return Ok(()),
             Length::Bytes(remaining) => {
-                // More than was said would be read as the next message.
+                // Excess bytes would be read as the next message.
                 *remaining = remaining
                     .checked_sub(data.len() as u64)
                     .ok_or(WriteError::Length)?;
@@ -229,7 +229,8 @@ mod tests {
 
     use super::*;
 
-    /// What arrives of a body in these pieces, with a trailer that was announced and one that was not.
+    /// Returns the bytes written for a body of `pieces`, with one announced and one unannounced
+    /// trailer.
     async fn sent(
         length: Length,
         pieces: &[&'static str],
@@ -260,7 +261,7 @@ mod tests {
         sender.await.unwrap().map(|()| all)
     }
 
-    /// Keeps what was written, write by write.
+    /// Records each write separately.
     #[derive(Default)]
     struct Writes(Vec<String>);
 
@@ -285,7 +286,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn small_pieces_that_are_there_leave_together_also_before_a_break() {
+    async fn small_chunks_share_one_write_even_before_an_error() {
         for fails in [false, true] {
             let data = ["one", "two"].map(|text| Ok(Frame::data(Bytes::from(text))));
             let fails = fails.then_some(Err("broken"));
@@ -304,7 +305,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_body_is_framed_as_its_head_has_said() {
+    async fn a_body_is_framed_as_declared() {
         let pieces = ["hello", "", "0123456789abcdef"];
         let chunked = "head 5\r\nhello\r\n10\r\n0123456789abcdef\r\n0\r\nx-sum: 1\r\n\r\n";
         assert_eq!(sent(Length::Chunked, &pieces).await.unwrap(), chunked);

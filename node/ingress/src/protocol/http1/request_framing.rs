@@ -1,69 +1,64 @@
-//! Reads HTTP/1.1 requests as they come in and objects to everything that two parsers could read
-//! differently.
+//! Rejects HTTP/1.1 requests that two parsers could interpret differently.
 //!
-//! The engine behind us accepts more than we want: bare LF, two equal lengths, a length beside
-//! chunked. Each is harmless as long as nobody else parses the same bytes, and the beginning of
-//! request smuggling when somebody does. So the bytes pass this scanner first. It does not decode
-//! anything; it only follows lines and lengths, and since it refuses every ambiguous framing, its
-//! idea of where a request ends is the only one there is.
-//!
-//! Pure: bytes in, verdict out. Body bytes are skipped without being looked at.
+//! hyper accepts bare LF, repeated equal lengths, and a length together with chunked encoding. Each
+//! of these enables request smuggling if another parser reads the same bytes. So all input passes
+//! this validator first. It tracks only lines and lengths, and skips body bytes without decoding
+//! them.
 
 use std::mem;
 
 use crate::protocol::HEALTH_PATH;
 
-/// Where a request stops being one; the byte there must not reach the engine.
+/// The first invalid position in the input. The byte there must not reach hyper.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct FramingError {
-    /// Index into the bytes scanned last.
+    /// An index into the bytes of the last `scan` call.
     pub(crate) at: usize,
     pub(crate) violation: Violation,
 }
 
-/// What was wrong.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Violation {
     #[error("a line ends without CR")]
     BareLf,
-    #[error("the request line is not method, target, version")]
+    #[error("invalid request line")]
     RequestLine,
-    #[error("a header line without a proper name")]
+    #[error("invalid header name")]
     Name,
-    #[error("a header value with a control character")]
+    #[error("control character in a header value")]
     Value,
-    #[error("a header folded over lines")]
+    #[error("folded header line")]
     Folded,
-    #[error("host is missing, doubled or empty")]
+    #[error("Host is missing, repeated or empty")]
     Host,
-    #[error("content-length is doubled or not a number")]
+    #[error("Content-Length is repeated or invalid")]
     Length,
-    #[error("transfer-encoding is not exactly chunked, or is beside a length")]
+    #[error("Transfer-Encoding is not exactly chunked, or is combined with Content-Length")]
     Encoding,
-    #[error("a chunk has no proper size or end")]
+    #[error("invalid chunk size or chunk end")]
     Chunk,
-    #[error("a trailer that may not be one")]
+    #[error("forbidden trailer")]
     Trailer,
     #[error("the head is too long")]
     TooLong,
 }
 
-/// Head or trailers beyond this are not followed. Twice what the engine accepts, so that it has
-/// answered 431 before.
+/// The limit for a head or trailers. It is twice hyper's limit, so that hyper responds with 431
+/// first.
 const MAX_SCANNED_HEAD_BYTES: usize = 128 << 10;
-/// Chunk extensions have no use; this bounds what has to be kept of a line that came in pieces.
+/// Bounds the buffer for a chunk size line, whose extensions are not used.
 const MAX_CHUNK_LINE_BYTES: usize = 1 << 10;
-/// Empty lines before a request line that are forgiven (RFC 9112, 2.2 asks for one).
+/// The empty lines that are tolerated before a request line. RFC 9112, 2.2 asks for at least one.
 const MAX_EMPTY_LINES: usize = 4;
 
-/// The scanner of one connection.
+/// The validator of one connection.
 #[derive(Debug, Default)]
 pub(crate) struct FramingValidator {
     state: State,
     head: Head,
-    /// The beginning of a line whose end has not come.
+    /// The start of an incomplete line.
     line: Vec<u8>,
-    /// Bytes of the present head or trailers so far.
+    /// The bytes of the current head or trailers so far.
     length: usize,
 }
 
@@ -73,19 +68,19 @@ enum State {
     #[default]
     Idle,
     Headers,
-    /// Body bytes left.
+    /// The remaining body bytes.
     Fixed(u64),
     ChunkSize,
     ChunkData(u64),
     ChunkEnd,
     Trailers,
-    /// Not HTTP/1.1 any more, or perhaps not: after a request that asks for an upgrade nothing is
-    /// read as HTTP again. The proxy closes the connection unless the upgrade is granted.
+    /// After an upgrade or CONNECT request, the input is no longer validated. The proxy closes the
+    /// connection unless the upgrade succeeds.
     Opaque,
 }
 
-/// Where the head ends that these bytes begin with, and how long the body behind it is. None when the head
-/// is not whole, is not proper HTTP/1.1, or is followed by anything else than so many bytes.
+/// Returns the length of the head at the start of `bytes`, and the length of its body. Returns
+/// `None` if the head is incomplete or invalid, or is not followed by a body of fixed length.
 pub(crate) fn complete_head(bytes: &[u8]) -> Option<(usize, u64)> {
     let (mut validator, mut at) = (FramingValidator::default(), 0);
     while at < bytes.len() {
@@ -100,7 +95,7 @@ pub(crate) fn complete_head(bytes: &[u8]) -> Option<(usize, u64)> {
     None
 }
 
-/// What the present head said.
+/// The relevant facts of the current head.
 #[derive(Clone, Copy, Debug, Default)]
 struct Head {
     http_10: bool,
@@ -115,7 +110,7 @@ struct Head {
 }
 
 impl FramingValidator {
-    /// Takes the next bytes of the connection.
+    /// Validates the next bytes of the connection.
     pub(crate) fn scan(&mut self, bytes: &[u8]) -> Result<(), FramingError> {
         let mut at = 0;
         while at < bytes.len() {
@@ -144,28 +139,28 @@ impl FramingValidator {
         Ok(())
     }
 
-    /// Whether a request's head has begun and not ended.
+    /// Returns whether a request head is partly read.
     pub(crate) fn in_head(&self) -> bool {
         self.state == State::Headers || (self.state == State::Idle && !self.line.is_empty())
     }
 
-    /// Whether a request has begun, and not all of it was read.
+    /// Returns whether a request is partly read.
     pub(crate) fn in_message(&self) -> bool {
         self.in_head() || !matches!(self.state, State::Idle | State::Opaque)
     }
 
-    /// Whether nothing is read as HTTP any more.
+    /// Returns whether the input is no longer validated.
     pub(crate) fn is_opaque(&self) -> bool {
         self.state == State::Opaque
     }
 
-    /// Bytes of the present head so far; `None` while something else is read.
+    /// Returns the bytes of the current head so far, or `None` outside of a head.
     pub(crate) fn head_bytes(&self) -> Option<usize> {
         let head = matches!(self.state, State::Idle | State::Headers);
         head.then_some(self.length + self.line.len())
     }
 
-    /// Takes what there is of a line; returns how many bytes that was.
+    /// Consumes the available part of a line, and returns its length.
     fn line(&mut self, bytes: &[u8]) -> Result<usize, Violation> {
         let Some(end) = memchr::memchr(b'\n', bytes) else {
             self.line.extend_from_slice(bytes);
@@ -204,7 +199,7 @@ impl FramingValidator {
         let Some(line) = line.strip_suffix(b"\r\n") else {
             return Err(Violation::BareLf);
         };
-        // No kind of line has room for a CR or a NUL.
+        // Each of these checks also rejects CR and NUL.
         self.state = match self.state {
             State::Idle if line.is_empty() => self.empty_line()?,
             State::Idle => self.request_line(line)?,
@@ -239,8 +234,7 @@ impl FramingValidator {
             return Err(Violation::RequestLine);
         };
         let http_10 = version == b"HTTP/1.0";
-        // A fragment is no part of a target; the engine would drop it, and what stands behind us
-        // might not.
+        // A target must not have a fragment. hyper would drop it, but another parser might not.
         let target_byte = |b: &u8| *b > b' ' && *b != b'#';
         let valid = is_token(method) && !target.is_empty() && target.iter().all(target_byte);
         if !valid || !(http_10 || version == b"HTTP/1.1") {
@@ -262,7 +256,7 @@ impl FramingValidator {
             if head.chunked {
                 return Err(Violation::Encoding);
             }
-            // With a leading zero some read an octal number.
+            // Some parsers read a number with a leading zero as octal.
             let digits = match value {
                 [b'0', _, ..] | [] => false,
                 value => value.iter().all(u8::is_ascii_digit),
@@ -326,7 +320,7 @@ impl FramingValidator {
     }
 }
 
-/// Trailers that would change what the head said of framing, routing or rights (RFC 9110, 6.5.1).
+/// Rejects trailers that would affect framing, routing or authorisation (RFC 9110, 6.5.1).
 fn trailer(line: &[u8]) -> Result<State, Violation> {
     const FORBIDDEN: [&[u8]; 8] = [
         b"content-length",
@@ -357,7 +351,7 @@ fn name_and_value(line: &[u8]) -> Result<(&[u8], &[u8]), Violation> {
     let (name @ [_, ..], [b':', value @ ..]) = token(line) else {
         return Err(Violation::Name);
     };
-    // Without a way out before the end, so that many bytes are looked at together.
+    // No early exit, so that the loop can be vectorised.
     let control = |byte: &u8| (*byte < b' ' && *byte != b'\t') || *byte == 0x7f;
     if value
         .iter()
@@ -368,8 +362,8 @@ fn name_and_value(line: &[u8]) -> Result<(&[u8], &[u8]), Violation> {
     Ok((name, trim(value)))
 }
 
-/// Whether what follows a chunk's size is extensions (RFC 9112, 7.1.1), or nothing. A lone
-/// semicolon or a space before the line's end is neither, and parsers differ about it.
+/// Returns whether the rest of a chunk size line is empty or valid extensions (RFC 9112, 7.1.1). A
+/// lone semicolon or trailing space is invalid, because parsers disagree about them.
 fn are_extensions(mut rest: &[u8]) -> bool {
     while !rest.is_empty() {
         let Some(after) = trim_start(rest).strip_prefix(b";") else {
@@ -395,7 +389,7 @@ fn are_extensions(mut rest: &[u8]) -> bool {
     true
 }
 
-/// What follows a quoted string (RFC 9110, 5.6.4) whose opening quote was read.
+/// Returns the bytes after a quoted string (RFC 9110, 5.6.4) whose opening quote was consumed.
 fn after_quoted(mut rest: &[u8]) -> Option<&[u8]> {
     let printable = |b: u8| b == b'\t' || (b >= b' ' && b != 0x7f);
     loop {
@@ -408,13 +402,13 @@ fn after_quoted(mut rest: &[u8]) -> Option<&[u8]> {
     }
 }
 
-/// The token that the bytes begin with, and what follows it.
+/// Splits `bytes` after the leading token.
 fn token(bytes: &[u8]) -> (&[u8], &[u8]) {
     let end = bytes.iter().position(|b| !is_token(&[*b]));
     bytes.split_at(end.unwrap_or(bytes.len()))
 }
 
-/// Which bytes tokens are made of (RFC 9110, 5.6.2).
+/// The bytes that are allowed in a token (RFC 9110, 5.6.2).
 const TOKEN: [bool; 256] = {
     let (mut table, others) = ([false; 256], b"!#$%&'*+-.^_`|~");
     let mut byte = 0;
@@ -434,7 +428,7 @@ fn is_token(bytes: &[u8]) -> bool {
     !bytes.is_empty() && bytes.iter().all(|byte| TOKEN[usize::from(*byte)])
 }
 
-/// Without spaces and tabs around it.
+/// Removes leading and trailing spaces and tabs.
 fn trim(bytes: &[u8]) -> &[u8] {
     let mut bytes = trim_start(bytes);
     while let [rest @ .., b' ' | b'\t'] = bytes {

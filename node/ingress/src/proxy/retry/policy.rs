@@ -1,31 +1,29 @@
-//! Whether a request that got no answer may be sent again.
+//! Decides whether a failed request may be retried.
 //!
-//! Repeating is safe in two cases only: no frontend has processed any of the request, or the
-//! method promises that twice is as good as once and there is no body to send again. And it is
-//! good only while it is rare: when everything fails, repeats would multiply the load on what is
-//! left, hence the budget. Pure: facts in, verdict out.
+//! A retry is safe in only two cases: no upstream has processed any part of the request, or the
+//! method is idempotent and there is no body to send again.
 
-/// Repeats of one request, with one route table.
+/// Per request and route table.
 const MAX_RETRIES: u32 = 2;
 
 /// How an attempt failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Failure {
-    /// No connection, or the frontend refused the HTTP/2 stream. It has not processed the request.
+    /// No connection, or the upstream refused the HTTP/2 stream. It has not processed the request.
     NotConnected,
     /// The connection ended after some of the request was sent and before the response began.
     ClosedEarly,
-    /// The frontend's machine acknowledged nothing for a while: it, or the way to it, is gone.
+    /// The upstream's machine stopped acknowledging packets.
     Unreachable,
-    /// No response in time. It may still be at work: never repeated.
+    /// No response arrived in time. The upstream may still be processing the request, so it is
+    /// never retried.
     TimedOut,
     /// The client did not send the rest of its request in time.
     ClientTimedOut,
-    /// The response was not HTTP, or the client's body ended badly.
+    /// The response or the request body was invalid.
     Malformed,
 }
 
-/// What is known of the request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct RetryFacts {
     pub(crate) failure: Failure,
@@ -34,7 +32,7 @@ pub(crate) struct RetryFacts {
     pub(crate) has_body: bool,
 }
 
-/// Whether the request may be sent once more without harm.
+/// Returns whether the request can be sent again without side effects.
 pub(crate) fn is_safe(facts: RetryFacts) -> bool {
     match facts.failure {
         Failure::NotConnected => true,
@@ -43,7 +41,8 @@ pub(crate) fn is_safe(facts: RetryFacts) -> bool {
     }
 }
 
-/// Whether one more repeat is not too many; the budget is asked after.
+/// Returns whether a request with this many retries may have another. The budget is checked
+/// separately.
 pub(crate) fn below_limit(retries: u32) -> bool {
     retries < MAX_RETRIES
 }
@@ -53,12 +52,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_may_be_repeated() {
+    fn only_unprocessed_or_idempotent_requests_are_retried() {
         use Failure::{
             ClientTimedOut, ClosedEarly, Malformed, NotConnected, TimedOut, Unreachable,
         };
         let table = [
-            // failure, idempotent, has a body, may be repeated
+            // Failure, idempotent, has a body, safe to retry.
             (NotConnected, true, false, true),
             (NotConnected, false, false, true),
             (NotConnected, false, true, true),

@@ -10,20 +10,20 @@ use crate::protocol::interim::InterimQueue;
 use crate::proxy::upstream::Connection;
 use crate::proxy::upstream::error::SendError;
 
-/// How long a request is waited for.
+/// The timeouts of one attempt.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ResponseTimeout {
-    /// For the head of the response, since the last byte of the request's body that moved: an upload may
-    /// take as long as it likes.
+    /// For the response head. It counts from the last progress of the request body, so a long
+    /// upload does not time out.
     pub(crate) head: Duration,
-    /// For a client that owes the rest of its body.
+    /// For the client to send more of the request body.
     pub(crate) body: Duration,
-    /// The request may be sent again, so a machine that is gone is not waited for long.
+    /// The request can be retried, so an unreachable machine is detected early.
     pub(crate) retryable: bool,
 }
 
 impl ResponseTimeout {
-    /// Sends what `connection` was asked, and waits for the head of the response.
+    /// Sends the request that was started on `connection`, and waits for the response head.
     pub(crate) async fn wait(
         self,
         connection: &mut Connection,
@@ -31,9 +31,9 @@ impl ResponseTimeout {
         interim: Option<&InterimQueue>,
         started_at: Instant,
     ) -> Result<Parts, SendError> {
-        // Since what moved last, and for whom.
+        // Returns the current deadline, and whether it applies to the client.
         let deadline = || {
-            // In this order, for the other side writes them in the other.
+            // Read in the opposite order of the writes in `Progress::record_poll`.
             let waiting_for_client = progress.is_some_and(Progress::waits_for_client);
             let last_activity =
                 progress.map_or(started_at, |body| body.last_activity().max(started_at));
@@ -48,11 +48,12 @@ impl ResponseTimeout {
             )
         };
         let mut checked_at = started_at;
-        // Most are answered long before anything needs to be asked of the kernel.
+        // Most responses arrive before the TCP user timeout has to be set, which saves a system
+        // call.
         let mut slow_after = self.retryable.then_some(limit::SLOW_RESPONSE);
         loop {
             let (mut until, _) = deadline();
-            // Whose turn it is may change meanwhile.
+            // During an upload, the deadline can switch between the client and the upstream.
             if progress.is_some_and(|progress| !progress.is_done()) {
                 until = until.min(checked_at + self.body.min(self.head));
             }

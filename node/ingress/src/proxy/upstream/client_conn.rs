@@ -1,8 +1,8 @@
-//! A connection to a frontend, and the exchange that is under way on it.
+//! An HTTP/1.1 connection to an upstream, on which the ingress is the client.
 //!
-//! Nobody watches a connection that rests: the runtime notes that something came over it, or that it
-//! ended, and [`Link::is_silent`] asks for that before the next request. Only what may not be sent
-//! twice asks the kernel itself.
+//! No task polls an idle connection. The runtime records when it becomes readable or closes, and
+//! [`ClientConn::is_idle`] checks that before reuse. Only requests that cannot be retried pay for a
+//! system call to be certain.
 
 use std::io;
 use std::pin::Pin;
@@ -29,40 +29,38 @@ use crate::protocol::http1::head::{self, Head, Length, MalformedResponse, write_
 use crate::protocol::http1::message_writer::{MessageWriter, WriteError};
 use crate::protocol::interim::InterimQueue;
 
-/// A connection to a frontend that speaks HTTP/1.1.
 #[derive(Debug)]
 pub(crate) struct ClientConn {
     tcp: TcpStream,
     unread: BytesMut,
-    /// Of `unread`, what holds no end of a head.
+    /// The bytes of `unread` that are known not to contain the end of a head.
     searched: usize,
-    /// What is read at once.
+    /// The buffer size for one read.
     read_size: usize,
     method: Method,
     upload: MessageWriter<RequestBody>,
-    /// The request could not be sent to its end. There may be an answer all the same.
+    /// Set if the request could not be sent completely. A response may still arrive.
     write_error: Option<io::Error>,
     download: Download,
-    /// Heads that only said that there will be a response.
+    /// The number of 1xx responses to the current request.
     interim: u8,
-    /// Another request may follow this one.
+    /// The connection can be reused.
     keep_alive: bool,
     /// As announced with the last response.
     pub(crate) idle_timeout: Option<Duration>,
 }
 
-/// Where a response stands.
+/// The state of reading the response.
 #[derive(Debug)]
 enum Download {
     Head,
     Bytes(u64),
     Chunked(ChunkedDecoder),
-    /// To the end of the connection.
     UntilClose,
     Done,
 }
 
-/// What one read may take, to begin with; grows with what there is to read.
+/// The read size doubles whenever a read fills the buffer.
 const INITIAL_READ_SIZE: usize = 8 << 10;
 
 impl ClientConn {
@@ -82,8 +80,8 @@ impl ClientConn {
         }
     }
 
-    /// Whether nothing came since the last response, the end included. With `surely` the kernel is asked,
-    /// and not what the runtime has heard of it.
+    /// Returns whether the connection is still open and has received nothing since the last
+    /// response. `ask_kernel` uses a system call instead of the runtime's cached readiness.
     pub(crate) fn is_idle(&self, ask_kernel: bool) -> bool {
         let mut byte = [0];
         let read = match ask_kernel {
@@ -97,7 +95,7 @@ impl ClientConn {
         matches!(read, Err(error) if error.kind() == io::ErrorKind::WouldBlock)
     }
 
-    /// Begins a request. [`Link::poll_head`] sends it.
+    /// Starts a request. [`ClientConn::poll_head`] sends it.
     pub(crate) fn start_request(&mut self, outgoing: &UpstreamRequest<'_>, body: RequestBody) {
         self.method.clone_from(&outgoing.method);
         let length = match &outgoing.progress {
@@ -118,7 +116,7 @@ impl ClientConn {
         self.interim = 0;
     }
 
-    /// Sends, and waits for the head of the response. Interim responses are added to `interim`.
+    /// Sends the request and waits for the response head. Interim responses are added to `interim`.
     pub(crate) fn poll_head(
         &mut self,
         cx: &mut Context<'_>,
@@ -149,7 +147,7 @@ impl ClientConn {
         }
     }
 
-    /// The next piece of the response's body; sends what is left of the request meanwhile.
+    /// Reads the next frame of the response body, and continues to send the request meanwhile.
     pub(crate) fn poll_frame(
         &mut self,
         cx: &mut Context<'_>,
@@ -205,29 +203,30 @@ impl ClientConn {
         }
     }
 
-    /// Whether another request may follow. After an early response, or one that is not whole, there are
-    /// bytes on their way that it would meet.
+    /// Returns whether the connection can carry another request. After an early or incomplete
+    /// response, leftover bytes would corrupt the next exchange.
     pub(crate) fn is_reusable(&self) -> bool {
         let complete = self.is_end_stream() && self.upload.is_done() && self.write_error.is_none();
         complete && self.keep_alive && self.unread.is_empty()
     }
 
-    /// Nothing acknowledged for so long is the connection's end, with `TimedOut`; `None` leaves it to TCP.
+    /// Makes the connection fail with `TimedOut` if sent data stays unacknowledged for `timeout`.
+    /// `None` restores the TCP default.
     pub(crate) fn set_tcp_user_timeout(&self, timeout: Option<Duration>) {
         let millis = timeout.map_or(0, |timeout| timeout.as_millis());
         let millis = u32::try_from(millis).unwrap_or(u32::MAX);
         if let Err(error) = sockopt::set_tcp_user_timeout(&self.tcp, millis) {
-            tracing::debug!(%error, "could not limit the silence of a connection");
+            tracing::debug!(%error, "failed to set the TCP user timeout");
         }
     }
 
-    /// Sends what can be sent now.
+    /// Sends as much of the request as possible without waiting.
     fn poll_upload(&mut self, cx: &mut Context<'_>) -> Result<(), UpstreamError> {
         if self.write_error.is_some() {
             return Ok(());
         }
         match self.upload.poll(&mut self.tcp, cx) {
-            // Who answers early may not read the rest. What he said is there to be read.
+            // An upstream that responds early may stop reading, but its response can still be read.
             Poll::Ready(Err(WriteError::Io(error))) => self.write_error = Some(error),
             Poll::Ready(Err(WriteError::Body(error))) => return Err(UpstreamError::Client(error)),
             Poll::Ready(Err(WriteError::Length)) => {
@@ -238,7 +237,7 @@ impl ClientConn {
         Ok(())
     }
 
-    /// Whether this head is that of the response.
+    /// Processes a head. Returns false for an interim response.
     fn on_head(&mut self, head: &Head) -> Result<bool, MalformedResponse> {
         if head.parts.status == StatusCode::SWITCHING_PROTOCOLS {
             self.keep_alive = false;
@@ -263,17 +262,18 @@ impl ClientConn {
         Ok(true)
     }
 
-    /// Nothing is left to be sent, and whoever closes first without this keeps the port for a minute: with an answer
-    /// to HEAD each time, a busy frontend's would run out.
+    /// Avoids TIME_WAIT, which keeps a port for a minute on the side that closes first. With one
+    /// connection per HEAD request, a busy upstream would exhaust the ports. No data is lost,
+    /// because everything has been sent.
     fn reset_when_dropped(&self) {
         if let Err(error) = sockopt::set_socket_linger(&self.tcp, Some(Duration::ZERO)) {
-            tracing::debug!(%error, "a connection to a frontend is closed the slow way");
+            tracing::debug!(%error, "failed to set SO_LINGER on an upstream connection");
         }
     }
 
     fn read(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
         let spare = self.unread.capacity() - self.unread.len();
-        // What is left over of a small response is enough for the next one.
+        // The space that a small response leaves is enough for the next one.
         if spare < self.read_size / 4 {
             self.unread.reserve(self.read_size);
         }
@@ -314,8 +314,8 @@ fn write_head(into: &mut BytesMut, outgoing: &UpstreamRequest<'_>, chunked: bool
     into.extend_from_slice(b"\r\n");
 }
 
-/// Trailers that are announced and may come. Clients of HTTP/1.1 are not let through with others; those of
-/// HTTP/2 are.
+/// Returns the announced trailers that are allowed. The framing validator rejects forbidden
+/// trailers from HTTP/1.1 clients, but not from HTTP/2 clients.
 fn announced_trailers(headers: &HeaderMap) -> Vec<HeaderName> {
     let lists = headers.get_all(TRAILER).iter();
     let names = lists.flat_map(|list| list.as_bytes().split(|byte| *byte == b','));
@@ -325,7 +325,7 @@ fn announced_trailers(headers: &HeaderMap) -> Vec<HeaderName> {
         .collect()
 }
 
-/// What it carries after both sides have switched to another protocol.
+/// The raw byte stream after a protocol upgrade.
 impl AsyncRead for ClientConn {
     fn poll_read(
         self: Pin<&mut Self>,
@@ -371,7 +371,7 @@ mod tests {
     use super::*;
     use crate::protocol::forwarded_headers::{Client, Forwarded};
 
-    /// A connection whose frontend says `first`, and then the same again and again for as long as it is read.
+    /// Returns a connection whose upstream sends `first`, and then `repeated` in an endless loop.
     async fn endless(
         first: &'static [u8],
         repeated: &'static [u8],
@@ -402,7 +402,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn trailers_without_an_end_are_not_kept() {
+    async fn endless_trailers_are_rejected() {
         let head = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n";
         let (mut conn, writing) = endless(head, b"x: y\r\n").await;
         poll_fn(|cx| conn.poll_head(cx, None)).await.unwrap();
@@ -418,7 +418,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_only_says_that_there_will_be_a_response_is_not_heard_for_ever() {
+    async fn endless_interim_responses_are_rejected() {
         let (mut conn, writing) = endless(b"", b"HTTP/1.1 100\r\n\r\n").await;
         let head = poll_fn(|cx| conn.poll_head(cx, None)).await;
         let rejected = matches!(

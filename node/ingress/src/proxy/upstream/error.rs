@@ -7,21 +7,20 @@ use rustix::io::Errno;
 use crate::body::{BodyError, RequestBody};
 use crate::protocol::http1::head::MalformedResponse;
 
-/// No connection came about.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ConnectError {
-    #[error("connecting to a frontend")]
+    #[error("failed to connect to an upstream")]
     Io(#[from] io::Error),
-    #[error("beginning HTTP with a frontend")]
+    #[error("the HTTP/2 handshake with an upstream failed")]
     Http(#[from] hyper::Error),
-    #[error("a frontend did not take the connection in time")]
+    #[error("timed out connecting to an upstream")]
     TimedOut(#[from] tokio::time::error::Elapsed),
-    #[error("another request found a moment ago that a frontend takes no connection")]
+    #[error("a concurrent attempt to connect to the upstream failed")]
     RecentFailure,
 }
 
 impl ConnectError {
-    /// Whether it is this process that is short of something, for which no frontend can be blamed.
+    /// Returns whether this process has run out of a resource, which is not the upstream's fault.
     pub(crate) fn is_local(&self) -> bool {
         let Self::Io(error) = self else { return false };
         let exhausted = [Errno::MFILE, Errno::NFILE, Errno::NOBUFS, Errno::NOMEM];
@@ -31,33 +30,32 @@ impl ConnectError {
     }
 }
 
-/// No response came.
+/// Why no response head arrived.
 #[derive(Debug)]
 pub(crate) enum SendError {
-    /// The connection had ended before; nothing of the request was sent.
+    /// The connection was already closed, and nothing was sent.
     NotSent(RequestBody),
     /// An HTTP/2 upstream reported that it has not processed the request.
     Refused(RequestBody),
-    /// Something of the request may have been sent.
+    /// Part of the request may have been sent.
     Failed(UpstreamError),
-    /// Nothing came in time.
+    /// The upstream did not respond in time.
     TimedOut,
     /// The client did not send the rest of its request in time.
     ClientTimedOut,
 }
 
-/// Why there is no response, or not all of it.
+/// Why a response is missing or incomplete.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum UpstreamError {
     #[error("the connection failed")]
     Io(#[from] io::Error),
-    #[error("the connection ended before the response did")]
+    #[error("the connection closed before the response was complete")]
     Ended,
-    #[error("the response is not HTTP: {0}")]
+    #[error("the response is not valid HTTP: {0}")]
     Malformed(#[from] MalformedResponse),
-    #[error("the request's body broke off")]
+    #[error("failed to read the request body")]
     Client(#[source] BodyError),
-    /// Of the engine that speaks HTTP/2.
-    #[error("the stream failed")]
+    #[error("the HTTP/2 stream failed")]
     Http2(#[source] hyper::Error),
 }

@@ -2,7 +2,7 @@
 //!
 //! A container's port proxy listens on a unix socket named after the node port. It replies to each
 //! connection with a version byte and a TCP socket that is connected inside the container, so
-//! requests bypass the proxy. The server is `container/src/proxy/handoff.rs`.
+//! requests bypass the proxy. The server is `node/container/src/proxy/handoff.rs`.
 
 use std::io::{self, IoSliceMut};
 use std::mem::MaybeUninit;

@@ -1,8 +1,8 @@
-//! HTTP/2 connections to a frontend: each carries many requests at once.
+//! HTTP/2 connections to an upstream.
 //!
-//! Unlike one of HTTP/1.1, such a connection is never dirty: a request given up is reset, and the
-//! others on it do not notice. So a connection is shared by all until it ends, and another is
-//! opened only when every one carries as many requests as it may.
+//! A cancelled request only resets its own stream, so the connection stays usable. All requests
+//! therefore share a connection, and another is opened only when the existing ones are at their
+//! stream limit.
 
 use std::fmt;
 use std::future::poll_fn;
@@ -35,21 +35,21 @@ use crate::body::RequestBody;
 use crate::limit;
 use crate::net::address::Address;
 
-/// The connections to one frontend.
+/// The HTTP/2 connections to one upstream.
 #[derive(Debug, Default)]
 pub(crate) struct Http2Pool {
     open: Mutex<Vec<Arc<Http2Conn>>>,
-    /// Held while a connection is made, so that a crowd does not make one each.
+    /// Held while connecting, so that concurrent requests do not each open a connection.
     opening: tokio::sync::Mutex<()>,
     failures: AtomicU64,
 }
 
-/// One of them. Dropping the last hold on it cuts it.
+/// Dropping the last reference closes the connection.
 #[derive(Debug)]
 struct Http2Conn {
     sender: SendRequest<Upload>,
     task: AbortHandle,
-    /// As the other side said last.
+    /// From the upstream's latest SETTINGS frame, capped by the ingress's own limit.
     max_streams: Arc<AtomicUsize>,
     requests: AtomicUsize,
     used: AtomicBool,
@@ -58,18 +58,17 @@ struct Http2Conn {
     idle_since: Mutex<Instant>,
 }
 
-/// One request's place on a connection.
+/// One request's stream on a connection.
 #[derive(Debug)]
 pub(crate) struct Http2Stream {
     connection: Arc<Http2Conn>,
     /// The connection has carried a request before.
     pub(crate) reused: bool,
     stream: StreamState,
-    /// Of the request's body, which the engine sends on by itself.
+    /// The request body, which hyper sends in the background.
     upload: Upload,
 }
 
-/// Where a request stands.
 enum StreamState {
     Unused,
     Sent(Pin<Box<ResponseFuture>>),
@@ -80,7 +79,7 @@ type ResponseFuture =
     dyn Future<Output = Result<Response<Incoming>, TrySendError<Request<Upload>>>> + Send;
 
 impl Http2Pool {
-    /// A place on a connection there is, else on a new one.
+    /// Reserves a stream on an existing connection, or on a new one.
     pub(crate) async fn open_stream(
         &self,
         address: &Address,
@@ -91,7 +90,7 @@ impl Http2Pool {
         }
         let failures = self.failures.load(Ordering::Acquire);
         let _guard = self.opening.lock().await;
-        // Whoever had the turn before has made a connection, or found that none can be made.
+        // The previous holder of the lock may have connected, or failed to.
         if let Some(stream) = self.existing_stream() {
             return Ok(stream);
         }
@@ -105,7 +104,7 @@ impl Http2Pool {
                 Ok(stream)
             }
             Err(error) => {
-                // What this process is short of says nothing of the frontend.
+                // A lack of local resources is not a failure of the upstream.
                 if !error.is_local() {
                     self.failures.fetch_add(1, Ordering::Release);
                 }
@@ -114,13 +113,13 @@ impl Http2Pool {
         }
     }
 
-    /// Lets go of connections that carried nothing for so long, and of those that have ended.
+    /// Drops connections that are closed or have been idle for `unused`.
     pub(crate) fn close_unused(&self, now: Instant, unused: Duration) {
         self.open()
             .retain(|connection| connection.is_open() && !connection.is_idle_for(now, unused));
     }
 
-    /// Lets go of all. What is under way on them goes on to its end.
+    /// Drops all connections. Requests in flight on them still finish.
     pub(crate) fn release(&self) {
         self.open().clear();
     }
@@ -128,7 +127,7 @@ impl Http2Pool {
     fn existing_stream(&self) -> Option<Http2Stream> {
         let mut open = self.open();
         open.retain(|connection| connection.is_open());
-        // The fullest that has room, so that connections that are not needed fall idle.
+        // Prefer the fullest connection, so that surplus connections become idle.
         let available = open.iter().filter(|connection| connection.has_capacity());
         let fullest = available.max_by_key(|c| c.requests.load(Ordering::Relaxed))?;
         Some(Http2Stream::new(fullest))
@@ -142,12 +141,12 @@ impl Http2Pool {
 impl Http2Conn {
     async fn open(address: &Address, handoff: &Handoff) -> Result<Arc<Self>, ConnectError> {
         let stream = tcp_connect::connect(address, handoff).await?;
-        // Requests would be put on it, one after the other, for as long as TCP hopes.
+        // Without a timeout, new requests would use a dead connection until TCP gives up.
         let timeout = limit::HTTP2_TCP_USER_TIMEOUT.as_millis();
         let timeout = u32::try_from(timeout).unwrap_or(u32::MAX);
         sockopt::set_tcp_user_timeout(&stream, timeout).map_err(io::Error::from)?;
-        // No pings: servers of gRPC hang up on who sends more than a few. The kernel's probes tell
-        // when the machine is gone.
+        // No pings, because gRPC servers close connections that send too many. TCP keepalive
+        // detects a dead machine.
         let (sender, connection) = http2::Builder::new(UploadExecutor)
             .initial_stream_window_size(limit::STREAM_WINDOW)
             .initial_connection_window_size(limit::UPSTREAM_WINDOW)
@@ -158,7 +157,7 @@ impl Http2Conn {
         let shared_max = Arc::clone(&max_streams);
         let task = tokio::spawn(UploadExecutor::scope(async move {
             let mut connection = std::pin::pin!(connection);
-            // Whoever waits for a response hears of an error.
+            // Errors are reported to the requests on the connection.
             poll_fn(|cx| {
                 let ended = connection.as_mut().poll(cx);
                 let announced = connection.current_max_send_streams();
@@ -185,7 +184,6 @@ impl Http2Conn {
         !self.sender.is_closed() && !self.got_goaway.load(Ordering::Relaxed)
     }
 
-    /// As many as we send at once, and as the other side said it takes.
     fn has_capacity(&self) -> bool {
         self.requests.load(Ordering::Relaxed) < self.max_streams.load(Ordering::Relaxed)
     }
@@ -219,7 +217,6 @@ impl Http2Stream {
         }
     }
 
-    /// Begins a request.
     pub(crate) fn start_request(&mut self, outgoing: &UpstreamRequest<'_>, body: RequestBody) {
         let mut sender = self.connection.sender.clone();
         self.upload = Upload::new(body);
@@ -227,7 +224,7 @@ impl Http2Stream {
         self.stream = StreamState::Sent(Box::pin(sender.try_send_request(request)));
     }
 
-    /// Waits for the head of its response.
+    /// Waits for the response head.
     pub(crate) fn poll_head(&mut self, cx: &mut Context<'_>) -> Poll<Result<Parts, SendError>> {
         let StreamState::Sent(future) = &mut self.stream else {
             return Poll::Pending;
@@ -250,8 +247,8 @@ impl Http2Stream {
         let error = error.into_error();
         let cause = std::error::Error::source(&error).and_then(|e| e.downcast_ref::<h2::Error>());
         let cause = cause.filter(|cause| cause.is_remote());
-        // h2 reports GOAWAY only to streams above its last stream id. Neither those nor refused streams were
-        // processed (RFC 9113, 8.7).
+        // h2 reports GOAWAY only to streams above its last stream id. Neither those nor refused
+        // streams were processed (RFC 9113, 8.7).
         let go_away = cause.is_some_and(h2::Error::is_go_away);
         let refused = cause.and_then(h2::Error::reason) == Some(h2::Reason::REFUSED_STREAM);
         self.connection
@@ -273,7 +270,8 @@ impl Http2Stream {
             StreamState::Responded(body) => {
                 let frame = ready!(Pin::new(&mut *body).poll_frame(cx));
                 Poll::Ready(match frame {
-                    // The engine takes a reset without an error for the end, and half a response for a whole one.
+                    // hyper treats a reset with NO_ERROR as the end of the body, which would hide a
+                    // truncated response.
                     None if !body.is_end_stream() => Some(Err(UpstreamError::Ended)),
                     frame => frame.map(|frame| frame.map_err(UpstreamError::Http2)),
                 })
@@ -309,7 +307,7 @@ impl fmt::Debug for StreamState {
 
 impl Drop for Http2Stream {
     fn drop(&mut self) {
-        // A body that was not sent, and may go to another frontend, has come back.
+        // In the `Unused` state, the body may have been taken back for a retry.
         let started = matches!(
             self.stream,
             StreamState::Sent(_) | StreamState::Responded(_)
@@ -323,7 +321,8 @@ impl Drop for Http2Stream {
     }
 }
 
-/// A request as HTTP/2 has it: the host is part of the target, and nothing speaks of one connection.
+/// Builds the HTTP/2 request: the host moves into the URI, and connection-specific headers are
+/// removed.
 fn request(outgoing: &UpstreamRequest<'_>, body: Upload) -> Request<Upload> {
     let mut request = Request::new(body);
     request.method_mut().clone_from(&outgoing.method);
@@ -333,7 +332,7 @@ fn request(outgoing: &UpstreamRequest<'_>, body: Upload) -> Request<Upload> {
     for name in [CONNECTION, UPGRADE, TRANSFER_ENCODING] {
         headers.remove(name);
     }
-    // The one value that HTTP/2 knows.
+    // HTTP/2 allows only this value.
     if headers.get(TE).is_some_and(|te| te != "trailers") {
         headers.remove(TE);
     }

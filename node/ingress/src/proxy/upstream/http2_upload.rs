@@ -1,9 +1,10 @@
-//! Request bodies for upstreams that speak HTTP/2: replayed after a refusal, and ended when the response is
-//! no longer needed.
+//! Request bodies for HTTP/2 upstreams. They are replayed after a refusal, and cancelled when the
+//! response is no longer needed.
 //!
-//! The engine sends a request's body by itself, in a task that it asks for when the body does not go at once. Such
-//! a task may wait for the frontend's window, where it hears of nothing else; and as long as it is there, neither
-//! the client's stream nor the frontend's is reset. So it is dropped from outside.
+//! If a body cannot be sent at once, hyper spawns a task for it. That task can block on the
+//! upstream's flow-control window, where it notices no cancellation. While it exists, neither the
+//! client's nor the upstream's stream is reset. So a custom executor drops the task on
+//! cancellation.
 
 use std::cell::Cell;
 use std::future::poll_fn;
@@ -24,7 +25,7 @@ use crate::body::{BodyError, RequestBody};
 use crate::limit;
 
 tokio::task_local! {
-    /// The body that the engine has asked for last: its task comes next.
+    /// The body that hyper polled last. The next task that hyper spawns belongs to it.
     static LAST_POLLED: Cell<Option<Upload>>;
 }
 
@@ -36,7 +37,7 @@ pub(crate) struct Upload(Option<Arc<Shared>>);
 struct Shared {
     state: Mutex<State>,
     cancelled: AtomicBool,
-    /// Of the task that sends the body.
+    /// Wakes the task that sends the body.
     sender: AtomicWaker,
 }
 
@@ -63,7 +64,7 @@ impl Upload {
         })))
     }
 
-    /// Takes the body back from its beginning, unless too much of it was sent.
+    /// Returns the whole body for another attempt, unless too much of it was sent.
     pub(crate) fn rewind(&self) -> Option<RequestBody> {
         let Some(mut state) = self.state() else {
             return Some(RequestBody::Absent);
@@ -128,7 +129,7 @@ impl Body for Upload {
         let Some(mut state) = self.state() else {
             return Poll::Ready(None);
         };
-        // Elsewhere than in the task of a connection it is of no interest.
+        // The task-local exists only in a connection's task, and is not needed elsewhere.
         let _ = LAST_POLLED.try_with(|last_polled| last_polled.set(Some(Self::clone(&self))));
         let Some(body) = &mut state.body else {
             let taken = io::Error::from(io::ErrorKind::ConnectionAborted);
@@ -151,12 +152,12 @@ impl Body for Upload {
     }
 }
 
-/// Runs what the engine asks for, for a connection to a frontend.
+/// Spawns hyper's tasks for an upstream connection, and makes the upload tasks cancellable.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct UploadExecutor;
 
 impl UploadExecutor {
-    /// Runs such a connection.
+    /// Runs a connection that uses this executor.
     pub(crate) async fn scope<T>(connection: impl Future<Output = T>) -> T {
         LAST_POLLED.scope(Cell::new(None), connection).await
     }

@@ -1,11 +1,11 @@
-//! The TCP connection beneath an exchange with a frontend.
+//! Opens TCP connections to upstreams.
 //!
-//! A machine that loses its power or its network says nothing, and TCP asks for some fifteen
-//! minutes before it believes that. A request that may be repeated need not wait so long: the
-//! kernel of a living machine acknowledges what was sent, and answers keep-alive probes, however
-//! busy the frontend is. So once such a request has waited a while, silence of the *kernel* over
-//! there ends the connection (`Link::bear`), and the request goes elsewhere. All others keep TCP's
-//! patience: a broken upload or event stream cannot be sent again, and the network may come back.
+//! If a machine loses power or its network, TCP retransmits for about fifteen minutes before it
+//! fails. A retryable request need not wait that long, because a running kernel acknowledges data
+//! and keepalive probes however busy the upstream is. So a slow retryable request sets a TCP user
+//! timeout (`ClientConn::set_tcp_user_timeout`), and is retried elsewhere when that expires. Other
+//! requests keep the TCP default: an upload or event stream cannot be repeated, and the network may
+//! recover.
 
 use std::time::Duration;
 
@@ -17,13 +17,12 @@ use super::handoff::Handoff;
 use crate::limit;
 use crate::net::address::Address;
 
-/// From when, and how often, the kernel over there is asked whether it lives while nothing moves.
 const KEEPALIVE_IDLE: Duration = Duration::from_secs(2);
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
-/// Unanswered probes that end a connection on which silence is borne: half a minute of them.
+/// Without a TCP user timeout, a connection fails after half a minute of unanswered probes.
 const KEEPALIVE_PROBES: u32 = 30;
 
-/// A connection to a frontend, set up for short messages and to notice a machine that is gone.
+/// Connects with `TCP_NODELAY` and keepalive probes.
 pub(crate) async fn connect(
     address: &Address,
     handoff: &Handoff,

@@ -1,6 +1,6 @@
-//! What authorities that give certificates are answered (ACME): a page at a path that only they know
-//! (RFC 8555, 8.3), or a certificate in the handshake (RFC 8737). Whichever ingress they ask, all have
-//! the same answers, for those are part of the table.
+//! Responses to ACME challenges: HTTP-01 (RFC 8555, 8.3) and TLS-ALPN-01 (RFC 8737).
+//!
+//! They are part of the route table, so the certificate authority can contact any ingress.
 
 use std::collections::HashMap;
 use std::sync::{Mutex, PoisonError};
@@ -9,19 +9,18 @@ use fleet_proto::internal as wire;
 use fleet_trust::Identity;
 use http::{Method, Uri};
 
-/// Where authorities ask for a page. What is below it and not known goes to the app, which may have
-/// ordered a certificate by itself.
+/// Unknown tokens below this path are forwarded to the app, which may run its own ACME client.
 const PATH: &str = "/.well-known/acme-challenge/";
 
-/// Answers of a table.
 #[derive(Debug, Default)]
 pub(crate) struct AcmeChallenges {
     messages: Vec<wire::AcmeAnswer>,
-    /// Proofs by token.
+    /// Key authorisations by token.
     http_01: HashMap<String, String>,
-    /// Proofs by host.
+    /// Key authorisations by host.
     tls_alpn_01: HashMap<String, String>,
-    /// What was shown already, by host. An authority asks from several places at once.
+    /// The generated challenge certificates by host. They are cached because an authority validates
+    /// from several locations at once.
     certificates: Mutex<HashMap<String, Identity>>,
 }
 
@@ -47,9 +46,9 @@ impl AcmeChallenges {
         &self.messages
     }
 
-    /// The proof that is asked for by a request, if one is.
+    /// Returns the key authorisation if the request is for a pending HTTP-01 challenge.
     pub(crate) fn http_response(&self, method: &Method, uri: &Uri) -> Option<&str> {
-        // Nearly always there are none.
+        // Usually no challenge is pending.
         if self.http_01.is_empty() || !matches!(*method, Method::GET | Method::HEAD) {
             return None;
         }
@@ -57,7 +56,7 @@ impl AcmeChallenges {
         self.http_01.get(token).map(String::as_str)
     }
 
-    /// The certificate that is asked for in a handshake for `host`, in the one spelling of the table.
+    /// Returns the TLS-ALPN-01 certificate for a normalised host.
     pub(crate) fn identity(&self, host: &str) -> Option<Identity> {
         let proof = self.tls_alpn_01.get(host)?;
         let mut certificates = self
@@ -68,7 +67,7 @@ impl AcmeChallenges {
             return Some(identity.clone());
         }
         let identity = Identity::acme_challenge(host, proof)
-            .inspect_err(|error| tracing::warn!(%error, host, "an authority is not answered"))
+            .inspect_err(|error| tracing::warn!(%error, host, "failed to create an ACME challenge certificate"))
             .ok()?;
         certificates.insert(host.to_owned(), identity.clone());
         Some(identity)
@@ -80,14 +79,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_token_is_answered_by_its_page_and_by_nothing_else() {
+    fn only_the_exact_challenge_path_is_answered() {
         let answer = |token: &str, tls_alpn| wire::AcmeAnswer {
             host: "shop.test".to_owned(),
             token: token.to_owned(),
             proof: format!("{token}.thumb"),
             tls_alpn,
         };
-        let challenges = AcmeChallenges::new(vec![answer("page", false), answer("shake", true)]);
+        let challenges = AcmeChallenges::new(vec![answer("page", false), answer("alpn", true)]);
         let request = |method: Method, path: &str| {
             let uri = path.parse().expect("a target");
             challenges.http_response(&method, &uri).map(str::to_owned)
@@ -99,7 +98,7 @@ mod tests {
         assert_eq!(request(Method::GET, &format!("http://shop.test{at}")), page);
         assert_eq!(request(Method::POST, at), None);
         for other in [
-            "/.well-known/acme-challenge/shake",
+            "/.well-known/acme-challenge/alpn",
             "/.well-known/acme-challenge/page/",
             "/.well-known/acme-challenge/",
             "/.well-known/acme-challenge/other",

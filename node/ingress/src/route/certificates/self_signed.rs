@@ -1,4 +1,4 @@
-//! Certificates for single hosts, signed with the cluster's own when a host is first asked for.
+//! Issues a certificate from the cluster's CA when a host is first requested.
 
 use std::collections::HashMap;
 use std::sync::{Mutex, PoisonError};
@@ -7,21 +7,21 @@ use std::time::{Duration, SystemTime};
 use fleet_proto::internal as wire;
 use fleet_trust::{AuthorityError, Identity, SelfSignedIssuer};
 
-/// Hosts that are remembered. A wildcard has any number, so that this must have an end; signing anew
-/// costs what a handshake costs anyway.
+/// Bounds the cache, because a wildcard matches any number of hosts. Signing again costs about as
+/// much as a handshake.
 const MAX_HOSTS: usize = 4_096;
 
-/// Signed anew after a third of the life that [`SelfSignedIssuer`] gives.
+/// A third of the lifetime that [`SelfSignedIssuer`] gives a certificate.
 const RENEW_AFTER: Duration = Duration::from_secs(30 * 86_400);
 
-/// The cluster's own certificate, and those made of it so far.
-pub(super) struct SelfSignedIssuer {
+/// The cluster's CA, and the certificates that it has issued.
+pub(super) struct SelfSignedCache {
     issuer: SelfSignedIssuer,
-    /// `None`: for clients that ask for no host, or for one that no environment has.
+    /// The key `None` is for clients that send no server name, or an unknown one.
     issued: Mutex<HashMap<Option<String>, (SystemTime, Identity)>>,
 }
 
-impl SelfSignedIssuer {
+impl SelfSignedCache {
     pub(super) fn new(
         domain: &str,
         message: &wire::ServedCertificate,
@@ -33,7 +33,7 @@ impl SelfSignedIssuer {
         })
     }
 
-    /// `None` when none can be made, which is said once for each attempt.
+    /// Returns a certificate for `host`. If signing fails, logs the error and returns `None`.
     pub(super) fn identity(&self, host: Option<&str>) -> Option<Identity> {
         self.identity_at(host, SystemTime::now)
     }
@@ -48,7 +48,8 @@ impl SelfSignedIssuer {
         {
             return Some(identity.clone());
         }
-        // Under the lock: a second handshake for the host waits less than it would sign.
+        // Sign under the lock, because a second handshake for the host waits less than it would
+        // take to sign.
         match self.issuer.identity(host.as_deref(), now) {
             Ok(identity) => {
                 if issued.len() >= MAX_HOSTS {
@@ -58,16 +59,16 @@ impl SelfSignedIssuer {
                 Some(identity)
             }
             Err(error) => {
-                tracing::warn!(%error, "no certificate could be made for a host");
+                tracing::warn!(%error, "failed to issue a self-signed certificate");
                 None
             }
         }
     }
 }
 
-impl std::fmt::Debug for SelfSignedIssuer {
+impl std::fmt::Debug for SelfSignedCache {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("OwnHosts")
+        f.write_str("SelfSignedCache")
     }
 }
 
@@ -79,7 +80,7 @@ mod tests {
     fn a_certificate_is_signed_again_after_a_clock_step() {
         let now = SystemTime::now();
         let ca = SelfSignedIssuer::generate("shop.test", now).unwrap();
-        let hosts = SelfSignedIssuer {
+        let hosts = SelfSignedCache {
             issuer: SelfSignedIssuer::restore("shop.test", &ca.chain[0], &ca.key).unwrap(),
             issued: Mutex::default(),
         };

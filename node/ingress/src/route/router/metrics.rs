@@ -1,4 +1,4 @@
-//! What metrics tell of table, frontends and releases.
+//! Collects the metrics of the route table, its upstreams and its releases.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use crate::observe::{ReleaseMetrics, RouteMetrics};
 use crate::route::upstream::Connections;
 
 impl<C: Connections> Router<C> {
-    /// Reads what metrics tell; takes nothing from reports.
+    /// Reads the metrics without resetting the counters for status reports.
     pub(crate) fn metrics(&self, now_ms: u64) -> RouteMetrics {
         let mut state = self.state();
         state.registry.sweep();
@@ -30,7 +30,7 @@ impl<C: Connections> Router<C> {
             upstreams: state.upstreams.len() as u64,
             ejected,
             in_flight: in_flight.values().sum(),
-            // Whoever listens for a table waits for it on behalf of a request.
+            // Each subscriber is a request that waits for a table.
             held: self.changed.receiver_count() as u64,
             releases: releases.collect(),
             retired: state.registry.retired().clone(),

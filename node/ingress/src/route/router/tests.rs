@@ -69,7 +69,7 @@ fn acquire(router: &Router<()>, entropy: u64) -> RequestGuard<()> {
 }
 
 #[test]
-fn what_a_report_tells_of_old_and_new() {
+fn a_status_lists_busy_upstreams_and_outdated_revisions() {
     let router = Router::<()>::new();
     assert!(!router.has_table());
     assert!(matches!(
@@ -103,7 +103,7 @@ fn what_a_report_tells_of_old_and_new() {
 }
 
 #[test]
-fn a_upstream_that_comes_back_is_the_same_one() {
+fn an_upstream_that_returns_keeps_its_state() {
     let router = Router::<()>::new();
     apply(&router, 1, &[1]);
     let before = acquire(&router, 0);
@@ -115,7 +115,7 @@ fn a_upstream_that_comes_back_is_the_same_one() {
 }
 
 #[test]
-fn a_spec_with_nothing_new_leaves_versions_alone() {
+fn unchanged_routes_keep_their_revision() {
     let router = Router::<()>::new();
     apply(&router, 1, &[1]);
     let guard = acquire(&router, 0);
@@ -128,7 +128,7 @@ fn a_spec_with_nothing_new_leaves_versions_alone() {
 }
 
 #[tokio::test]
-async fn the_last_request_of_something_old_rings() {
+async fn the_last_request_of_an_old_revision_triggers_a_report() {
     let router = Router::<()>::new();
     apply(&router, 1, &[1]);
     let guard = acquire(&router, 0);
@@ -172,10 +172,10 @@ fn an_exact_host_beats_a_wildcard_and_the_longer_wildcard_the_shorter() {
     }
 }
 
-/// The argument of the module, put to the processor: while one thread replaces the table and
-/// stops every frontend that a report allows it to stop, no request is ever at a stopped one.
+/// Stress test for the ordering argument in the module documentation. One thread swaps tables and
+/// stops each upstream as soon as a report allows it, while other threads send requests.
 #[test]
-fn no_request_is_at_a_upstream_that_a_report_let_go() {
+fn no_request_reaches_an_upstream_that_was_reported_idle() {
     const ROUNDS: u64 = 3_000;
     let router = Router::<()>::new();
     let stopped = [AtomicBool::new(true), AtomicBool::new(false)];
@@ -190,12 +190,12 @@ fn no_request_is_at_a_upstream_that_a_report_let_go() {
                     let at = &stopped[guard.upstream.id as usize];
                     assert!(
                         !at.load(Ordering::SeqCst),
-                        "a request began at a stopped frontend"
+                        "a request started at a stopped upstream"
                     );
                     std::hint::spin_loop();
                     assert!(
                         !at.load(Ordering::SeqCst),
-                        "a frontend stopped under a request"
+                        "an upstream was stopped during a request"
                     );
                 }
             });
@@ -233,11 +233,11 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
 }
 
 proptest! {
-    /// Against a model that counts by hand: busy and outdated say what is in flight, always.
+    /// Compares `busy` and `outdated` with a simple model after every step.
     #[test]
-    fn reports_say_what_is_in_flight(steps in steps()) {
+    fn reports_match_the_requests_in_flight(steps in steps()) {
         let router = Router::<()>::new();
-        // (pin, frontend, generation of its routes)
+        // Each guard, with the route version that introduced its revision.
         let mut guards: Vec<(RequestGuard<()>, u64)> = Vec::new();
         let (mut version, mut since, mut now) = (0, 0, None);
         for step in steps {

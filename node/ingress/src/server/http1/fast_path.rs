@@ -1,10 +1,13 @@
-//! Requests like nearly all, read without the engine.
+//! Parses the most common requests without hyper.
 //!
-//! A request is usual when all of its head came at once, it is HTTP/1.1 for a path of ours, its body has
-//! a length or there is none, and it wants nothing of the connection but that it may last. The scanner
-//! judges it first, as it does for the engine: so there is one opinion about where a request ends. Of
-//! whatever is not usual nothing is taken: the engine reads it, answers it, and keeps the connection.
-//! Pure: bytes in, a request out.
+//! A request takes the fast path if all of these hold:
+//! - Its complete head is in the read buffer.
+//! - It is HTTP/1.1, its target is a path, and its method is not CONNECT or TRACE.
+//! - It has no body, or a `Content-Length`.
+//! - It has no `Upgrade`, `Expect` or `TE` header.
+//!
+//! The framing validator checks it first, as it does for hyper, so both paths agree on where a
+//! request ends. Any other request is left in the buffer for hyper.
 
 use std::mem::MaybeUninit;
 
@@ -16,20 +19,21 @@ use crate::limit::MAX_HEADERS;
 use crate::protocol::http1::head::{connection_has, headers};
 use crate::protocol::http1::request_framing;
 
-/// What is wanted of the connection.
+/// The headers that affect how the connection is handled.
 const CONNECTION_HEADERS: [&str; 4] = ["connection", "upgrade", "expect", "te"];
 
-/// A request without its body.
+/// A request head on the fast path.
 #[derive(Debug)]
 pub(super) struct SimpleRequest {
     pub(super) head: Request<()>,
-    /// Of its body, in bytes.
+    /// The length of the body in bytes.
     pub(super) length: u64,
-    /// Its client wants no other after it.
+    /// The client sent `Connection: close`.
     pub(super) close: bool,
 }
 
-/// Takes a usual request's head out of what was read. None when it is not usual, or not whole.
+/// Removes a request head from `bytes`. Returns `None`, and removes nothing, if the request cannot
+/// take the fast path.
 pub(super) fn parse(bytes: &mut BytesMut) -> Option<SimpleRequest> {
     let (end, length) = request_framing::complete_head(bytes)?;
     let taken = bytes.split_to(end).freeze();
@@ -46,7 +50,7 @@ pub(super) fn parse(bytes: &mut BytesMut) -> Option<SimpleRequest> {
     })
 }
 
-/// The head, and whether its client wants no other after it.
+/// Returns the head, and whether the client sent `Connection: close`.
 fn parse_head(bytes: &Bytes) -> Option<(Request<()>, bool)> {
     let mut buffer = [const { MaybeUninit::uninit() }; MAX_HEADERS];
     let mut parsed = httparse::Request::new(&mut []);
@@ -75,13 +79,13 @@ mod tests {
         let mut bytes = BytesMut::from(text);
         let read = parse(&mut bytes);
         if read.is_none() {
-            assert_eq!(bytes, text, "something was taken");
+            assert_eq!(bytes, text, "input was consumed");
         }
         read.map(|simple| (simple, bytes.len()))
     }
 
     #[test]
-    fn the_usual_is_read() {
+    fn simple_requests_are_parsed() {
         let (simple, rest) = read("GET /a?b HTTP/1.1\r\nHost: x\r\nX: y\r\n\r\nGET").unwrap();
         assert_eq!((simple.length, simple.close, rest), (0, false, 3));
         assert_eq!(simple.head.method(), Method::GET);
@@ -94,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn the_rest_is_left_to_the_engine() {
+    fn other_requests_are_left_for_hyper() {
         for text in [
             "",
             "GET / HTTP/1.1\r\nHost: x\r\n",
@@ -107,7 +111,7 @@ mod tests {
             "GET / HTTP/1.1\r\nHost: x\r\nTE: trailers\r\n\r\n",
             "POST / HTTP/1.1\r\nHost: x\r\nExpect: 100-continue\r\nContent-Length: 5\r\n\r\n",
             "POST / HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\n",
-            // What the scanner objects to.
+            // Rejected by the framing validator.
             "GET / HTTP/1.1\r\n\r\n",
             "GET / HTTP/1.1\nHost: x\n\n",
             "POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 5\r\nContent-Length: 5\r\n\r\n",

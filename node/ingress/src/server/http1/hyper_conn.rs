@@ -1,4 +1,4 @@
-//! HTTP/1.1 connections whose requests are not usual, served by hyper.
+//! Serves the HTTP/1.1 connections that have left the fast path, using hyper.
 
 use std::convert::Infallible;
 use std::future::poll_fn;
@@ -26,7 +26,7 @@ use crate::server::connection_driver::ConnectionDriver;
 use crate::server::context::{ActiveRequest, ConnectionContext};
 use crate::server::validating_stream::ValidatingStream;
 
-/// Serves a connection of HTTP/1.1 that went on with `first`, to its end.
+/// Serves a connection to its end. `first` contains the bytes that were already read.
 pub(crate) async fn serve(
     stream: WriteTimeout<ClientStream>,
     first: BytesMut,
@@ -36,7 +36,8 @@ pub(crate) async fn serve(
     let interim = Arc::new(InterimQueue::default());
     let io = TokioIo::new(ValidatingStream::http1(stream, first, Arc::clone(&interim)));
     let mut builder = http1::Builder::new();
-    // Idle and slow clients are timed by us: a slow head is not the same as a silent connection.
+    // hyper's timeout cannot distinguish a slow request head from an idle connection, so the
+    // ingress applies its own.
     builder
         .header_read_timeout(None)
         .max_buf_size(limit::MAX_HEAD_BYTES);
@@ -59,20 +60,21 @@ fn service(
     let context = Arc::clone(context);
     service_fn(move |request: Request<Incoming>| {
         let (context, interim) = (Arc::clone(&context), Arc::clone(&interim));
-        // Boxed: the engine keeps the room of a request for as long as a connection lives, and
+        // Boxed, because hyper keeps the memory of this future for the life of the connection, and
         // most connections are idle.
         Box::pin(async move {
             let mut request = request.map(RequestBody::new);
             let upload = request.body().progress();
             let mut response = context.handle(&mut request, &interim).await;
-            // hyper cannot send interim responses. `Guarded` takes them at the next flush and wakes this task.
+            // hyper cannot send interim responses. `ValidatingStream` sends them at the next flush
+            // and wakes this task.
             poll_fn(|_| match interim.is_empty() {
                 true => Poll::Ready(()),
                 false => Poll::Pending,
             })
             .await;
-            // The engine closes the connection behind an answer that comes before its request has ended, and
-            // leaves it to us to say so.
+            // hyper closes the connection after a response to an incomplete request, but does not
+            // add the header.
             if upload.is_some_and(|upload| !upload.is_done()) {
                 close(&mut response);
             }

@@ -1,8 +1,7 @@
-//! Clients of HTTP/1.1, for as long as their requests are usual.
+//! Serves HTTP/1.1 client connections on the fast path.
 //!
-//! One task carries a request from its first byte to the last of its response: it reads from the client,
-//! writes to the frontend, and back. Nothing is handed over in between, and a client that does nothing
-//! holds no buffer.
+//! One task handles a request from its first byte to the end of the response, including all I/O
+//! with the upstream. An idle connection holds no buffer.
 
 use std::future::poll_fn;
 use std::io;
@@ -28,7 +27,7 @@ use crate::proxy::response_body::TrackedBody;
 use crate::proxy::upstream::error::UpstreamError;
 use crate::server::context::{ActiveRequest, ConnectionContext, TrackedResponse};
 
-/// Serves requests until the client leaves, or sends one that is not usual.
+/// Serves requests until the connection ends, or returns it for a request that needs hyper.
 pub(crate) async fn serve(
     stream: WriteTimeout<ClientStream>,
     first: BytesMut,
@@ -36,7 +35,7 @@ pub(crate) async fn serve(
 ) -> io::Result<Option<Handover>> {
     let conn = SharedConn::new(stream, first);
     loop {
-        // Boxed: a connection that waits for its next request, as most do, has no room for the last one.
+        // Boxed, so that an idle connection does not keep the memory of its last request.
         match Box::pin(exchange(&conn, context)).await? {
             Next::KeepAlive => {}
             Next::Closed => return Ok(None),
@@ -56,16 +55,15 @@ pub(crate) async fn serve(
     }
 }
 
-/// What may follow an exchange.
+/// What happens to the connection after an exchange.
 enum Next {
     KeepAlive,
-    /// Nothing: the connection has ended.
     Closed,
-    /// There was none, for the request is not usual.
+    /// The request needs hyper, and nothing of it was consumed.
     Fallback,
 }
 
-/// Answers the request that was read.
+/// Handles the request that starts in the read buffer.
 async fn exchange(conn: &Arc<SharedConn>, context: &ConnectionContext) -> io::Result<Next> {
     let Some((mut request, close)) = read_request(conn) else {
         return Ok(Next::Fallback);
@@ -84,7 +82,7 @@ async fn exchange(conn: &Arc<SharedConn>, context: &ConnectionContext) -> io::Re
         });
         let response = response.await?;
         poll_fn(|cx| writer.poll(&mut ResponseWriter(conn), cx)).await?;
-        // Who is answered before his request is whole is not waited for.
+        // After a response to an incomplete request, the connection is closed.
         start_response(
             response,
             &method,
@@ -103,7 +101,7 @@ async fn exchange(conn: &Arc<SharedConn>, context: &ConnectionContext) -> io::Re
     Ok(Next::KeepAlive)
 }
 
-/// Takes a usual request, and says whether its client wants no other after it.
+/// Parses a request on the fast path. Also returns whether the client sent `Connection: close`.
 fn read_request(conn: &Arc<SharedConn>) -> Option<(Request<RequestBody>, bool)> {
     let mut state = conn.state();
     let parsed = fast_path::parse(&mut state.unread)?;
@@ -112,8 +110,8 @@ fn read_request(conn: &Arc<SharedConn>) -> Option<(Request<RequestBody>, bool)> 
     Some((parsed.head.map(|()| body), parsed.close))
 }
 
-/// Writes the head of a response, which its body will follow; and says whether the connection ends with it,
-/// as `last` demands or the answer itself.
+/// Prepares a response for writing. Also returns whether the connection closes after it, because of
+/// `close` or of the response's own header.
 fn start_response(
     response: TrackedResponse,
     method: &Method,
@@ -131,7 +129,7 @@ fn start_response(
         false => length,
     };
     let write = |into: &mut BytesMut| {
-        // What follows of a small body is written with it.
+        // A small body is written together with the head.
         let small = match body_length {
             Length::Bytes(length) if length <= MAX_COPIED as u64 => length as usize,
             _ => 0,
@@ -145,7 +143,7 @@ fn start_response(
         }
         match length {
             _ if no_body || declared.is_some() => {}
-            // What the body would be is not known.
+            // The length of the corresponding GET response is unknown.
             Length::Bytes(0) if method == Method::HEAD => {}
             Length::Bytes(length) => {
                 write_field(into, &CONTENT_LENGTH, length.to_string().as_bytes());
@@ -155,14 +153,14 @@ fn start_response(
         if close && !connection {
             write_field(into, &CONNECTION, b"close");
         }
-        // A response without a date gets one from whoever passes it on (RFC 9110, 6.6.1).
+        // A proxy must add a missing `Date` (RFC 9110, 6.6.1).
         if !has_date {
             date::now(|now| write_field(into, &DATE, now));
         }
         into.extend_from_slice(b"\r\n");
     };
     let mut message = MessageWriter::idle();
-    // Trailers are for those who asked for them, and such requests are not usual.
+    // Trailers are only sent after `TE: trailers`, and such requests do not take the fast path.
     message.start(body, body_length, Vec::new(), write);
     (message, closes)
 }
@@ -171,7 +169,9 @@ fn into_io_error(error: WriteError<UpstreamError>) -> io::Error {
     match error {
         WriteError::Io(error) => error,
         WriteError::Body(error) => io::Error::other(error),
-        WriteError::Length => io::Error::other("a response is not as long as it said"),
+        WriteError::Length => {
+            io::Error::other("the response body does not match its declared length")
+        }
     }
 }
 
@@ -179,9 +179,9 @@ fn into_io_error(error: WriteError<UpstreamError>) -> io::Error {
 mod tests {
     use super::*;
 
-    /// Thousands of connections wait for their next request.
+    /// Thousands of idle connections each keep this future.
     #[test]
-    fn a_connection_takes_little_room() {
+    fn the_connection_future_is_small() {
         fn size<T>(
             _: impl FnOnce(WriteTimeout<ClientStream>, BytesMut, &'static ConnectionContext) -> T,
         ) -> usize {

@@ -1,4 +1,4 @@
-//! One stream of a client: its request, and the response within the client's window.
+//! Serves one HTTP/2 stream of a client, and applies flow control to the response.
 
 use std::error::Error;
 use std::future::poll_fn;
@@ -31,7 +31,8 @@ pub(super) async fn serve(
     context: Arc<ConnectionContext>,
     counters: Arc<Http2Counters>,
 ) {
-    // Lets the connection read on, so that a stream that is reset at once reaches no upstream.
+    // Lets the connection read further frames first, so that a stream that is reset immediately
+    // reaches no upstream.
     tokio::task::yield_now().await;
     if poll_fn(|cx| Poll::Ready(respond.poll_reset(cx).is_ready())).await {
         return;
@@ -57,12 +58,13 @@ pub(super) async fn serve(
         other => other.map(drop),
     };
     if let Err(error) = sent {
-        tracing::debug!(%error, "a response was not sent to its end");
+        tracing::debug!(%error, "failed to send a complete response");
         respond.send_reset(error.reason().unwrap_or(Reason::INTERNAL_ERROR));
     }
 }
 
-/// Waits for the response and sends the interim ones. `None` if the client cancels.
+/// Waits for the response, and sends interim responses meanwhile. Returns `None` if the client
+/// cancels.
 async fn wait_for_response(
     context: &ConnectionContext,
     request: &mut Request<RequestBody>,
@@ -94,7 +96,7 @@ async fn wait_for_response(
 
 type PendingBody = (TrackedBody<ActiveRequest>, SendStream<Bytes>);
 
-/// Returns what is left to send, if anything.
+/// Sends the response head. Returns the body and its stream if there is more to send.
 fn send_head(
     response: TrackedResponse,
     head_only: bool,
@@ -141,7 +143,8 @@ async fn send_body(
         };
         counters.pieces.fetch_add(1, Ordering::Relaxed);
         let last = body.is_end_stream();
-        // h2 would queue more than the window allows, and nothing would time a client that never opens it.
+        // h2 would queue more than the window allows, and no timeout would apply to a client that
+        // never opens it.
         loop {
             let capacity = capacity(&mut stream, data.len(), timeout).await;
             let part = data.split_to(capacity.inspect_err(|_| body.abandon())?);
@@ -182,7 +185,8 @@ async fn capacity(
     .await
 }
 
-/// The upstream's own reason if it reset its stream, because gRPC clients derive a status from it.
+/// Returns the upstream's own reason if it reset its stream, because gRPC clients derive a status
+/// from it.
 fn reset_reason(error: &UpstreamError) -> Reason {
     let mut causes = std::iter::successors(error.source(), |&cause| cause.source());
     let reason = causes.find_map(|cause| cause.downcast_ref::<h2::Error>()?.reason());

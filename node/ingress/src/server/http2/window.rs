@@ -1,19 +1,19 @@
 //! The receive windows of a connection, which grow while its client uploads fast.
 //!
-//! A client can make the ingress hold as many bytes as the connection window allows. So whatever exceeds
-//! the initial window comes out of a quota. A window that was granted cannot be withdrawn, and only the
-//! end of the connection returns it.
+//! A client can make the ingress hold as many bytes as the connection window allows. So whatever
+//! exceeds the initial window comes out of a quota. A window that was granted cannot be withdrawn,
+//! and only the end of the connection returns it.
 
 use std::time::{Duration, Instant};
 
 use crate::limit::quota::Share;
 use crate::limit::{CONNECTION_WINDOW, MAX_STREAM_WINDOW, STREAM_WINDOW};
 
-/// The windows grow when two stream windows are uploaded within this time. A client that the window
-/// holds back does that at round-trip times of up to half a second.
+/// The windows grow when two stream windows are uploaded within this time. A client that is limited
+/// by the window reaches that at round-trip times of up to half a second.
 const PERIOD: Duration = Duration::from_secs(1);
 const GROWTH: u32 = 4;
-/// So many streams must stall before they block the uploads of the others.
+/// The number of streams that must stall before they block the uploads of the others.
 const STREAMS_PER_WINDOW: u32 = 4;
 
 #[derive(Debug)]
@@ -36,7 +36,7 @@ impl Window {
         }
     }
 
-    /// The next size of the stream windows, if they should and can grow.
+    /// Returns the next size of the stream windows, if they should and can grow.
     pub(super) fn next_size(&mut self, uploaded: u64, now: Instant) -> Option<u32> {
         let (began, before) = self.period;
         let fast = uploaded - before >= 2 * u64::from(self.stream);
@@ -48,13 +48,14 @@ impl Window {
         (fast && next <= MAX_STREAM_WINDOW && self.share.grow_to(extra)).then_some(next)
     }
 
-    /// Records that the wanted size was announced, and returns the connection window for it.
+    /// Records that the next size was announced, and returns the matching connection window.
     pub(super) fn grow(&mut self) -> u32 {
         self.stream *= GROWTH;
         connection_window(self.stream)
     }
 
-    /// Whether the connection holds a part of the quota and has hardly uploaded since the previous call.
+    /// Returns whether the connection holds part of the quota but has uploaded almost nothing since
+    /// the previous call.
     pub(super) fn is_unused(&mut self, uploaded: u64) -> bool {
         let since = uploaded - std::mem::replace(&mut self.checked, uploaded);
         !self.share.is_empty() && since < u64::from(STREAM_WINDOW)
@@ -70,7 +71,7 @@ mod tests {
     use super::*;
     use crate::limit::quota::Quota;
 
-    /// The window after a minute at this rate.
+    /// Returns the window after a minute of uploading at this rate.
     fn after(bytes_per_second: u64, quota: &Quota) -> Window {
         let start = Instant::now();
         let mut window = Window::new(quota.share(), start);

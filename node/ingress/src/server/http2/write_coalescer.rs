@@ -1,8 +1,8 @@
-//! What the streams of one connection have to say, said at once.
+//! Combines the writes of all streams of an HTTP/2 connection.
 //!
-//! The engine writes whenever a stream has something, and a write costs more than all else that a small answer
-//! does. So what it writes is gathered, and the connection has its turn after those of its streams that are
-//! ready: their answers then leave together.
+//! h2 writes whenever a stream has data, and a write system call costs more than the rest of a
+//! small response. So writes are buffered, and the connection task yields to its ready streams
+//! first. Their responses are then sent together.
 
 use std::io;
 use std::pin::Pin;
@@ -13,28 +13,28 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use crate::server::context::Activity;
 
-/// Bytes that are gathered before some must be taken: a few frames of full size.
+/// The buffer is flushed at this size, which is a few full frames.
 const MAX_BUFFERED: usize = 32 << 10;
-/// Room that a connection keeps while it has nothing to say.
+/// The buffer capacity that an idle connection keeps.
 const IDLE_CAPACITY: usize = 8 << 10;
 
-/// A connection's stream, for the engine.
+/// The stream that h2 uses. It buffers all writes.
 #[derive(Debug)]
 pub(crate) struct WriteCoalescer<S>(Arc<Mutex<Shared<S>>>);
 
-/// Where what was gathered leaves.
+/// Flushes the buffer of a [`WriteCoalescer`].
 #[derive(Debug)]
 pub(crate) struct FlushHandle<S>(Arc<Mutex<Shared<S>>>);
 
-/// The engine's connection. Sends what the engine has written after each of its turns.
+/// Wraps h2's connection future, and flushes the buffer after each poll.
 #[derive(Debug)]
 pub(crate) struct CoalescingConnection<'a, C: Future, S> {
     pub(crate) connection: Pin<&'a mut C>,
     flush_handle: FlushHandle<S>,
     activity: &'a Activity,
-    /// Others had their turn since it was woken.
+    /// The task has already yielded since it was woken.
     yielded: bool,
-    /// What is still to be sent goes first.
+    /// The connection's result, which is held back until the buffer is flushed.
     output: Option<C::Output>,
 }
 
@@ -42,14 +42,14 @@ pub(crate) struct CoalescingConnection<'a, C: Future, S> {
 struct Shared<S> {
     stream: S,
     buffer: Vec<u8>,
-    /// Of `unsent`, what was taken.
+    /// The bytes of `buffer` that have been written.
     written: usize,
-    /// The stream holds something back.
+    /// `stream` may hold written bytes in a buffer of its own.
     unflushed: bool,
     failed: Option<io::Error>,
 }
 
-/// Both ends of a stream that gathers.
+/// Wraps `stream`, and returns the handle that flushes it.
 pub(crate) fn coalesce<S>(stream: S) -> (WriteCoalescer<S>, FlushHandle<S>) {
     let shared = Arc::new(Mutex::new(Shared {
         stream,
@@ -62,7 +62,7 @@ pub(crate) fn coalesce<S>(stream: S) -> (WriteCoalescer<S>, FlushHandle<S>) {
 }
 
 impl<'a, C: Future, S> CoalescingConnection<'a, C, S> {
-    /// `connection` speaks over the other end of `outlet`.
+    /// `connection` must write to the [`WriteCoalescer`] that belongs to `flush_handle`.
     pub(crate) fn new(
         connection: Pin<&'a mut C>,
         flush_handle: FlushHandle<S>,
@@ -79,7 +79,7 @@ impl<'a, C: Future, S> CoalescingConnection<'a, C, S> {
 }
 
 fn lock<S>(shared: &Mutex<Shared<S>>) -> MutexGuard<'_, Shared<S>> {
-    // Only one task ever has it.
+    // The lock is never contended, because only one task uses it.
     shared.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -92,8 +92,8 @@ where
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<C::Output> {
         let this = self.get_mut();
         if this.output.is_none() {
-            // The runtime puts who wakes himself behind all others that are ready. With nothing else under way
-            // there is nobody to wait for.
+            // tokio queues a task that wakes itself behind all other ready tasks. Without active
+            // requests, there is nothing to yield to.
             let idle = this.activity.idle_progress().is_some();
             if !idle && !std::mem::replace(&mut this.yielded, true) {
                 cx.waker().wake_by_ref();
@@ -107,7 +107,7 @@ where
         let mut shared = lock(&this.flush_handle.0);
         match shared.poll_send(cx) {
             Poll::Ready(Err(error)) if this.output.is_none() => {
-                // The engine hears of it when it writes again, which it does in each turn.
+                // h2 gets the error at its next write or flush, which happens in every poll.
                 shared.failed = Some(error);
                 cx.waker().wake_by_ref();
                 Poll::Pending
@@ -119,7 +119,7 @@ where
 }
 
 impl<S: AsyncWrite + Unpin> Shared<S> {
-    /// Sends all that was gathered.
+    /// Writes and flushes the buffer.
     fn poll_send(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         while self.written < self.buffer.len() {
             let rest = &self.buffer[self.written..];
@@ -185,7 +185,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for WriteCoalescer<S> {
         true
     }
 
-    /// Not now: it is sent at the end of the turn.
+    /// Only reports errors. The buffer is flushed after the connection has been polled.
     fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
         Poll::Ready(lock(&self.0).take_error())
     }
@@ -266,7 +266,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_written_in_one_turn_leaves_at_once() {
+    async fn writes_of_one_poll_are_combined() {
         let Pair {
             mut client,
             mut coalescer,
@@ -287,7 +287,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_takes_nothing_is_not_written_for_without_end() {
+    async fn the_buffer_is_bounded_when_the_client_does_not_read() {
         const PIECE: usize = 4 << 10;
         let Pair {
             mut client,
@@ -307,7 +307,8 @@ mod tests {
         let driver = tokio::spawn(async move {
             CoalescingConnection::new(std::pin::pin!(connection), flush_handle, &idle()).await;
         });
-        // On one thread: when it does not go on any more, it waits for its client.
+        // The runtime has one thread, so no more progress means that the writer waits for the
+        // client.
         let mut before = None;
         while before != Some(total.load(Ordering::SeqCst)) {
             before = Some(total.load(Ordering::SeqCst));
@@ -323,7 +324,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_engine_hears_that_its_client_is_gone() {
+    async fn a_write_error_reaches_the_connection() {
         let Pair {
             client,
             mut coalescer,
@@ -348,7 +349,7 @@ mod tests {
             CoalescingConnection::new(connection, flush_handle, &idle()),
         )
         .await;
-        let error = output.expect("it was not woken").unwrap_err();
+        let error = output.expect("the task was not woken").unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::BrokenPipe);
     }
 }

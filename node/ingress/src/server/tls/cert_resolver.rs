@@ -1,4 +1,4 @@
-//! Which certificate a client is shown.
+//! Selects the certificate for a TLS handshake.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use crate::route::router::Router;
 use crate::route::table::Table;
 use crate::route::upstream::Connections;
 
-/// Shows what the table in use says.
+/// Provides certificates and ticket keys from the current route table.
 pub(crate) struct CertResolver<C>(pub(crate) Arc<Router<C>>);
 
 impl<C: Connections> Shows for CertResolver<C> {
@@ -27,9 +27,9 @@ impl<C: Connections> Shows for CertResolver<C> {
     }
 }
 
-/// The certificate of the environment that has the host, if it names that. Else the cluster's own;
-/// also without a host, or for one that nobody has: the request that follows gets a page that says so, where an
-/// alert would say nothing.
+/// Returns the certificate of the environment that has the host. A missing or unknown server name
+/// gets a self-signed certificate, because the error page that follows is more helpful than a TLS
+/// alert.
 fn identity<C>(table: &Table<C>, sni: Option<&str>) -> Option<Identity> {
     let host = sni.and_then(|sni| host::normalise(sni).ok());
     let route = host

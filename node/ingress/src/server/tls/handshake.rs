@@ -1,4 +1,5 @@
-//! Handshakes, bounded: they are the most expensive thing that a stranger can ask for.
+//! Limits the number and duration of TLS handshakes, which are the most expensive work that an
+//! unauthenticated client can cause.
 
 use std::hash::{BuildHasher as _, RandomState};
 use std::io;
@@ -13,15 +14,15 @@ use tokio::time::timeout;
 
 use crate::limit::per_ip::client_key;
 
-/// From the first byte to the last, and for a place before that. Slower is an attack or a broken path.
+/// Includes the wait for a permit. A slower client is an attack or has a broken network.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// At once. Each holds some kilobytes and waits for its client; what they cost in CPU they cost one
-/// after the other, so more would only make all of them slower.
+/// Each handshake holds a few kilobytes while it waits for the client. More concurrency would only
+/// slow all of them down, because they compete for the CPU.
 const MAX_CONCURRENT: usize = 1_024;
 
-/// Of one address, and of those that share a bucket with it: who begins handshakes and does not go on holds up
-/// few others.
+/// For the addresses of one bucket together, so that a client that stalls its handshakes blocks few
+/// others.
 const MAX_PER_BUCKET: usize = MAX_CONCURRENT / 8;
 const BUCKETS: usize = 256;
 
@@ -29,7 +30,8 @@ const BUCKETS: usize = 256;
 pub(crate) struct Handshaker {
     acceptor: WebAcceptor,
     permits: Semaphore,
-    /// Addresses have theirs by a keyed hash: nobody can choose whom he is with.
+    /// A keyed hash assigns addresses to buckets, so that an attacker cannot target a particular
+    /// client.
     buckets: Vec<Semaphore>,
     hasher: RandomState,
 }
@@ -46,9 +48,9 @@ impl Handshaker {
         }
     }
 
-    /// A connection whose client has shaken hands in time; `None` when the handshake was all that
-    /// was asked for.
-    /// `client` is none where it comes for many, and may have all places.
+    /// Performs the handshake. Returns `None` for an ACME challenge, which ends there.
+    ///
+    /// `client` is `None` for a trusted proxy, which has no per-address limit.
     pub(crate) async fn accept(
         &self,
         client: Option<IpAddr>,
@@ -69,7 +71,7 @@ impl Handshaker {
         limit: Duration,
     ) -> io::Result<WebStream> {
         let handshake = async {
-            // Who says nothing holds no place.
+            // A client that has sent nothing takes no permit.
             tcp.peek(&mut [0]).await?;
             let _bucket_permit = match client {
                 Some(client) => Some(self.bucket(client).acquire().await),
@@ -109,7 +111,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_begins_and_does_not_go_on_holds_up_few_others() {
+    async fn stalled_handshakes_of_one_address_take_only_its_share() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let acceptor = WebAcceptor::new(Arc::new(NoCertificates)).unwrap();
@@ -117,7 +119,7 @@ mod tests {
         let (mut silent, mut handshake) = (Vec::new(), tokio::task::JoinSet::new());
         for _ in 0..MAX_PER_BUCKET + 10 {
             let mut client = TcpStream::connect(address).await.unwrap();
-            // The first byte of a record that holds a handshake.
+            // The first byte of a TLS handshake record.
             client.write_all(&[0x16]).await.unwrap();
             silent.push(client);
             let (accepted, _) = listener.accept().await.unwrap();
@@ -143,7 +145,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn whoever_says_nothing_is_let_go() {
+    async fn a_silent_client_takes_no_permit_and_times_out() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let silent = TcpStream::connect(address).await.unwrap();
@@ -154,7 +156,7 @@ mod tests {
         let mut handshake = std::pin::pin!(handshake);
         assert!(futures::poll!(handshake.as_mut()).is_pending());
         let free = || handshakes.permits.available_permits();
-        assert_eq!(free(), MAX_CONCURRENT, "it holds no place");
+        assert_eq!(free(), MAX_CONCURRENT, "the client holds a permit");
         let error = handshake.await.expect_err("no handshake");
         assert_eq!(error.kind(), io::ErrorKind::TimedOut);
         drop(silent);

@@ -1,5 +1,5 @@
-//! What is answered at the door, before a request is routed: that it belongs to another connection, or
-//! to HTTPS.
+//! Responses that depend on the transport and precede routing: ACME challenges, redirects to HTTPS,
+//! and 421 for a request on the wrong TLS connection.
 
 use http::header::{CONTENT_TYPE, HOST, LOCATION};
 use http::{HeaderMap, HeaderValue, Request, Response};
@@ -13,29 +13,28 @@ use crate::route::router::Router;
 use crate::route::table::Table;
 use crate::route::upstream::Connections;
 
-/// What a connection came through.
+/// How a client is connected.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Transport {
-    /// Plain HTTP; and the port that HTTPS is at, if it is served.
+    /// Plain HTTP. `https` is the port for redirects, if HTTPS is served.
     Plain { https: Option<u16> },
-    /// TLS; and the host that was asked for in the handshake, in the one spelling of the table.
+    /// TLS, with the normalised server name from the handshake.
     Tls { sni: Option<String> },
-    /// TLS from a trusted proxy, which uses one connection for any host and does not retry after 421.
+    /// TLS from a trusted proxy, which uses one connection for any host and does not retry after
+    /// 421.
     TrustedTls,
 }
 
-/// What is to be done with a request.
 #[derive(Debug, PartialEq, Eq)]
 enum Decision {
     Proceed,
-    /// The certificate that was shown is not that of the environment.
+    /// The connection's certificate does not belong to the requested environment.
     Misdirected,
-    /// The same in HTTPS.
+    /// Contains the HTTPS URL.
     Redirect(HeaderValue),
 }
 
 impl Transport {
-    /// A connection that asked for this host, if for any.
     pub(crate) fn tls(sni: Option<&str>) -> Self {
         let sni = sni.and_then(|sni| host::normalise(sni).ok());
         Self::Tls {
@@ -50,7 +49,7 @@ impl Transport {
         }
     }
 
-    /// Looks at a request before it is routed; some are answered here.
+    /// Returns a response if the request must not be routed.
     pub(crate) fn intercept<C: Connections, B>(
         &self,
         router: &Router<C>,
@@ -58,7 +57,7 @@ impl Transport {
         request: &Request<B>,
     ) -> Option<Response<ResponseBody>> {
         let table = router.current.load();
-        // Before anything that the environment wishes, or an authority would ask in vain.
+        // Before redirects and maintenance, which would make the challenge fail.
         if let Some(proof) = table
             .tls
             .challenges
@@ -69,7 +68,7 @@ impl Transport {
         if !self.needs_check(&table, request.headers()) {
             return None;
         }
-        // What cannot be routed is refused where it is routed.
+        // An invalid target is rejected later, by the proxy.
         let target = RequestTarget::parse(request, client.scheme).ok()?;
         match self.decide(&table, client.proto, &target) {
             Decision::Proceed => None,
@@ -82,12 +81,12 @@ impl Transport {
         }
     }
 
-    /// Whether there is anything to ask: nearly always this is all that a request costs here.
+    /// A cheap test that lets nearly all requests skip the full check.
     fn needs_check<C>(&self, table: &Table<C>, headers: &HeaderMap) -> bool {
         match self {
             Self::Plain { https } => https.is_some() && table.redirects,
             Self::Tls { sni: Some(sni) } => {
-                // HTTP/2 may say it elsewhere; then it is looked at closely.
+                // HTTP/2 requests usually have no `Host` header, and get the full check.
                 let host = headers.get(HOST);
                 host.is_none_or(|host| host.as_bytes() != sni.as_bytes())
             }
@@ -96,7 +95,7 @@ impl Transport {
         }
     }
 
-    /// `proto` is what the client speaks, which is not always what the connection does.
+    /// `proto` is the client's scheme, which differs from the connection's behind a proxy.
     fn decide<C>(&self, table: &Table<C>, proto: &str, target: &RequestTarget) -> Decision {
         let Some(requested) = table.lookup(&target.host) else {
             return Decision::Proceed;
@@ -104,7 +103,7 @@ impl Transport {
         let requested = &requested.environment;
         match self {
             Self::Plain { https: None } => Decision::Proceed,
-            // Browsers remember it, so it may not lead to a certificate that they do not take.
+            // Browsers cache the redirect, so it must not lead to a certificate that they reject.
             Self::Plain { https: Some(port) }
                 if requested.routes.redirect
                     && proto == "http"
@@ -119,7 +118,7 @@ impl Transport {
                 let sni = sni.as_deref().and_then(|sni| table.lookup(sni));
                 let matches_certificate = match sni {
                     Some(sni) => sni.environment.key == requested.key,
-                    // Then the cluster's own was shown.
+                    // The connection got a self-signed certificate.
                     None => table.tls.is_self_signed(&requested.routes.certificate),
                 };
                 if matches_certificate {
@@ -138,7 +137,7 @@ fn location(target: &RequestTarget, port: u16) -> Option<HeaderValue> {
         port => format!(":{port}"),
     };
     let path = match target.path.path() {
-        // Of the whole server there is no URI but this.
+        // The asterisk form has no URL of its own.
         "*" => "/",
         _ => target
             .path
@@ -152,7 +151,6 @@ fn page<B>(reason: Reason<'_>, request: &Request<B>) -> Response<ResponseBody> {
     error_page::page(reason, request.headers()).map(ResponseBody::page)
 }
 
-/// The answer to an authority.
 fn acme_response(proof: &str) -> Response<ResponseBody> {
     let mut page = Response::new(ResponseBody::page(proof.to_owned()));
     page.headers_mut().insert(

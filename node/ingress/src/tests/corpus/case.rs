@@ -1,39 +1,37 @@
-//! The cases of `cases.txt`, read.
+//! Parses `cases.txt`.
 
 use std::fmt;
 
-/// One case.
 #[derive(Debug)]
 pub(super) struct Case {
     pub(super) name: &'static str,
     pub(super) level: &'static str,
     pub(super) expected: Vec<Expected>,
     pub(super) bytes: Vec<u8>,
-    /// The client says afterwards that nothing more comes.
+    /// The client shuts down its sending side after the bytes.
     pub(super) half_close: bool,
 }
 
-/// An answer that is right.
+/// An acceptable outcome.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Expected {
     Status(u16),
     Success,
-    /// A success after which the connection ends.
+    /// A 2xx response, after which the connection closes.
     SuccessThenClose,
-    /// No answer, and the connection ends.
+    /// The connection closes without a response.
     Close,
-    /// Everything but 101.
+    /// Anything except 101.
     NoSwitch,
 }
 
-/// What was answered.
+/// The actual outcome.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Outcome {
-    /// And whether the connection could be used afterwards.
     Status(u16, ConnectionState),
-    /// The connection ended without one.
+    /// The connection closed without a response.
     None,
-    /// Neither came in time.
+    /// Neither a response nor a close arrived in time.
     Timeout,
 }
 
@@ -44,7 +42,7 @@ pub(super) enum ConnectionState {
 }
 
 impl Case {
-    /// All of them, for this host.
+    /// Returns all cases, with `host` substituted.
     pub(super) fn all(host: &str) -> Vec<Self> {
         let lines = include_str!("cases.txt").lines();
         let content = lines.filter(|line| !line.is_empty() && !line.starts_with('#'));
@@ -122,13 +120,13 @@ impl fmt::Display for Outcome {
             Self::Status(status, ConnectionState::Open) => format!("{status}"),
             Self::Status(status, ConnectionState::Closed) => format!("{status} closed"),
             Self::None => "closed".to_owned(),
-            Self::Timeout => "silent".to_owned(),
+            Self::Timeout => "timeout".to_owned(),
         };
         f.pad(&text)
     }
 }
 
-/// The bytes that a text of the file stands for.
+/// Expands the escapes and placeholders of a line.
 fn bytes(text: &str, host: &str) -> Vec<u8> {
     let mut out = Vec::new();
     let mut rest = text;
@@ -160,7 +158,7 @@ fn braced(inside: &str, host: &str) -> Vec<u8> {
     }
 }
 
-/// The byte, and how many characters it took after the backslash.
+/// Returns the escaped byte, and the length of the escape without its backslash.
 fn escaped(text: &str) -> (u8, usize) {
     match text.as_bytes()[0] {
         b'r' => (b'\r', 1),
@@ -169,6 +167,6 @@ fn escaped(text: &str) -> (u8, usize) {
         b'0' => (0, 1),
         b'\\' => (b'\\', 1),
         b'x' => (u8::from_str_radix(&text[1..3], 16).expect("two digits"), 3),
-        other => panic!("\\{} means nothing", char::from(other)),
+        other => panic!("\\{} is not a valid escape", char::from(other)),
     }
 }

@@ -1,4 +1,4 @@
-//! nginx before the same back end, for comparison; only where it is installed.
+//! Runs nginx in front of a backend, for comparison.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -7,7 +7,7 @@ use std::time::Instant;
 
 use crate::tests::harness::TIMEOUT;
 
-/// Ended when dropped.
+/// Killed when dropped.
 pub(crate) struct Nginx {
     pub(crate) address: SocketAddr,
     process: Child,
@@ -15,17 +15,17 @@ pub(crate) struct Nginx {
 }
 
 impl Nginx {
-    /// None where there is none.
+    /// Returns `None` if nginx is not installed.
     pub(super) fn in_front_of(backend: SocketAddr) -> Option<Self> {
         let program = ["/usr/sbin/nginx", "/usr/local/sbin/nginx", "/usr/bin/nginx"];
         let program = program.into_iter().find(|path| Path::new(path).exists())?;
         Self::start(program, backend)
     }
 
-    /// None if it does not listen.
+    /// Returns `None` if nginx does not start listening.
     pub(crate) fn start(program: &str, backend: SocketAddr) -> Option<Self> {
         let directory = tempfile::tempdir().unwrap();
-        // Freed at once, and nobody else here asks for a port by number.
+        // The port is released immediately. No other test binds a fixed port.
         let address = std::net::TcpListener::bind("127.0.0.1:0")
             .and_then(|listener| listener.local_addr())
             .unwrap();
@@ -69,7 +69,7 @@ impl Drop for Nginx {
     }
 }
 
-/// What one would write to put nginx before an app, with connections kept.
+/// Returns a typical reverse proxy configuration with upstream keepalive.
 fn configuration(listen: SocketAddr, backend: SocketAddr, directory: &Path) -> String {
     let kinds = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"];
     let directory = directory.display();

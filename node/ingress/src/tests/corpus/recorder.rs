@@ -1,4 +1,4 @@
-//! A back end that counts every byte it is sent, and reads it as strictly as it can.
+//! A backend that parses its input as strictly as possible and records it.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
@@ -7,31 +7,30 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_util::task::AbortOnDropHandle;
 
-/// Answers every whole request with its method and target, and remembers it.
+/// Responds to each complete request with its method and target.
 pub(super) struct Recorder {
     pub(super) address: SocketAddr,
     recording: Arc<Mutex<Recording>>,
     _accepting: AbortOnDropHandle<()>,
 }
 
-/// What was received.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Recording {
-    /// Method and target of every request that was there from its first byte to its last.
+    /// The method and target of each complete request.
     pub(super) requests: Vec<String>,
     /// Bytes that belong to no request.
     pub(super) stray_bytes: Vec<String>,
     pub(super) bytes: usize,
 }
 
-/// A request at the beginning of some bytes.
+/// The result of parsing the start of the input.
 enum Parsed {
     Complete {
         line: String,
         length: usize,
     },
     Incomplete,
-    /// Not a request, or one with two readings.
+    /// Not a request, or an ambiguous one.
     Invalid,
 }
 
@@ -54,7 +53,7 @@ impl Recorder {
         }
     }
 
-    /// What was received since the last call.
+    /// Returns what was received since the last call.
     pub(super) fn take(&self) -> Recording {
         std::mem::take(&mut self.recording.lock().unwrap())
     }
@@ -137,7 +136,7 @@ fn parse(bytes: &[u8]) -> Parsed {
     }
 }
 
-/// Bytes of a chunked body with its trailers; None when it has not ended.
+/// Returns the length of a chunked body with its trailers, or `None` if it is incomplete.
 fn chunks(bytes: &[u8]) -> Result<Option<usize>, ()> {
     let mut at = 0;
     loop {

@@ -1,4 +1,5 @@
-//! haproxy and nginx in front of the ingress. The scenario `balancers` has them in front of a cluster.
+//! haproxy and nginx in front of the ingress. The scenario `balancers` has them in front of a
+//! cluster.
 
 use fleet_proto::internal::backend::Protocol;
 

@@ -69,8 +69,8 @@ async fn interim_responses_arrive_in_both_versions() {
     }
 }
 
-/// One direction of a path with a round-trip time of 100 ms. As in Linux, the congestion window starts at ten
-/// segments, doubles with each round trip, and ends at 4 MiB.
+/// One direction of a path with a round-trip time of 100 ms. As in Linux, the congestion window
+/// starts at ten segments, doubles with each round trip, and ends at 4 MiB.
 async fn delay(mut from: OwnedReadHalf, mut to: OwnedWriteHalf) -> io::Result<()> {
     const ONE_WAY: Duration = Duration::from_millis(50);
     const SEGMENTS: usize = 14_600;

@@ -82,7 +82,7 @@ async fn unfinished_uploads_occupy_no_worker() {
     }
 }
 
-/// 5 MB at 50 KB/s.
+/// Uploads 5 MB at 50 KB/s.
 async fn slow_upload(ingress: SocketAddr, delay: Duration) {
     let start = tokio::time::Instant::now() + delay;
     let mut pace = interval_at(start, Duration::from_millis(200));
@@ -95,8 +95,8 @@ async fn slow_upload(ingress: SocketAddr, delay: Duration) {
     assert_eq!(upload.response().await.text(), "5000000");
 }
 
-/// The normal value is that of a second app and ingress without uploads, measured in turns, so that other
-/// load on the machine affects both.
+/// The baseline is a second app and ingress without uploads. Both are measured alternately, so that
+/// other load on the machine affects both.
 #[tokio::test(flavor = "multi_thread")]
 async fn slow_uploads_do_not_delay_other_requests() {
     if !is_long() || !installed(&["gunicorn"]) {

@@ -1,4 +1,4 @@
-//! What authorities that give certificates ask, and are answered.
+//! ACME challenges.
 
 use std::sync::Arc;
 
@@ -19,7 +19,7 @@ use crate::tests::mock_upstream::MockUpstream;
 
 const PAGE: &str = "/.well-known/acme-challenge/page";
 
-/// prod redirects, and an authority asks it in both ways; of stage nobody knows.
+/// Returns a table in which prod redirects to HTTPS and has a pending challenge of each type.
 fn with_challenges(upstream: &MockUpstream, prod: &TestCertificate) -> wire::RouteTable {
     let certificates = vec![cluster_ca().message, prod.to_message("prod")];
     let mut routes = with_certificates(table(1, &[upstream]), &["prod"], certificates);
@@ -31,13 +31,13 @@ fn with_challenges(upstream: &MockUpstream, prod: &TestCertificate) -> wire::Rou
         tls_alpn,
     };
     if let Some(tls) = &mut routes.tls {
-        tls.answers = vec![challenge("page", false), challenge("shake", true)];
+        tls.answers = vec![challenge("page", false), challenge("alpn", true)];
     }
     routes
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_page_for_an_authority_comes_before_redirection_maintenance_and_routing() {
+async fn an_http_challenge_precedes_redirects_maintenance_and_routing() {
     let upstream = MockUpstream::start(1).await;
     let prod = TestCertificate::new(&[HOST]);
     for maintenance in [false, true] {
@@ -45,14 +45,14 @@ async fn a_page_for_an_authority_comes_before_redirection_maintenance_and_routin
         routes.environments[0].maintenance = maintenance;
         let (_control, ingress) = start_ingress(routes).await;
         let expected = (200, "page.thumb".to_owned());
-        // By its host, by another that leads here, and through the other door.
-        for host in [HOST, "nobody.test"] {
+        // The challenge is answered for any host, over both HTTP and HTTPS.
+        for host in [HOST, "unknown.test"] {
             assert_eq!(ingress.get(host, PAGE).await, expected, "{host}");
         }
         let client = Client::trusting(&[&prod.der], &[&version::TLS13]);
         let stream = client.handshake(ingress.https, HOST).await.unwrap();
         assert_eq!(get(stream, HOST, PAGE).await, expected);
-        // What is not known is treated like everything else.
+        // An unknown token is handled like any other request.
         let (status, _) = ingress.get(HOST, "/.well-known/acme-challenge/other").await;
         assert_eq!(status, 308);
         let stream = client.handshake(ingress.https, HOST).await.unwrap();
@@ -71,7 +71,7 @@ async fn a_page_for_an_authority_comes_before_redirection_maintenance_and_routin
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_host_that_the_certificate_does_not_name_is_not_sent_there() {
+async fn a_host_that_the_certificate_does_not_cover_is_not_redirected() {
     let upstream = MockUpstream::start(1).await;
     let (ca, other) = (cluster_ca(), TestCertificate::new(&["other.test"]));
     let certificates = vec![ca.message.clone(), other.to_message("prod")];
@@ -79,15 +79,15 @@ async fn a_host_that_the_certificate_does_not_name_is_not_sent_there() {
     routes.environments[0].redirect = true;
     let (_control, ingress) = start_ingress(routes).await;
     assert_eq!(ingress.get(HOST, "/").await, (200, "1".to_owned()));
-    // It is shown one that does.
+    // The host gets a self-signed certificate instead.
     let client = Client::trusting(&[&ca.der], &[&version::TLS13]);
     let stream = client.handshake(ingress.https, HOST).await.unwrap();
     assert_eq!(get(stream, HOST, "/").await, (200, "1".to_owned()));
 }
 
-/// After a request that asks for an upgrade the scanner reads nothing as HTTP.
+/// The framing validator stops checking after an upgrade request.
 #[tokio::test(flavor = "multi_thread")]
-async fn an_upgrade_that_is_answered_at_the_door_ends_the_connection() {
+async fn an_intercepted_upgrade_request_closes_the_connection() {
     let upstream = MockUpstream::start(1).await;
     let prod = TestCertificate::new(&[HOST]);
     let (_control, ingress) = start_ingress(with_challenges(&upstream, &prod)).await;
@@ -102,13 +102,13 @@ async fn an_upgrade_that_is_answered_at_the_door_ends_the_connection() {
         );
         assert!(
             client.response_or_close().await.is_none(),
-            "{path}: a second answer"
+            "{path}: a second response"
         );
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_handshake_for_an_authority_shows_the_proof_and_ends_there() {
+async fn an_alpn_challenge_serves_its_certificate_and_closes() {
     let upstream = MockUpstream::start(1).await;
     let prod = TestCertificate::new(&[HOST]);
     let (_control, ingress) = start_ingress(with_challenges(&upstream, &prod)).await;
@@ -120,17 +120,17 @@ async fn a_handshake_for_an_authority_shows_the_proof_and_ends_there() {
     let session = stream.get_ref().1;
     assert_eq!(session.alpn_protocol(), Some(&b"acme-tls/1"[..]));
     let [served] = session.peer_certificates().unwrap() else {
-        panic!("one certificate alone");
+        panic!("expected exactly one certificate");
     };
-    let digest = sha256(b"shake.thumb");
+    let digest = sha256(b"alpn.thumb");
     assert!(served.windows(32).any(|window| window == digest));
     let mut rest = Vec::new();
     let ended = tokio::time::timeout(TIMEOUT, stream.read_to_end(&mut rest)).await;
     assert_eq!(ended.expect("the connection is closed").unwrap(), 0);
 
-    // Hosts of which nobody asked: an alert and not a certificate.
+    // A host without a pending challenge gets a TLS alert.
     assert!(handshake("stage.shop.test", &["acme-tls/1"]).await.is_err());
-    // Who speaks something else too is a client like others.
+    // A client that also offers another protocol is treated as a normal client.
     let stream = handshake(HOST, &["acme-tls/1", "http/1.1"]).await.unwrap();
     let session = stream.get_ref().1;
     assert_eq!(session.alpn_protocol(), Some(&b"http/1.1"[..]));
@@ -138,7 +138,7 @@ async fn a_handshake_for_an_authority_shows_the_proof_and_ends_there() {
     assert!(upstream.requests().is_empty());
 }
 
-/// Shakes hands as an authority does, believing anything.
+/// Performs a handshake without verifying the certificate, as an ACME server does.
 async fn acme_handshake(
     address: std::net::SocketAddr,
     host: &str,
@@ -157,10 +157,10 @@ async fn acme_handshake(
     let handshake = TlsConnector::from(Arc::new(config)).connect(host, tcp);
     tokio::time::timeout(TIMEOUT, handshake)
         .await
-        .expect("a handshake or its end")
+        .expect("the handshake finishes")
 }
 
-/// The tests look at what is shown themselves.
+/// The tests inspect the certificate themselves.
 #[derive(Debug)]
 struct AcceptAnyCertificate;
 

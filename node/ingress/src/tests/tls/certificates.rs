@@ -6,7 +6,7 @@ use fleet_proto::internal as wire;
 use fleet_trust::SelfSignedIssuer;
 use rcgen::{CertificateParams, DistinguishedName, DnType, IsCa, KeyPair};
 
-/// A certificate as an operator brings it, signed by itself.
+/// A self-signed certificate that stands in for one that an operator adds.
 pub(crate) struct TestCertificate {
     pub(super) der: Vec<u8>,
     key: Vec<u8>,
@@ -17,7 +17,8 @@ impl TestCertificate {
         let hosts: Vec<String> = hosts.iter().map(ToString::to_string).collect();
         let mut params = CertificateParams::new(hosts).unwrap();
         params.is_ca = IsCa::ExplicitNoCa;
-        // Clients that believe many try all of one name, and not for ever.
+        // Each certificate gets a unique subject, because clients try only a limited number of
+        // roots with the same name.
         params.distinguished_name = DistinguishedName::new();
         let name = format!("{:032x}", rand::random::<u128>());
         params.distinguished_name.push(DnType::CommonName, name);
@@ -38,7 +39,6 @@ impl TestCertificate {
     }
 }
 
-/// The cluster's own.
 pub(super) struct ClusterCa {
     pub(super) der: Vec<u8>,
     pub(super) message: wire::ServedCertificate,
@@ -77,7 +77,7 @@ fn tls(certificates: Vec<wire::ServedCertificate>) -> wire::ServedTls {
     }
 }
 
-/// The table with certificates, of which each environment shows the one that stands at its place.
+/// Adds `certificates` to a table. Each environment uses the one at its own index in `names`.
 pub(super) fn with_certificates(
     mut table: wire::RouteTable,
     names: &[&str],

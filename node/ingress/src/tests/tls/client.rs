@@ -1,4 +1,4 @@
-//! A client that says which certificates it believes.
+//! A TLS client with configurable trust roots.
 
 use std::io;
 use std::net::SocketAddr;
@@ -51,14 +51,13 @@ impl Client {
         Self(config)
     }
 
-    /// Says for nobody what host it wants.
     pub(super) fn without_sni(&self) -> Self {
         let mut config = self.0.clone();
         config.enable_sni = false;
         Self(config)
     }
 
-    /// Resumes sessions; clones remember together.
+    /// Enables session resumption. Clones share the session cache.
     pub(super) fn with_resumption(mut self) -> Self {
         self.0.resumption = Resumption::in_memory_sessions(32);
         self
@@ -74,11 +73,11 @@ impl Client {
         };
         tokio::time::timeout(TIMEOUT, handshake)
             .await
-            .expect("a handshake or its end")
+            .expect("the handshake finishes")
     }
 }
 
-/// Status and body of one GET, after which the connection is closed.
+/// Sends one GET, closes the connection, and returns the status and body.
 pub(super) async fn get(stream: Stream, host: &str, path: &str) -> (u16, String) {
     let (mut sender, driving) = open(stream).await;
     let response = request(&mut sender, host, path).await;
@@ -102,7 +101,7 @@ pub(super) async fn request(sender: &mut Sender, host: &str, path: &str) -> (u16
     };
     tokio::time::timeout(TIMEOUT, response)
         .await
-        .expect("an answer")
+        .expect("a response")
 }
 
 pub(super) async fn get_h2(stream: Stream, host: &str, path: &str) -> (u16, String) {
@@ -112,7 +111,7 @@ pub(super) async fn get_h2(stream: Stream, host: &str, path: &str) -> (u16, Stri
     let uri = format!("https://{host}{path}");
     let request = Request::get(uri).body(Empty::<Bytes>::new()).unwrap();
     let sent = tokio::time::timeout(TIMEOUT, sender.send_request(request)).await;
-    let response = status_and_body(sent.expect("an answer").unwrap()).await;
+    let response = status_and_body(sent.expect("a response").unwrap()).await;
     driving.abort();
     response
 }

@@ -1,4 +1,4 @@
-//! What is said of handshakes.
+//! TLS in metrics and in the access log.
 
 use rustls::version;
 
@@ -9,7 +9,7 @@ use crate::tests::mock_upstream::MockUpstream;
 use crate::tests::observability::ObservedIngress;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn handshakes_are_counted_by_how_they_end() {
+async fn handshakes_are_counted_by_result() {
     let upstream = MockUpstream::start(1).await;
     let given = TestCertificate::new(&[HOST]);
     let mut routes = with_certificates(
@@ -25,7 +25,7 @@ async fn handshakes_are_counted_by_how_they_end() {
         let stream = client.handshake(https, HOST).await.unwrap();
         assert_eq!(get(stream, HOST, "/").await.0, 200);
     }
-    // It believes nobody who is here.
+    // This client does not trust the server's certificate.
     let distrusting = Client::trusting(&[&TestCertificate::new(&[HOST]).der], &[&version::TLS12]);
     assert!(distrusting.handshake(https, HOST).await.is_err());
 

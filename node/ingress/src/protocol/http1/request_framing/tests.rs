@@ -9,13 +9,13 @@ fn scan_error(bytes: &[u8]) -> Option<Violation> {
         .map(|error| error.violation)
 }
 
-/// A GET or POST with these lines after the request line and Host.
+/// Returns a POST request with `lines` after the `Host` header.
 fn with(lines: &str) -> String {
     format!("POST / HTTP/1.1\r\nHost: a\r\n{lines}")
 }
 
 #[test]
-fn what_passes() {
+fn valid_requests_are_accepted() {
     let table = [
         "GET / HTTP/1.1\r\nHost: a\r\n\r\n",
         "\r\nGET / HTTP/1.1\r\nHost: a\r\n\r\n",
@@ -40,7 +40,7 @@ fn what_passes() {
 }
 
 #[test]
-fn what_does_not() {
+fn invalid_requests_are_rejected() {
     let table = [
         ("GET / HTTP/1.1\nHost: a\r\n\r\n", Violation::BareLf),
         ("GET / HTTP/1.1\r\nHost: a\n\r\n", Violation::BareLf),
@@ -176,15 +176,13 @@ fn memory_is_bounded() {
     assert_eq!(error.map(|error| error.violation), Some(Violation::TooLong));
 
     let mut validator = FramingValidator::default();
-    validator
-        .scan(with("").as_bytes())
-        .expect("a good beginning");
+    validator.scan(with("").as_bytes()).expect("a valid prefix");
     let error = (0..1 << 20).find_map(|_| validator.scan(b"X: yyyyyyyy\r\n").err());
     assert_eq!(error.map(|error| error.violation), Some(Violation::TooLong));
 }
 
 #[test]
-fn a_long_life_of_small_requests_is_no_long_head() {
+fn the_head_limit_applies_to_each_request_separately() {
     let mut validator = FramingValidator::default();
     let request = with("Transfer-Encoding: chunked\r\n\r\n5\r\nhello\r\n0\r\nX: y\r\n\r\n");
     for _ in 0..10_000 {
@@ -193,9 +191,9 @@ fn a_long_life_of_small_requests_is_no_long_head() {
 }
 
 proptest! {
-    /// How the bytes are cut into reads changes nothing.
+    /// The result does not depend on how the bytes are split into reads.
     #[test]
-    fn pieces_are_read_as_the_whole(
+    fn split_input_gives_the_same_result(
         parts in proptest::collection::vec(prop_oneof![
             Just("GET / HTTP/1.1\r\nHost: a\r\n\r\n"),
             Just("POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 5\r\n\r\nhello"),

@@ -5,7 +5,7 @@ use fleet_proto::internal as wire;
 use super::*;
 use crate::tests::tls::certificates::TestCertificate;
 
-/// Nobody has brought a certificate, so the cluster's own is shown.
+/// Returns a table in which all environments use self-signed certificates.
 fn table() -> Arc<Table<()>> {
     with(false, "self-signed", wire::ServedTls::default())
 }
@@ -46,18 +46,18 @@ fn target(host: &str, uri: &str) -> RequestTarget {
 }
 
 #[test]
-fn a_connection_is_good_for_one_environment() {
+fn a_tls_connection_serves_one_environment() {
     let table = table();
     for (sni, host, proceeds) in [
         (Some("www.prod.test"), "www.prod.test", true),
-        // Of the same environment: one connection may serve both.
+        // One connection can serve all hosts of an environment.
         (Some("www.prod.test"), "api.prod.test:8443", true),
         (Some("www.prod.test"), "qa.test", false),
-        // Whatever nobody has gets the page that says so.
-        (Some("www.prod.test"), "nobody.test", true),
-        // The cluster's own was shown to these, and is what prod shows.
+        // An unknown host proceeds to its 404 page.
+        (Some("www.prod.test"), "unknown.test", true),
+        // These connections got a self-signed certificate, which prod uses too.
         (None, "www.prod.test", true),
-        (Some("nobody.test"), "www.prod.test", true),
+        (Some("unknown.test"), "www.prod.test", true),
     ] {
         let transport = Transport::tls(sni);
         let decision = transport.decide(&table, "https", &target(host, "/"));
@@ -74,7 +74,7 @@ fn a_connection_is_good_for_one_environment() {
         |transport: Transport, headers: &HeaderMap| transport.needs_check(&table, headers);
     assert!(
         !needs_check(Transport::tls(Some("WWW.prod.test.")), &named),
-        "nothing to ask"
+        "no check is needed"
     );
     assert!(needs_check(Transport::tls(Some("qa.test")), &named));
     assert!(needs_check(
@@ -85,7 +85,7 @@ fn a_connection_is_good_for_one_environment() {
 }
 
 #[test]
-fn plain_http_is_sent_to_https_where_that_is_wished_and_served() {
+fn plain_http_is_redirected_if_enabled_and_https_is_served() {
     let tls = wire::ServedTls {
         certificates: vec![TestCertificate::new(&["www.prod.test"]).to_message("shop")],
         ..wire::ServedTls::default()
@@ -113,8 +113,8 @@ fn plain_http_is_sent_to_https_where_that_is_wished_and_served() {
             "https://www.prod.test:8443/a%0d%0ab",
         ),
         (443, "www.prod.test", "*", "https://www.prod.test/"),
-        (443, "nobody.test", "/", "Proceed"),
-        // Not what the certificate is for.
+        (443, "unknown.test", "/", "Proceed"),
+        // The certificate does not cover this host.
         (443, "api.prod.test", "/", "Proceed"),
     ] {
         assert_eq!(
@@ -129,7 +129,7 @@ fn plain_http_is_sent_to_https_where_that_is_wished_and_served() {
         "HTTPS is not served here"
     );
     assert_eq!(redirect(&off, Some(443), "www.prod.test", "/"), "Proceed");
-    // A proxy before us has spoken TLS with the client already.
+    // A proxy in front has already terminated the client's TLS.
     let transport = Transport::Plain { https: Some(443) };
     let decision = transport.decide(&on, "https", &target("www.prod.test", "/"));
     assert_eq!(decision, Decision::Proceed);

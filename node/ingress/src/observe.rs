@@ -33,6 +33,7 @@ pub(crate) use self::metrics::{ReleaseMetrics, RouteMetrics, render};
 pub(crate) use self::registry::StatsRegistry;
 pub(crate) use self::request_record::{ByteCounter, RequestRecord};
 pub(crate) use self::request_stats::{ReleaseLabels, RequestStats};
+
 /// The counters and the access log of one ingress.
 #[derive(Debug)]
 pub(crate) struct Observer {

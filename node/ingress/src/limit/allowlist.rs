@@ -105,8 +105,8 @@ mod tests {
             (&[&Vec::new()], "10.1.2.3", false),
         ];
         for (lists, address, expected) in table {
-            let admission = Allowlist::new(lists.iter().copied());
-            let allows = admission.allows(address.parse().unwrap());
+            let allowlist = Allowlist::new(lists.iter().copied());
+            let allows = allowlist.allows(address.parse().unwrap());
             assert_eq!(allows, expected, "{address} with {lists:?}");
         }
     }

@@ -108,14 +108,14 @@ pub(crate) fn client_key(address: IpAddr) -> impl Hash {
 /// Returns the entry for `tag`, evicting another if necessary. Returns `None` if all entries have
 /// something in flight.
 fn find_or_evict(bucket: &mut Bucket, tag: u64) -> Option<&mut Entry> {
-    let own = bucket.iter().position(|entry| entry.tag == tag);
+    let existing = bucket.iter().position(|entry| entry.tag == tag);
     let evict = || {
         let entries = bucket.iter().enumerate();
         let free = entries.filter(|(_, entry)| entry.in_flight == 0);
         free.min_by_key(|(_, entry)| entry.due)
             .map(|(index, _)| index)
     };
-    let entry = &mut bucket[own.or_else(evict)?];
+    let entry = &mut bucket[existing.or_else(evict)?];
     if entry.tag != tag {
         *entry = Entry {
             tag,

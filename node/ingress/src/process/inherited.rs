@@ -99,8 +99,8 @@ fn number(variable: &'static str) -> Result<Option<i32>, Error> {
 }
 
 fn take(number: i32, name: &str) -> Result<OwnedFd, Error> {
-    let own = pidfd_open(getpid(), PidfdFlags::empty());
-    let taken = own.and_then(|own| pidfd_getfd(own, number, PidfdGetfdFlags::empty()));
+    let pidfd = pidfd_open(getpid(), PidfdFlags::empty());
+    let taken = pidfd.and_then(|pidfd| pidfd_getfd(pidfd, number, PidfdGetfdFlags::empty()));
     taken.map_err(|source| Error::Take {
         number,
         name: name.to_owned(),

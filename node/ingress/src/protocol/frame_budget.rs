@@ -173,12 +173,13 @@ impl FrameBudget {
     }
 
     fn credit_time(&mut self, now_ms: u64) {
-        let whole = now_ms.saturating_sub(self.credited_until_ms) * CREDIT_PER_SECOND as u64 / 1000;
-        if whole > 0 {
+        let earned =
+            now_ms.saturating_sub(self.credited_until_ms) * CREDIT_PER_SECOND as u64 / 1000;
+        if earned > 0 {
             self.credited_until_ms = now_ms;
-            let whole = whole.min(MAX_BALANCE as u64) as i64;
-            self.credit(whole);
-            let resets = whole * EARLY_RESETS / CREDIT_PER_SECOND;
+            let earned = earned.min(MAX_BALANCE as u64) as i64;
+            self.credit(earned);
+            let resets = earned * EARLY_RESETS / CREDIT_PER_SECOND;
             self.early_resets = (self.early_resets + resets).min(EARLY_RESETS);
         }
     }

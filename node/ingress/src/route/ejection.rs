@@ -110,7 +110,7 @@ mod tests {
                         Some(end) => {
                             prop_assert!(!ejected, "ejected while ejected");
                             failures += 1;
-                            let needed = if previous_length.is_some() { 1 } else { FAILURE_THRESHOLD };
+                            let needed = previous_length.map_or(FAILURE_THRESHOLD, |_| 1);
                             prop_assert!(failures >= needed);
                             let length = end - now;
                             prop_assert!((1_000..=30_000).contains(&length));

@@ -262,6 +262,10 @@ fn canonicalise<C>(routes: &mut EnvironmentRoutes, pools: &[Pool<C>]) {
     for (backend, upstream) in backends.zip(pools.iter().flat_map(|pool| &pool.upstreams)) {
         backend.address = upstream.address.to_string();
     }
+    for pool in &mut routes.pools {
+        // Copied, because the decoded key would keep the whole receive buffer alive.
+        pool.sticky_key = pool.sticky_key.to_vec().into();
+    }
     let settings = routes.settings.get_or_insert_default();
     if settings.response_timeout_ms == DEFAULT_RESPONSE_TIMEOUT_MS {
         settings.response_timeout_ms = 0;

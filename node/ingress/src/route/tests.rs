@@ -157,6 +157,25 @@ fn an_invalid_table_is_rejected_and_changes_nothing() {
     }
 }
 
+#[test]
+fn a_delta_is_validated_together_with_the_current_table() {
+    let router = Router::<()>::new();
+    router.apply(table()).expect("a valid table");
+    let mut upsert = table().environments;
+    upsert[0].environment = "stage".to_owned();
+    let delta = wire::RouteDelta {
+        base_generation: 4,
+        generation: 5,
+        upsert,
+        ..wire::RouteDelta::default()
+    };
+    assert_eq!(
+        router.apply_delta(delta),
+        Err(InvalidRoutes::DuplicateUpstream(7))
+    );
+    assert_eq!(router.to_message(), Some(table()));
+}
+
 /// Bounds the network traffic that reports cause in a large cluster.
 #[test]
 fn the_load_report_of_an_upstream_takes_at_most_64_bytes() {

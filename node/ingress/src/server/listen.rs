@@ -186,7 +186,7 @@ impl Server {
         let mut stream =
             WriteTimeout::new(stream, self.proxy.timeouts.send).with_permits((permit, ip_permit));
         // Proxies open connections before they have a request for them.
-        let (first_byte, idle) = match origin.trusted {
+        let (first_read, idle) = match origin.trusted {
             true => (
                 self.proxy.timeouts.proxy_idle,
                 self.proxy.timeouts.proxy_idle,
@@ -195,7 +195,7 @@ impl Server {
         };
         let result = tokio::select! {
             biased;
-            result = tokio::time::timeout(first_byte, detect_protocol(&mut stream)) => result,
+            result = tokio::time::timeout(first_read, detect_protocol(&mut stream)) => result,
             () = reached(&mut phase, Phase::ClosingIdle) => return Ok(()),
         };
         let Some((protocol, first)) = result.unwrap_or(Ok(None))? else {

@@ -142,13 +142,13 @@ async fn the_allowlist_uses_x_forwarded_for_from_a_trusted_proxy() {
     ] {
         assert_eq!(status(&mut client, headers).await, expected, "{headers}");
     }
-    let reported: Vec<_> = upstream
+    let forwarded_for: Vec<_> = upstream
         .requests()
         .iter()
         .map(|seen| seen.headers["x-forwarded-for"].to_str().unwrap().to_owned())
         .collect();
     assert_eq!(
-        reported,
+        forwarded_for,
         [
             "192.0.2.7, 127.0.0.1",
             "192.0.2.8, 127.0.0.1",
@@ -262,9 +262,9 @@ async fn each_address_has_its_own_rate_limit() {
     });
     let (_control, ingress) = start_behind(limited, true).await;
     let mut client = ingress.connect().await;
-    let mut admitted_of = async |address: &str, count_limit: usize| {
+    let mut count_admitted = async |address: &str, attempts: usize| {
         let mut admitted = 0;
-        for _ in 0..count_limit {
+        for _ in 0..attempts {
             let response = request(&mut client, &format!("X-Forwarded-For: {address}\r\n")).await;
             match response.status {
                 200 => admitted += 1,
@@ -275,14 +275,14 @@ async fn each_address_has_its_own_rate_limit() {
         admitted
     };
     let began = std::time::Instant::now();
-    let first = admitted_of("192.0.2.1", 20).await;
-    let other = admitted_of("192.0.2.2", 3).await;
+    let first = count_admitted("192.0.2.1", 20).await;
+    let other = count_admitted("192.0.2.2", 3).await;
     // An IPv6 /64 counts as one address.
-    let six = admitted_of("2001:db8::1", 2).await + admitted_of("2001:db8::2", 18).await;
+    let ipv6 = count_admitted("2001:db8::1", 2).await + count_admitted("2001:db8::2", 18).await;
     let seconds = 1 + usize::try_from(began.elapsed().as_secs()).unwrap();
     assert!((3..=3 + seconds).contains(&first), "{first} in {seconds} s");
     assert_eq!(other, 3, "addresses are limited separately");
-    assert!((3..=3 + seconds).contains(&six), "{six} in {seconds} s");
+    assert!((3..=3 + seconds).contains(&ipv6), "{ipv6} in {seconds} s");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -150,7 +150,7 @@ async fn a_normal_client_can_ping_and_cancel() {
         &header_block("/"),
     ));
     write.write_all(&frames).await.unwrap();
-    let answered = async {
+    let body = async {
         loop {
             let mut header = [0; 9];
             read.read_exact(&mut header).await.expect("a response");
@@ -164,8 +164,6 @@ async fn a_normal_client_can_ping_and_cancel() {
             }
         }
     };
-    let response = tokio::time::timeout(TIMEOUT, answered)
-        .await
-        .expect("in time");
+    let response = tokio::time::timeout(TIMEOUT, body).await.expect("in time");
     assert_eq!(response, b"1");
 }

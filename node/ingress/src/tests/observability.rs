@@ -186,9 +186,9 @@ async fn every_request_is_counted_once_for_any_outcome() {
     ];
     assert_eq!(reasons.map(page), [1.0, 1.0, 1.0, 1.0, 0.0]);
     let time = &metrics["fleet_release_request_duration_seconds"];
-    let whole = time.samples.iter().filter(|s| s.name.ends_with("_count"));
+    let counts = time.samples.iter().filter(|s| s.name.ends_with("_count"));
     assert_eq!(
-        whole.map(|sample| sample.value).sum::<f64>(),
+        counts.map(|sample| sample.value).sum::<f64>(),
         8.0,
         "one request had no response"
     );
@@ -209,8 +209,8 @@ async fn every_request_is_counted_once_for_any_outcome() {
         (&posted["bytes_received"], &posted["bytes_sent"]),
         (&5.into(), &3.into())
     );
-    let place = ["app", "environment", "release", "service"].map(|name| &posted[name]);
-    assert_eq!(place, ["shop", "prod", "R1", "www"]);
+    let route = ["app", "environment", "release", "service"].map(|name| &posted[name]);
+    assert_eq!(route, ["shop", "prod", "R1", "www"]);
     assert_eq!(
         (&posted["frontend"], &posted["client"]),
         (&1.into(), &"127.0.0.1".into())
@@ -307,14 +307,14 @@ async fn releases_that_share_a_host_are_counted_separately() {
         ..table(1, &[])
     };
     let (_control, observed) = ObservedIngress::start(routes).await;
-    let mut answered = BTreeMap::<String, f64>::new();
+    let mut responses = BTreeMap::<String, f64>::new();
     for _ in 0..60 {
         let (_, by) = observed.ingress.get(HOST, "/").await;
-        *answered.entry(by).or_default() += 1.0;
+        *responses.entry(by).or_default() += 1.0;
     }
     let metrics = observed.metrics_after(60).await;
     let of = |name| metrics["fleet_release_requests_total"].sum(&release("prod", name));
-    assert_eq!([of("R1"), of("R2")], [answered["1"], answered["2"]]);
+    assert_eq!([of("R1"), of("R2")], [responses["1"], responses["2"]]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -252,12 +252,15 @@ proptest! {
                 }
                 Step::Begin(entropy) => match router.acquire(&request(HOST, entropy)) {
                     Selection::Upstream(guard) => {
-                        prop_assert!(now.as_ref().is_some_and(|now| now.contains(&guard.upstream.id)));
+                        let id = guard.upstream.id;
+                        prop_assert!(now.as_ref().is_some_and(|now| now.contains(&id)));
                         guards.push((guard, since));
                     }
                     _ => prop_assert!(now.as_ref().is_none_or(Vec::is_empty)),
                 },
-                Step::End(which) if !guards.is_empty() => drop(guards.swap_remove(which % guards.len())),
+                Step::End(which) if !guards.is_empty() => {
+                    drop(guards.swap_remove(which % guards.len()));
+                }
                 Step::End(_) => {}
                 Step::Report => drop(router.take_status(0)),
             }

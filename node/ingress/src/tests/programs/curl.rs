@@ -61,11 +61,11 @@ async fn interim_responses_arrive_in_both_versions() {
             upstream.read_until(b"\r\n\r\nbody").await.unwrap();
             upstream.send([HINTS, FINAL].concat()).await;
         };
-        let (shown, ()) = tokio::join!(output(&mut curl), upstream);
-        let heads = shown.lines().filter(|line| line.starts_with("HTTP/"));
+        let (printed, ()) = tokio::join!(output(&mut curl), upstream);
+        let heads = printed.lines().filter(|line| line.starts_with("HTTP/"));
         let statuses: Vec<_> = heads.filter_map(|line| line.split(' ').nth(1)).collect();
-        assert_eq!(statuses, ["100", "103", "200"], "{shown}");
-        assert!(shown.contains("link: </a.css>; rel=preload"), "{shown}");
+        assert_eq!(statuses, ["100", "103", "200"], "{printed}");
+        assert!(printed.contains("link: </a.css>; rel=preload"), "{printed}");
     }
 }
 
@@ -128,8 +128,10 @@ async fn uploads_over_a_long_path_are_about_as_fast_in_both_versions() {
             tokio::spawn(delay(near.0, far.1));
             tokio::spawn(delay(far.0, near.1));
         };
-        let (shown, ()) = tokio::join!(output(&mut curl), connect);
-        let time = shown.strip_prefix(&format!("{LENGTH} 0 ")).expect(&shown);
+        let (printed, ()) = tokio::join!(output(&mut curl), connect);
+        let time = printed
+            .strip_prefix(&format!("{LENGTH} 0 "))
+            .expect(&printed);
         seconds.push(time.replace(',', ".").parse::<f64>().unwrap());
     }
     println!("HTTP/1.1: {} s, HTTP/2: {} s", seconds[0], seconds[1]);

@@ -56,10 +56,10 @@ async fn an_http_challenge_precedes_redirects_maintenance_and_routing() {
         let (status, _) = ingress.get(HOST, "/.well-known/acme-challenge/other").await;
         assert_eq!(status, 308);
         let stream = client.handshake(ingress.https, HOST).await.unwrap();
-        let theirs = get(stream, HOST, "/.well-known/acme-challenge/other").await;
+        let forwarded = get(stream, HOST, "/.well-known/acme-challenge/other").await;
         match maintenance {
-            true => assert_eq!(theirs.0, 503),
-            false => assert_eq!(theirs, (200, "1".to_owned())),
+            true => assert_eq!(forwarded.0, 503),
+            false => assert_eq!(forwarded, (200, "1".to_owned())),
         }
     }
     let lines: Vec<_> = upstream

@@ -40,7 +40,7 @@ use crate::proxy::webhook::WebhookRelay;
 use crate::route::router::Router;
 use crate::route::upstream::Connections as _;
 use crate::server::listen::{ListenerKind, Server};
-use crate::server::tls::cert_resolver::CertResolver;
+use crate::server::tls::cert_resolver::TableCertResolver;
 use crate::server::tls::handshake::Handshaker;
 use crate::trust::Trust;
 
@@ -324,7 +324,7 @@ impl Ingress {
         if listeners.https.is_empty() {
             return Ok(());
         }
-        let resolver = Arc::new(CertResolver(Arc::clone(&self.proxy.router)));
+        let resolver = Arc::new(TableCertResolver(Arc::clone(&self.proxy.router)));
         let acceptor = WebAcceptor::new(resolver).map_err(io::Error::other)?;
         let handshakes = Arc::new(Handshaker::new(acceptor));
         for listener in listeners.https {

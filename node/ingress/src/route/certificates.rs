@@ -84,7 +84,7 @@ impl Certificates {
     /// Returns the certificate `name` if it covers `host`, and otherwise a self-signed one.
     pub(crate) fn identity(&self, name: &str, host: &str) -> Option<Identity> {
         match self.parsed(name) {
-            Some(Parsed::Provided(identity)) if identity.names(host) => Some(identity.clone()),
+            Some(Parsed::Provided(identity)) if identity.covers(host) => Some(identity.clone()),
             Some(Parsed::Provided(identity)) => self
                 .self_signed(Some(host))
                 .or_else(|| Some(identity.clone())),
@@ -107,7 +107,7 @@ impl Certificates {
 
     /// Returns whether the certificate `name` is valid for `host` and is not self-signed.
     pub(crate) fn covers(&self, name: &str, host: &str) -> bool {
-        matches!(self.parsed(name), Some(Parsed::Provided(identity)) if identity.names(host))
+        matches!(self.parsed(name), Some(Parsed::Provided(identity)) if identity.covers(host))
     }
 
     /// Returns whether environments with the certificate `name` are served a self-signed one.

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use fleet_trust::{Identity, Shows, TicketKeys};
+use fleet_trust::{CertResolver, Identity, TicketKeys};
 
 use crate::protocol::host;
 use crate::route::router::Router;
@@ -10,14 +10,14 @@ use crate::route::table::Table;
 use crate::route::upstream::Connections;
 
 /// Provides certificates and ticket keys from the current route table.
-pub(crate) struct CertResolver<C>(pub(crate) Arc<Router<C>>);
+pub(crate) struct TableCertResolver<C>(pub(crate) Arc<Router<C>>);
 
-impl<C: Connections> Shows for CertResolver<C> {
+impl<C: Connections> CertResolver for TableCertResolver<C> {
     fn identity(&self, host: Option<&str>) -> Option<Identity> {
         identity(&self.0.current.load(), host)
     }
 
-    fn answer(&self, host: &str) -> Option<Identity> {
+    fn acme_challenge(&self, host: &str) -> Option<Identity> {
         let host = host::normalise(host).ok()?;
         self.0.current.load().tls.challenges.identity(&host)
     }

@@ -167,10 +167,10 @@ mod tests {
             .spawn()
             .unwrap();
         // The first sample may have begun before the process started. The second has not.
-        let begun = lifetimes.samples();
+        let before = lifetimes.samples();
         assert!(wait::blocking(wait::DEFAULT_DEADLINE, || lifetimes
             .samples()
-            >= begun + 2));
+            >= before + 2));
         child.kill().unwrap();
         child.wait().unwrap();
         let seen = lifetimes.stop().unwrap();

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use anyhow::Result;
+use anyhow::{Context as _, Result};
 use fleet_proto::v1::ProcessStatus;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -53,6 +53,15 @@ impl Sampler {
         let _ = self.stop.send(true);
         Ok(self.task.await?)
     }
+}
+
+/// Returns the lowest number of healthy frontends and the highest total.
+pub fn extremes(samples: &[Sample]) -> Result<(usize, usize)> {
+    let healthy = samples.iter().map(|sample| sample.healthy).min();
+    let total = samples.iter().map(|sample| sample.total).max();
+    healthy
+        .zip(total)
+        .context("no node responded to the sampler")
 }
 
 async fn sample(apis: &[Api], app: &str, service: &str) -> Option<Sample> {

@@ -18,7 +18,7 @@ use fleet_cluster_tests::history::History;
 use fleet_cluster_tests::images::{self, Project, Registry};
 use fleet_cluster_tests::load_chart::LoadChart;
 use fleet_cluster_tests::process::Role;
-use fleet_cluster_tests::sampler::Sampler;
+use fleet_cluster_tests::sampler::{self, Sampler};
 use fleet_cluster_tests::scaling::{self, CountSampler};
 use fleet_cluster_tests::workload::RunningLoad;
 use fleet_cluster_tests::{binaries, faults, process_tracker, wait};
@@ -282,11 +282,7 @@ async fn promote(cluster: &Cluster, shop: &mut Shop, idle: &str, table: &mut Tab
     let sampler = Sampler::start(cluster.apis()?, app::APP, "www");
     cli.ok(&["releases", "promote", "-a", app::APP]).await?;
     let samples = sampler.stop().await?;
-    let healthy = samples.iter().map(|sample| sample.healthy).min();
-    let total = samples.iter().map(|sample| sample.total).max();
-    let (healthy, total) = healthy
-        .zip(total)
-        .context("no node responded to the sampler")?;
+    let (healthy, total) = sampler::extremes(&samples)?;
     // The default deployment bounds are 50 % and 200 % of the six frontends.
     ensure!(healthy >= 3, "only {healthy} frontends were healthy");
     ensure!(total <= 12, "there were {total} frontends at once");

@@ -178,13 +178,13 @@ impl Experiment {
             self.load.wait_for_requests(PERIOD_REQUESTS / 2).await?;
         }
         let to = Instant::now();
-        let cpu_share = self.ingress.cpu_time()?.saturating_sub(used);
+        let cpu_time = self.ingress.cpu_time()?.saturating_sub(used);
         self.periods.push(Period {
             attack,
             from,
             to,
             growth_mib: self.resident()? - size,
-            cpu_share: cpu_share.as_secs_f64() / to.duration_since(from).as_secs_f64(),
+            cpu_share: cpu_time.as_secs_f64() / to.duration_since(from).as_secs_f64(),
         });
         if let Some(attacker) = attacker {
             attacker.end().await?;
@@ -294,9 +294,9 @@ fn maximum(periods: &[Period], attack: Attack, of: impl Fn(&Period) -> f64) -> f
 /// Returns the baseline p99. The p99 during the attack must be less than twice as high.
 fn baseline(attack: Attack, periods: &[Period], histories: &Histories) -> Duration {
     let without = p99(periods, None, &histories.proxied);
-    match std::env::var_os("FLEET_LONG") {
-        Some(_) => without.max(MIN_BASELINE),
-        None => without
+    match long_run() {
+        true => without.max(MIN_BASELINE),
+        false => without
             .max(SHORT_MIN_BASELINE)
             .max(p99(periods, Some(attack), &histories.direct)),
     }

@@ -9,7 +9,7 @@ use fleet_cluster_tests::cluster::Cluster;
 use fleet_cluster_tests::live_output::LiveOutput;
 use fleet_cluster_tests::long_run;
 use fleet_cluster_tests::process::Role;
-use fleet_cluster_tests::sampler::Sampler;
+use fleet_cluster_tests::sampler::{self, Sampler};
 use fleet_cluster_tests::{faults, wait};
 use tokio::process::Child;
 
@@ -120,11 +120,7 @@ async fn promote_and_kill(
     }
     cluster.ready().await?;
     let samples = sampler.stop().await?;
-    let healthy = samples.iter().map(|sample| sample.healthy).min();
-    let total = samples.iter().map(|sample| sample.total).max();
-    let (healthy, total) = healthy
-        .zip(total)
-        .context("no node responded to the sampler")?;
+    let (healthy, total) = sampler::extremes(&samples)?;
     // The default deployment bounds are 50 % and 200 %.
     ensure!(
         healthy >= COUNT / 2,

@@ -186,7 +186,7 @@ async fn check_rejected_order(cluster: &Cluster, pebble: &Pebble) -> Result<()> 
     ensure!(certificate["acme"]["state"] == "due", "{certificate}");
     let listed = cluster.cli.ok(&["cert", "list"]).await?.stdout;
     ensure!(
-        listed.contains("tried again") && listed.contains("rejectedIdentifier"),
+        listed.contains("next attempt") && listed.contains("rejectedIdentifier"),
         "{listed}"
     );
     Ok(())

@@ -92,7 +92,7 @@ pub struct Globals {
     /// Wait until the change is complete, and show progress
     #[arg(short, long, global = true, help_heading = GLOBAL)]
     pub wait: bool,
-    /// Read from the node that answers, without asking the leader
+    /// Read from the connected node without contacting the leader
     #[arg(long, global = true, help_heading = GLOBAL)]
     pub stale: bool,
     /// Give up after this time: seconds, or 500ms, 90s, 10m, 1h

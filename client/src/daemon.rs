@@ -54,8 +54,8 @@ impl Daemon {
     }
 }
 
-/// Returns FLEET_SOCKET, or the default socket. If only `fleetd --dev` has a socket, which is in the
-/// user's state directory, returns that one.
+/// Returns FLEET_SOCKET, or the default socket. If only `fleetd --dev` has a socket, which is in
+/// the user's state directory, returns that one.
 fn socket_path(invocation: &Invocation) -> PathBuf {
     if let Some(path) = invocation.variable("FLEET_SOCKET") {
         return PathBuf::from(path);

@@ -222,7 +222,8 @@ fn is_comment(text: &str) -> bool {
     matches!(text.trim_start().chars().next(), None | Some('#'))
 }
 
-/// The padded last line of wrapped base64 is a valid assignment. As a name, it would appear in events.
+/// The padded last line of wrapped base64 is a valid assignment. It must be rejected, because part
+/// of a secret would appear in events as a variable name.
 fn is_base64_end(line: &str) -> bool {
     let data = line.trim_end_matches('=');
     line.len().is_multiple_of(4)

@@ -271,7 +271,7 @@ mod tests {
 
     #[test]
     fn undecodable_details_are_ignored() {
-        let odd = Status::with_details(Code::NotFound, "gone", vec![0xff, 0xff].into());
-        assert_eq!(Failure::from(&odd).message, "gone");
+        let status = Status::with_details(Code::NotFound, "gone", vec![0xff, 0xff].into());
+        assert_eq!(Failure::from(&status).message, "gone");
     }
 }

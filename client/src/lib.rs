@@ -4,6 +4,9 @@
 //! (requests to the cluster), `connection` (retries and failover) and `view` (the response as text
 //! or JSON). The client enforces no rules of the cluster: it sends the request and prints the
 //! response.
+//!
+//! The commands and their output are compatible with the command lines of two other deployment
+//! platforms, Anchor Fleet and Convox, so that existing scripts keep working.
 
 pub mod args;
 mod commands;

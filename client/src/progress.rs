@@ -59,8 +59,8 @@ pub(crate) async fn rollout(
     })
 }
 
-/// Waits for a goal such as a build, and prints its log. Without `verbose` it shows only the last line,
-/// below the current task.
+/// Waits for a goal such as a build, and prints its log. Without `verbose` it shows only the last
+/// line, below the current task.
 ///
 /// # Errors
 /// As [`wait`].

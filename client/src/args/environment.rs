@@ -101,8 +101,8 @@ pub struct UnloadArgs {
     pub no_confirm: bool,
 }
 
-/// Anchor Fleet's options for cloning, which is not implemented. A new environment is always empty, so
-/// the `--no-` forms are accepted.
+/// Anchor Fleet's options for cloning, which is not implemented. A new environment is always empty,
+/// so the `--no-` forms are accepted.
 #[derive(Debug, Args)]
 pub struct CloneOptions {
     #[arg(long, hide = true)]
@@ -162,7 +162,8 @@ pub enum VariableVerb {
         #[arg(long, value_name = "RELEASE")]
         release: Option<String>,
     },
-    /// Set variables; without arguments, or with --replace, also read NAME=VALUE lines from standard input
+    /// Set variables; without arguments, or with --replace, also read a .env file from standard
+    /// input
     Set(SetArgs),
     /// Remove variables
     Unset {

@@ -17,18 +17,18 @@ use crate::session::Session;
 use crate::view::BuiltView;
 
 pub(super) async fn build(session: &mut Session, options: BuildArgs) -> Result {
-    let built = create(session, options, Purpose::Build).await?;
-    session.console.print_json(&built)
+    let view = create(session, options, Purpose::Build).await?;
+    session.console.print_json(&view)
 }
 
 pub(super) async fn deploy(session: &mut Session, options: DeployArgs) -> Result {
     let verbose = options.verbose;
-    let built = create(session, options.build, Purpose::Deploy { verbose }).await;
-    let mut built = promotion::with_live_release(session, built).await?;
-    let release = built.release_id.clone();
+    let view = create(session, options.build, Purpose::Deploy { verbose }).await;
+    let mut view = promotion::with_live_release(session, view).await?;
+    let release = view.release_id.clone();
     let promoted = promotion::promote(session, release, options.promote, verbose);
-    built.promotion = Some(promoted.await?);
-    session.console.print_json(&built)
+    view.promotion = Some(promoted.await?);
+    session.console.print_json(&view)
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -76,11 +76,11 @@ async fn create(session: &mut Session, options: BuildArgs, purpose: Purpose) -> 
         progress::log(session, target, verbose).await?;
     }
     session.console.end_task("OK");
-    let built = BuiltView::from(&response);
+    let view = BuiltView::from(&response);
     let console = &mut session.console;
-    console.line(&format!("Build: {}", built.build_id))?;
-    console.release_id(&built.release_id)?;
-    Ok(built)
+    console.line(&format!("Build: {}", view.build_id))?;
+    console.release_id(&view.release_id)?;
+    Ok(view)
 }
 
 /// Returns the commit that describes a directory. Packing does not need git, so an error from git

@@ -1,4 +1,4 @@
-//! `exec`, and what `attach`, `cp` and `proxy` share with it.
+//! `exec`, and the session handling that `attach`, `cp` and `proxy` share with it.
 
 pub(super) mod copy;
 mod pipe;
@@ -25,7 +25,8 @@ const OPEN_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long to wait for the node to confirm a hang-up.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// After the exit status, `close` only has to reach the socket. Its confirmation would cost a round trip.
+/// After the exit status, `close` only has to reach the socket. Its confirmation would cost a round
+/// trip.
 const FLUSH_TIMEOUT: Duration = Duration::from_millis(5);
 
 pub(super) async fn run(session: &mut Session, options: ExecArgs) -> Result {

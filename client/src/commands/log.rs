@@ -75,8 +75,8 @@ async fn view(session: &mut Session, options: ViewArgs) -> Result {
         return Err(Failure::usage("which environment?").hint(usage));
     }
     let now = session.invocation.now_ms;
-    let moment = |at| LogTime::At(at).instant(now);
-    let end = options.end_time.map(moment);
+    let instant = |at| LogTime::At(at).instant(now);
+    let end = options.end_time.map(instant);
     let day_before = Instant {
         unix_ms: end
             .map_or(now, |end| end.unix_ms.min(now))
@@ -87,7 +87,7 @@ async fn view(session: &mut Session, options: ViewArgs) -> Result {
         environment,
         release: release.unwrap_or_default(),
         group: group.unwrap_or_default(),
-        start: Some(options.start_time.map_or(day_before, moment)),
+        start: Some(options.start_time.map_or(day_before, instant)),
         end,
         stale: session.globals.stale,
         page_size: 0,

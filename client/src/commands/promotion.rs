@@ -14,7 +14,8 @@ use crate::progress;
 use crate::session::Session;
 use crate::view::{PromotionView, label};
 
-/// Promotes a release (empty: the pending changes) and waits for the result. `verbose` prints every step.
+/// Promotes a release (empty: the pending changes) and waits for the result. `verbose` prints every
+/// step.
 pub(super) async fn promote(
     session: &mut Session,
     release: String,
@@ -61,12 +62,17 @@ pub(super) async fn with_live_release<T>(session: &mut Session, result: Result<T
     let Ok(environment) = target_environment(session).await else {
         return Err(failure);
     };
-    let name = environment.name;
-    Err(failure.hint(match environment.active_release.as_str() {
+    let Environment {
+        name,
+        active_release,
+        active_release_id,
+        ..
+    } = environment;
+    Err(failure.hint(match active_release.as_str() {
         "" => format!("no release is live in {name}"),
-        name => format!(
+        release => format!(
             "release {} is live in {name}",
-            label(&environment.active_release_id, name)
+            label(&active_release_id, release)
         ),
     }))
 }

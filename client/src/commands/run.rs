@@ -113,7 +113,8 @@ async fn detached(session: &mut Session, mut job: Process) -> Result {
     outcome(&job, exit_status(&job))
 }
 
-/// With `needs_output`, a job whose output was not received is a failure: it may be redirected to a file.
+/// With `needs_output`, a job whose output was not received is a failure, because the output may be
+/// redirected to a file.
 async fn connect(session: &mut Session, job: Process, needs_output: bool) -> Result {
     if has_ended(job.status()) {
         return ended_unattached(session, &job, needs_output);

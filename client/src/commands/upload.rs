@@ -14,10 +14,10 @@ use crate::failure::{Failure, Result};
 use crate::session::Session;
 
 /// The refresh interval of the progress bar.
-const REDRAW: Duration = Duration::from_millis(100);
+const REDRAW_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A smaller upload ends before a bar could be read.
-const BAR_FROM_BYTES: u64 = 1_000_000;
+const MIN_BYTES_FOR_BAR: u64 = 1_000_000;
 
 /// Where the steps of an upload are printed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -56,16 +56,16 @@ impl Steps {
         }
     }
 
-    pub(super) fn end<T>(self, session: &mut Session, ended: &Result<T>, detail: &str) -> Result {
+    pub(super) fn end<T>(self, session: &mut Session, result: &Result<T>, detail: &str) -> Result {
         match self {
-            Self::Stdout => session.console.end_step(ended),
+            Self::Stdout => session.console.end_step(result),
             Self::Task => Ok(()),
             Self::Stderr => {
                 if !session.console.is_json() {
                     let done = format!("OK{detail}");
                     session
                         .console
-                        .eprintln(if ended.is_ok() { &done } else { "" });
+                        .eprintln(if result.is_ok() { &done } else { "" });
                 }
                 Ok(())
             }
@@ -141,7 +141,7 @@ async fn send(
 ) -> Result<bool> {
     let connection = session.connection().await?;
     let sent = Arc::new(AtomicU64::new(0));
-    let large = artefact.size >= BAR_FROM_BYTES;
+    let large = artefact.size >= MIN_BYTES_FOR_BAR;
     let own_line = steps != Steps::Task && !session.console.is_json();
     let bar = (large && own_line && session.console.stderr_is_terminal)
         .then(|| progress_bar(Some(artefact.size)).with_prefix(text.to_owned()));
@@ -151,7 +151,7 @@ async fn send(
     }
     let sending = connection.upload(artefact, file, sent.clone());
     let drawing = async {
-        let mut ticks = tokio::time::interval(REDRAW);
+        let mut ticks = tokio::time::interval(REDRAW_INTERVAL);
         loop {
             ticks.tick().await;
             let sent = sent.load(Ordering::Relaxed);

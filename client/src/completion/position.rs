@@ -119,7 +119,7 @@ impl<'a> Cursor<'a> {
                 env: None,
                 output: Format::Text,
                 wait: false,
-                // Any node can answer, also without a leader.
+                // Any node can serve the lists, even without a leader.
                 stale: true,
                 timeout: None,
             },

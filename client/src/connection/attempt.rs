@@ -37,7 +37,7 @@ impl From<Status> for AttemptError {
     }
 }
 
-/// A status that the client created for a failed connection has a source. One from a server has not.
+/// Only a status that the client itself created for a failed connection has a source.
 fn is_transport_error(status: &Status) -> bool {
     status.source().is_some()
         || (status.code() == Code::Internal && status.message().contains("h2 protocol error"))

@@ -18,7 +18,9 @@ where
 {
     async fn invoke(&self, channel: Channel, request: Request<Q>) -> Result<A, Status> {
         let mut client = C::open(channel);
-        Ok(self(&mut client, request).await?.into_inner())
+        // The future of a tonic call is large, and every caller would embed it.
+        let response = Box::pin(self(&mut client, request)).await?;
+        Ok(response.into_inner())
     }
 }
 

@@ -190,7 +190,8 @@ fn is_label(word: &str) -> bool {
         && bytes.all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-')
 }
 
-/// Returns whether a word refers to a release: a git name, an `R` or `B` id, `active` or `previous`.
+/// Returns whether a word refers to a release: a git name, an `R` or `B` id, `active` or
+/// `previous`.
 #[must_use]
 pub fn is_release_reference(word: &str) -> bool {
     matches!(word, "active" | "previous") || is_git_name(word) || is_id(word)

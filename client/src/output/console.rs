@@ -5,15 +5,14 @@ use std::io::{self, Read, Write};
 
 use serde::Serialize;
 
+use super::echo::EchoOff;
+use super::escape::escape;
 use super::json::to_json;
 use super::task::Tasks;
 use crate::args::Format;
 use crate::exit::Exit;
 use crate::failure::{Failure, Result};
 use crate::invocation::Invocation;
-
-use super::echo::EchoOff;
-use super::escape::escape;
 
 const MAX_INPUT_BYTES: u64 = 8 << 20;
 
@@ -66,7 +65,7 @@ impl Console {
         self.stdout_is_terminal || self.format == Format::Wide
     }
 
-    /// Begins a step that may take long, to be ended by [`Console::end_task`].
+    /// Shows a step that may take long, until [`Console::end_task`] is called.
     pub(crate) fn begin_task(&mut self, text: &str) {
         if self.is_json() {
             return;
@@ -157,8 +156,8 @@ impl Console {
     }
 
     /// Completes the status line, with `OK` if the step succeeded.
-    pub(crate) fn end_step<T>(&mut self, ended: &Result<T>) -> Result {
-        self.status(if ended.is_ok() { "OK\n" } else { "\n" })
+    pub(crate) fn end_step<T>(&mut self, result: &Result<T>) -> Result {
+        self.status(if result.is_ok() { "OK\n" } else { "\n" })
     }
 
     /// Prints a status line.

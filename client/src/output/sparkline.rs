@@ -31,8 +31,8 @@ mod tests {
         assert_eq!(sparkline(&[Some(1.0), None, Some(2.0)], 2.0), "▅ █");
         assert_eq!(sparkline(&[Some(0.0), Some(0.0)], 0.0), "▁▁");
         assert_eq!(sparkline(&[], 1.0), "");
-        let odd = [f64::NAN, f64::INFINITY, -1.0].map(Some);
-        assert_eq!(sparkline(&odd, 1.0), "   ");
+        let invalid = [f64::NAN, f64::INFINITY, -1.0].map(Some);
+        assert_eq!(sparkline(&invalid, 1.0), "   ");
         assert_eq!(sparkline(&[Some(9.0)], 1.0), "█");
     }
 }

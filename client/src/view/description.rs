@@ -1,5 +1,5 @@
-//! `env describe`, in Anchor Fleet's layout. Rows that Anchor Fleet did not have appear only when they differ
-//! from the default.
+//! `env describe`, in the layout of Anchor Fleet. Additional rows appear only when they differ from
+//! the default.
 
 use fleet_proto::v1::{
     Endpoint, EnvironmentDescription, LoadedRelease, PreviousReleaseState, Rollout, Waiting,

@@ -50,7 +50,7 @@ async fn contexts_are_kept_private_and_used() {
     at_home(LIST).run().await;
     let bearers = |fake: &Fake| -> Vec<String> {
         let seen = fake.calls();
-        // Each list asks for two pages.
+        // Each list requests two pages.
         seen.iter()
             .step_by(2)
             .map(|call| call.authorization.clone())

@@ -106,6 +106,8 @@ pub(crate) struct Script {
     pub(crate) limits: Vec<fleet_proto::v1::SetRequestLimitsRequest>,
     /// Whether Promote reports that the rollout is already running.
     pub(crate) rollout_running: bool,
+    /// The git name of the active release of every environment.
+    pub(crate) active_release: String,
 }
 
 #[derive(Clone, Default)]

@@ -37,6 +37,15 @@ async fn a_rollback_fails_with_its_cause_and_the_last_output() {
 }
 
 #[tokio::test]
+async fn a_failed_rollout_names_the_live_release() {
+    let fake = Fake::default();
+    fake.script.lock().unwrap().active_release = "8ef9d2f".to_owned();
+    fake.script.lock().unwrap().streams = [vec![end(ProgressOutcome::Failed, "crashed")]].into();
+    let outcome = fleet(PROMOTE, &[&fake.serve().await]).run().await;
+    outcome.expect(Exit::Failed, &["hint: release 8ef9d2f is live in prod\n"]);
+}
+
+#[tokio::test]
 async fn a_broken_stream_resumes_at_the_last_index() {
     let fake = Fake::default();
     {

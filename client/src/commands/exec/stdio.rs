@@ -86,7 +86,8 @@ async fn forward(
     session: &mpsc::Sender<Input>,
     terminal: bool,
 ) -> Option<Signal> {
-    // With a terminal, Ctrl-C is a key, so a signal is meant for the client. Otherwise the second one is.
+    // With a terminal, Ctrl-C is sent as a key, so a signal is meant for the client. Without one,
+    // the first signal is passed on and the second ends the client.
     let mut pass_on = !terminal;
     // The size may have changed since the command started.
     let mut signal = Signal::WINCH;

@@ -1,7 +1,7 @@
 //! The Environments service of the fake node.
 //!
-//! It dispatches by method name and does not implement the generated trait, so that the RPC of a new
-//! setting needs no code here.
+//! It dispatches by method name and does not implement the generated trait, so that the RPC of a
+//! new setting needs no code here.
 
 use std::convert::Infallible;
 use std::task::{Context, Poll};
@@ -152,6 +152,7 @@ fn describe(
     fake.record(&request, call)?;
     let environment = Environment {
         name: message.environment.clone(),
+        active_release: fake.script.lock().unwrap().active_release.clone(),
         status: EnvironmentStatus::Running.into(),
         ..Default::default()
     };

@@ -68,11 +68,11 @@ impl Fake {
     fn begin_upload(&self, header: &UploadBlobHeader) -> (Option<Status>, Option<usize>, Vec<u8>) {
         let mut script = self.script.lock().unwrap();
         script.offsets.push(header.offset);
-        let there = script
+        let index = script
             .partial
             .iter()
             .position(|(digest, _)| *digest == header.sha256);
-        let bytes = there.map(|at| script.partial.remove(at).1);
+        let bytes = index.map(|at| script.partial.remove(at).1);
         (
             script.errors.pop_front(),
             script.breaks.pop_front(),
@@ -120,8 +120,8 @@ impl builds_server::Builds for Fake {
     async fn check(&self, request: Request<CheckBuildRequest>) -> RpcResult<CheckBuildResponse> {
         let mut script = self.script.lock().unwrap();
         script.checks.push(request.into_inner());
-        let answer = script.check.clone().map(Response::new);
-        answer.ok_or_else(|| Status::unimplemented(""))
+        let response = script.check.clone().map(Response::new);
+        response.ok_or_else(|| Status::unimplemented(""))
     }
 
     async fn list(&self, _: Request<ListBuildsRequest>) -> RpcResult<ListBuildsResponse> {

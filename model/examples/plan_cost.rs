@@ -1,6 +1,6 @@
-//! Plans the same step of a rolling update again and again, for an instruction counter to watch:
-//! `plan_cost FRONTENDS ROUNDS`. With 0 rounds it only gets there, so that the difference between
-//! two runs is the planning alone. `./dev bench` runs it.
+//! Repeats the plan for one step of a rolling update, for an instruction counter: `plan_cost
+//! FRONTENDS ROUNDS`. With 0 rounds it runs only the setup, so the difference between two runs is
+//! the cost of planning. `./dev bench` runs it.
 
 use std::sync::Arc;
 
@@ -43,7 +43,7 @@ struct Cluster {
 }
 
 impl Cluster {
-    /// Twenty nodes, and an active release whose frontends are all healthy.
+    /// Creates twenty nodes and an active release whose frontends are all healthy.
     fn new(frontends: u32) -> Self {
         let mut cluster = Self {
             state: State::genesis(),
@@ -76,8 +76,8 @@ impl Cluster {
         cluster
     }
 
-    /// The next release has begun to take over: half of its frontends are healthy, the old ones
-    /// they replace are gone, and one more has just become healthy.
+    /// Promotes the next release until half of the frontends are replaced and one more has just
+    /// become healthy.
     fn roll_half_way(&mut self) {
         self.promote("bbbb222");
         self.settle(self.frontends / 2);
@@ -87,7 +87,7 @@ impl Cluster {
         }
     }
 
-    /// Plans, and lets workers do as they are told, until `most` frontends have become healthy.
+    /// Plans and simulates the workers until `max` frontends have become healthy.
     fn settle(&mut self, most: u32) {
         let mut healthy = 0;
         loop {
@@ -112,7 +112,7 @@ impl Cluster {
         }
     }
 
-    /// Reports of frontends that could be healthy now.
+    /// Returns a healthy report for each starting frontend.
     fn pending(&self) -> Vec<Command> {
         self.reports(Phase::Healthy, |desired, phase| {
             desired == Desired::Run && phase < Phase::Healthy

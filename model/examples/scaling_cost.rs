@@ -1,7 +1,7 @@
-//! Plans again and again what autoscaling has to look at, for an instruction counter to watch:
-//! `scaling_cost SERVICES CHANGED ROUNDS`, ten frontends each service, of which CHANGED have news.
-//! With 0 rounds it only gets there, so that the difference between two runs is the planning alone.
-//! `./dev bench planning` runs it.
+//! Repeats an autoscaling plan, for an instruction counter: `scaling_cost SERVICES CHANGED ROUNDS`.
+//! Each service has ten frontends, and CHANGED services have new samples. With 0 rounds it runs
+//! only the setup, so the difference between two runs is the cost of planning. `./dev bench
+//! planning` runs it.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -21,12 +21,10 @@ use fleet_model::{
     time::Millis,
 };
 
-/// Frontends of each service.
 const EACH: u32 = 10;
-/// Services of each app.
 const OF_APP: u32 = 10;
 const NODES: u64 = 100;
-/// Enough for a decision to be made.
+/// Enough samples for a decision.
 const SECONDS: u64 = 24;
 
 fn main() -> Result<(), &'static str> {
@@ -36,11 +34,11 @@ fn main() -> Result<(), &'static str> {
         return Err("usage: scaling_cost SERVICES CHANGED ROUNDS");
     };
     let mut cluster = Cluster::new(services);
-    // All are heard of, at steps that leave no gap.
+    // All services report, often enough to leave no gap.
     for second in (0..SECONDS).step_by(8) {
         cluster.hear(second, services);
     }
-    // Looked at a moment before, so that only what there is news of is due.
+    // Take a snapshot first, so that only the services with new samples are due.
     cluster.signals.snapshot(cluster.at(SECONDS));
     cluster.hear(SECONDS, changed);
     let now = cluster.at(SECONDS);
@@ -63,7 +61,7 @@ struct Cluster {
 }
 
 impl Cluster {
-    /// Apps of ten services each, everything active and healthy.
+    /// Creates apps with ten active, healthy services each.
     fn new(services: u32) -> Self {
         let mut state = State::genesis();
         for number in 1..=NODES {
@@ -134,7 +132,7 @@ impl Cluster {
         self.activate(&loaded);
     }
 
-    /// As if it had been started and activated, which takes long where there are thousands.
+    /// Edits the state directly, because starting thousands of frontends with commands is slow.
     fn activate(&mut self, key: &LoadedKey) {
         let state = &mut self.state;
         if let Some(loaded) = state.loaded.get_mut(key) {
@@ -174,8 +172,7 @@ impl Cluster {
         self.state.now.plus(Millis::seconds(second))
     }
 
-    /// Agents and an ingress tell of the frontends of the first `services`: they are saturated, so
-    /// that there is something to decide.
+    /// Reports the frontends of the first `services` as saturated, so that they must be scaled.
     fn hear(&mut self, second: u64, services: u32) {
         let now = self.at(second);
         let frontends = 1..=u64::from(services * EACH);
@@ -225,7 +222,7 @@ impl Cluster {
     }
 }
 
-/// Ten services of ten frontends each that follow their CPU.
+/// Returns a manifest with ten services that are scaled by CPU.
 fn manifest() -> Manifest {
     let service = Service {
         targets: Targets {

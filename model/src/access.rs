@@ -1,5 +1,4 @@
-//! Who may reach an environment, and how much may be asked of it: whitelists, which environments refer
-//! to by name, and limits.
+//! Access control for environments: named IP whitelists and request limits.
 
 use std::collections::BTreeSet;
 
@@ -7,25 +6,24 @@ use fleet_wire::{Wire, with};
 
 use crate::{State, Time, environment::Environment, ids::EnvironmentKey, network::Network};
 
-/// The whitelist that exists from the beginning, admits everybody and cannot be changed.
+/// The built-in, read-only whitelist that allows all clients.
 pub const ALLOW_ALL: &str = "allow-all";
 
-/// Rules of one whitelist (surface.md A.3).
+/// The maximum number of rules in one whitelist.
 pub const MAX_RULES: usize = 50;
 
-/// Whitelists of a cluster. All that are used travel with the route table.
+/// The maximum number of whitelists. All whitelists in use are part of the route table.
 pub const MAX_WHITELISTS: usize = 1_000;
 
-/// Requests a second, at once, or in flight, that a limit may allow; beyond it a typo is more likely
-/// than a wish.
+/// The maximum value of a rate, burst or in-flight limit. A larger value is probably a typo.
 pub const MAX_LIMIT: u32 = 1_000_000;
 
-/// Who may reach an environment.
+/// The networks whose clients may reach an environment.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct Whitelist {
     #[wire(1)]
     pub name: String,
-    /// Without any, nobody may.
+    /// An empty set denies all clients.
     #[wire(2)]
     pub rules: BTreeSet<Network>,
     #[wire(3)]
@@ -35,7 +33,7 @@ pub struct Whitelist {
 }
 
 impl Whitelist {
-    /// The one every cluster has.
+    /// Returns the built-in whitelist [`ALLOW_ALL`].
     #[must_use]
     pub fn allow_all() -> Self {
         let all = ["0.0.0.0/0", "::/0"];
@@ -48,18 +46,17 @@ impl Whitelist {
     }
 }
 
-/// What is let through at once, and at what pace; what is absent is without limit. Each ingress counts
-/// by itself.
+/// Concurrency and rate limits; `None` means unlimited. Each ingress counts separately.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Wire)]
 pub struct Limit {
-    /// Requests in flight.
+    /// The maximum number of requests in flight.
     #[wire(1)]
     pub in_flight: Option<u32>,
     #[wire(2)]
     pub rate: Option<Rate>,
 }
 
-/// Requests a second in the long run, and how many may come at once after a silence.
+/// A token bucket: the sustained rate and the burst size.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Wire)]
 pub struct Rate {
     #[wire(1)]
@@ -69,22 +66,22 @@ pub struct Rate {
     pub burst: u32,
 }
 
-/// The limits of an environment.
+/// The request limits of an environment.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Wire)]
 pub struct RequestLimits {
-    /// Of all its clients together.
+    /// The limit for all clients together.
     #[wire(500, with = with::omit_default)]
     pub all: Limit,
-    /// Of each client address; of IPv6 each /64, which is what one subscriber is given.
+    /// The limit per client address. IPv6 clients are grouped by /64, the prefix of one subscriber.
     #[wire(501, with = with::omit_default)]
     pub address: Limit,
-    /// Bytes of a request's body.
+    /// The maximum size of a request body, in bytes.
     #[wire(502, with = with::zero_is_none)]
     pub body: Option<u64>,
 }
 
 impl State {
-    /// Environments that have a whitelist, by name.
+    /// Returns the environments that use the whitelist `name`.
     pub fn environments_with_whitelist<'a>(
         &'a self,
         name: &'a str,
@@ -94,8 +91,8 @@ impl State {
             .map(|environment| &environment.key)
     }
 
-    /// The networks whose clients may reach an environment; `None`: everybody may. A whitelist that is
-    /// not there admits nobody.
+    /// Returns the networks that may reach an environment, or `None` if all may. A missing
+    /// whitelist denies all clients.
     #[must_use]
     pub fn allowed_networks(&self, environment: &Environment) -> Option<Vec<Network>> {
         let name = environment.settings.whitelist.as_str();

@@ -1,9 +1,8 @@
-//! Certificates that an authority gives to whoever answers for the hosts (ACME, RFC 8555): which
-//! are ordered, how far an order is, when the next one is due.
+//! Certificates issued through ACME (RFC 8555): accounts, orders and the renewal schedule.
 //!
-//! An order is placed and watched by the leader, and each step of it is committed before the next
-//! is taken, so that whoever leads next goes on where the last one stood. What the authority asks the
-//! hosts for is part of the route table: any ingress answers.
+//! The leader runs each order and commits every step before it takes the next one, so a new leader
+//! can continue the order. Challenge responses are part of the route table, so any ingress can
+//! serve them.
 
 pub mod renewal_info;
 
@@ -19,33 +18,33 @@ use crate::{
     time::Millis,
 };
 
-/// Where certificates come from unless somebody says otherwise: Let's Encrypt.
+/// The default ACME directory: Let's Encrypt.
 pub const PUBLIC_DIRECTORY: &str = "https://acme-v02.api.letsencrypt.org/directory";
 
-/// Authorities a cluster has accounts with.
+/// The maximum number of ACME accounts, one per directory.
 pub const MAX_ACCOUNTS: usize = 20;
 
-/// Hosts of one certificate: what Let's Encrypt takes.
+/// The maximum number of hosts in one certificate, as at Let's Encrypt.
 pub const MAX_NAMES: usize = 100;
 
-/// Bytes of the certificates that an authority's own server is believed by.
+/// The maximum total size of an account's [`Account::roots`].
 pub const MAX_ROOTS_BYTES: usize = 32 << 10;
 
-/// Orders under way at once. Hundreds of certificates that fall due together come one after the
-/// other, and no authority sees more of us than it would of a person in a hurry.
+/// The maximum number of orders in progress. It keeps the request rate low when hundreds of
+/// certificates are due together.
 pub const MAX_CONCURRENT_ORDERS: usize = 4;
 
-/// Orders an account begins in a window of three hours. Let's Encrypt allows 300 in any three hours;
-/// two windows that touch have 280 together.
+/// The number of orders that an account may begin in one [`WINDOW`]. Let's Encrypt allows 300 in
+/// any three hours; two adjacent windows total 280.
 pub const ORDERS_PER_WINDOW: u32 = 140;
 pub const WINDOW: Millis = Millis::seconds(3 * 3_600);
 
-/// An order that has not ended by then is given up: authorities forget theirs after hours or days,
-/// and nobody should wait for one to see that something is wrong.
+/// An order fails after this time, so that the operator sees the problem long before the ACME
+/// server expires the order.
 pub const ORDER_TIMEOUT: Millis = Millis::seconds(3_600);
 
-/// Rests after failures, the last one for all that follow. Let's Encrypt allows five failed
-/// validations of a host an hour: three of ours, and then ever fewer.
+/// The delays after consecutive failed orders; the last one repeats. Let's Encrypt allows five
+/// failed validations per host and hour, and this schedule makes three in the first hour.
 pub const RETRY_DELAYS: [Millis; 6] = [
     Millis::seconds(5 * 60),
     Millis::seconds(15 * 60),
@@ -55,7 +54,7 @@ pub const RETRY_DELAYS: [Millis; 6] = [
     Millis::seconds(12 * 3_600),
 ];
 
-/// An authority may ask for more than that, but not to be forgotten.
+/// The longest `Retry-After` of an ACME server that is honoured.
 pub const MAX_RETRY_AFTER: Millis = Millis::seconds(7 * 86_400);
 
 /// Attempts to place an order. After them it fails, so that the operator sees the error.
@@ -64,55 +63,54 @@ const PLACING_ATTEMPTS: u32 = 5;
 /// The longest backoff between two attempts at a step, and the longest wait of an order that is not placed.
 const MAX_STEP_BACKOFF: Millis = Millis::seconds(60);
 
-/// An account with an authority, by the address of its directory.
+/// An ACME account, identified by the URL of its directory.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct Account {
     #[wire(1)]
     pub directory: Arc<str>,
-    /// Whom the authority may write to; empty for nobody.
+    /// The contact address, or empty.
     #[wire(2)]
     pub email: String,
-    /// DER of what the authority's server is believed by; none: what the system believes.
+    /// The CA certificates (DER) that verify the ACME server. If empty, the system's are used.
     #[wire(3)]
     pub roots: Vec<Arc<[u8]>>,
-    /// Its address and key, sealed by the cluster's key; `None` until it is made.
+    /// The account URL and key, encrypted with the cluster key; `None` until it is registered.
     #[wire(4)]
     pub sealed: Option<Arc<[u8]>>,
-    /// Log index at which it was last said how it shall be.
+    /// The log index of the last change of its settings.
     #[wire(5)]
     pub revision: u64,
-    /// When the present window began.
+    /// The start of the current rate limit window.
     #[wire(6)]
     pub window: Time,
-    /// Orders begun in it.
     #[wire(7)]
     pub orders_in_window: u32,
 }
 
-/// What a certificate has beside its content when an authority gives it.
+/// The ACME settings and progress of a certificate.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct Managed {
-    /// That of the account.
+    /// The directory URL of its account.
     #[wire(1)]
     pub directory: Arc<str>,
-    /// Hosts it shall be for; none: the domains of the environments that have it.
+    /// The hosts to order. If empty, the domains of the environments that use the certificate.
     #[wire(2)]
     pub domains: BTreeSet<String>,
     #[wire(3)]
     pub method: Method,
-    /// What it shows came from somebody else: the next order is due at once, not when that ends.
+    /// The current content was uploaded or came from another directory, so an order is due now.
     #[wire(9)]
     pub needs_reissue: bool,
-    /// Orders that failed since there was a certificate for all hosts.
+    /// The number of failed orders since the last certificate that covered all hosts.
     #[wire(4)]
     pub failures: u32,
-    /// Hosts that the authority did not believe to be ours when it was last asked about them.
+    /// The hosts whose last validation failed.
     #[wire(8)]
     pub refused: BTreeSet<String>,
-    /// What went wrong last; empty after a success.
+    /// The last error; empty after a success.
     #[wire(5)]
     pub problem: String,
-    /// No order begins before.
+    /// The earliest start of the next order.
     #[wire(6)]
     pub not_before: Time,
     #[wire(7)]
@@ -122,82 +120,82 @@ pub struct Managed {
     pub renewal_window: Option<RenewalWindow>,
 }
 
-/// How it is shown that a host is ours.
+/// The ACME challenge type.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Wire)]
 pub enum Method {
-    /// A page on port 80 (RFC 8555, 8.3).
+    /// `http-01` on port 80 (RFC 8555, 8.3).
     #[default]
     #[wire(1)]
     Http,
-    /// A certificate on port 443 (RFC 8737).
+    /// `tls-alpn-01` on port 443 (RFC 8737).
     #[wire(2)]
     TlsAlpn,
 }
 
-/// An order under way.
+/// An order in progress.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct Order {
-    /// The log index it began with.
+    /// The log index at which it began.
     #[wire(1)]
     pub id: u64,
     #[wire(2)]
     pub began: Time,
     #[wire(3)]
     pub names: BTreeSet<String>,
-    /// `None`: the leader has yet to place it.
+    /// `None` until the leader has placed it.
     #[wire(4)]
     pub placed: Option<AcceptedOrder>,
 }
 
-/// An order that the authority knows.
+/// An order that the ACME server has accepted.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct AcceptedOrder {
-    /// What the authority calls it.
+    /// The order URL.
     #[wire(1)]
     pub url: String,
-    /// Of the certificate to be; sealed by the cluster's key.
+    /// The key of the new certificate, encrypted with the cluster key.
     #[wire(2)]
     pub sealed_key: Arc<[u8]>,
-    /// What ingresses answer. None where the authority still believes us.
+    /// The responses that ingresses serve. Hosts with a valid authorization need none.
     #[wire(3)]
     pub challenges: Vec<ChallengeResponse>,
-    /// The generation of the route table that brought the answers.
+    /// The route version that added the challenge responses.
     #[wire(4)]
     pub route_version: u64,
-    /// Every live ingress has the answers: the authority may look.
+    /// Every live ingress has the responses, so the ACME server may validate them.
     #[wire(5)]
     pub ready: bool,
 }
 
-/// What the authority is answered at a host.
+/// The response to the challenge for one host.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct ChallengeResponse {
     #[wire(1)]
     pub host: String,
     #[wire(2)]
     pub token: String,
-    /// The token and a digest of the account's key. No secret: it is answered to whoever asks.
+    /// The token and the thumbprint of the account key. It is public.
     #[wire(3)]
     pub key_authorization: String,
 }
 
-/// How far it is with a certificate that an authority gives.
+/// The progress of an ACME certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Progress {
-    /// No environment has it, or none that has it has a domain of its own.
+    /// No environment with a custom domain uses the certificate.
     NoDomains,
-    /// The next order begins then, or as soon as there is room for it.
+    /// The next order begins at this time, or later if too many orders are in progress.
     Due(Time),
-    /// The leader places it with the authority.
+    /// The leader is placing the order.
     Placing,
-    /// Ingresses learn the answers.
+    /// The ingresses are receiving the challenge responses.
     PublishingChallenges,
-    /// The authority looks.
+    /// The ACME server is validating the challenges.
     Validating,
 }
 
 impl Method {
-    /// The word of RFC 8555 and 8737.
+    /// Returns the name in RFC 8555 or RFC 8737.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -221,7 +219,7 @@ impl Order {
 }
 
 impl Managed {
-    /// When what a certificate shows shall be replaced.
+    /// Returns when the current content must be replaced.
     fn replaces(&self, certificate: &Certificate, issued: &Issued) -> Time {
         match (self.needs_reissue, self.renewal_window) {
             (true, _) => Time::default(),
@@ -230,7 +228,8 @@ impl Managed {
         }
     }
 
-    /// When the next order may begin after one that failed `at`, with `failures` in a row.
+    /// Returns when the next order may begin after `failures` consecutive failures, the last `at`
+    /// this time.
     #[must_use]
     pub fn retry_at(name: &str, failures: u32, at: Time) -> Time {
         let last = RETRY_DELAYS.len() - 1;
@@ -240,9 +239,9 @@ impl Managed {
     }
 }
 
-/// When a certificate shall be replaced: when two thirds of its life are over, and up to a 24th of it
-/// later, so that what was issued together is not renewed together. One that had lived for long when
-/// it came is kept for half of what was left of it, or it would be ordered again at once.
+/// Returns when a certificate is renewed: after two thirds of its lifetime, plus a jitter of up to
+/// 1/24 of the lifetime. A certificate that was already old when it was stored is kept for half of
+/// its remaining time; otherwise it would be ordered again immediately.
 #[must_use]
 pub fn renewal(name: &str, issued: &Issued, came: Time) -> Time {
     let ends = issued.ends();
@@ -253,7 +252,7 @@ pub fn renewal(name: &str, issued: &Issued, came: Time) -> Time {
     regular.max(came.plus(Millis(ends.since(came).0 / 2)))
 }
 
-/// A part of `width`, the same for the same name and time wherever it is asked: FNV-1a, 64 bits.
+/// Returns a deterministic jitter below `width`, derived from `name` and `time` with 64-bit FNV-1a.
 fn spread(name: &str, time: Time, width: Millis) -> Millis {
     const BASIS: u64 = 0xcbf2_9ce4_8422_2325;
     const PRIME: u64 = 0x0000_0100_0000_01b3;
@@ -261,12 +260,12 @@ fn spread(name: &str, time: Time, width: Millis) -> Millis {
     let hash = bytes.fold(BASIS, |hash, byte| {
         (hash ^ u64::from(byte)).wrapping_mul(PRIME)
     });
-    // The low bits of FNV are its weak ones.
+    // The low bits of FNV are poorly distributed.
     Millis((hash >> 16) % width.0.max(1))
 }
 
-/// As many of `names` as one certificate takes; first those that it has now, so that no newcomer takes the place
-/// of one.
+/// Returns as many of `names` as fit in one certificate. Hosts that are already covered come first,
+/// so that a new host never displaces one.
 fn fitting(names: BTreeSet<&String>, issued: Option<&Issued>) -> BTreeSet<String> {
     let has = |name: &&String| issued.is_some_and(|issued| issued.covers(name));
     let (old, new): (Vec<_>, Vec<_>) = names.into_iter().partition(has);
@@ -275,7 +274,7 @@ fn fitting(names: BTreeSet<&String>, issued: Option<&Issued>) -> BTreeSet<String
 }
 
 impl Account {
-    /// When it may begin another order.
+    /// Returns when the rate limit allows another order.
     #[must_use]
     pub fn next_order_allowed_at(&self) -> Time {
         match self.orders_in_window < ORDERS_PER_WINDOW {
@@ -286,19 +285,19 @@ impl Account {
 }
 
 impl State {
-    /// Certificates that an authority gives, with what is known of that.
+    /// Returns the ACME certificates with their ACME state.
     pub fn managed(&self) -> impl Iterator<Item = (&Certificate, &Managed)> {
         let all = self.certificates.values();
         all.filter_map(|one| one.managed.as_deref().map(|managed| (one, managed)))
     }
 
-    /// Orders under way.
+    /// Returns the orders in progress.
     pub fn orders(&self) -> impl Iterator<Item = (&Certificate, &Managed, &Order)> {
         self.managed()
             .filter_map(|(one, managed)| managed.order.as_ref().map(|order| (one, managed, order)))
     }
 
-    /// What ingresses answer to authorities.
+    /// Returns the challenge responses that ingresses must serve.
     pub fn challenge_responses(&self) -> impl Iterator<Item = (Method, &ChallengeResponse)> {
         self.orders().flat_map(|(_, managed, order)| {
             let answers = order.placed.iter().flat_map(|placed| &placed.challenges);
@@ -306,9 +305,9 @@ impl State {
         })
     }
 
-    /// The hosts that a certificate shall be for: those that were named, else the domains at which
-    /// active releases of its environments answer. Wildcards are none of them: an authority asks
-    /// the name service for those. At most [`MAX_NAMES`].
+    /// Returns the hosts that a certificate must cover, at most [`MAX_NAMES`]: the configured ones,
+    /// or else the domains of the active releases of its environments. Wildcards are excluded
+    /// because they need a DNS challenge.
     #[must_use]
     pub fn wanted_names<'a>(
         &'a self,
@@ -322,8 +321,8 @@ impl State {
         fitting(self.answered_names(served), certificate.issued.as_deref())
     }
 
-    /// What is wrong with a certificate: what went wrong last, else that it has no place for some of the domains of
-    /// its environments. Empty if nothing is.
+    /// Returns the last error of a certificate, or a warning if its environments have more domains
+    /// than fit. Empty if there is no problem.
     #[must_use]
     pub fn problem_of(&self, certificate: &Certificate) -> String {
         let Some(managed) = certificate.managed.as_deref() else {
@@ -341,7 +340,7 @@ impl State {
         }
     }
 
-    /// Domains without wildcards at which active releases answer.
+    /// Returns the domains of the active releases, without wildcards.
     fn answered_names<'a>(
         &'a self,
         served: impl Iterator<Item = &'a Environment>,
@@ -358,9 +357,9 @@ impl State {
         domains.filter(|d| !d.starts_with("*.")).collect()
     }
 
-    /// The hosts that the next order is for: those that are wanted, unless some of them would wait for others in
-    /// vain. A host that leads elsewhere is not to keep its neighbours from a certificate; but none that has one
-    /// loses it for a bad hour.
+    /// Returns the hosts for the next order. Hosts that failed validation are left out if they
+    /// would block the certificate for the others. A host that is already covered is kept until the
+    /// certificate is about to expire, because its failure may be temporary.
     #[must_use]
     pub(crate) fn names_to_order(&self, certificate: &Certificate) -> BTreeSet<String> {
         let Some(managed) = certificate.managed.as_deref() else {
@@ -386,14 +385,14 @@ impl State {
         }
     }
 
-    /// When the next order for a certificate is due; `None` while one is under way, or there is
-    /// nothing to order.
+    /// Returns when the next order is due; `None` if one is in progress or there is nothing to
+    /// order.
     #[must_use]
     pub fn order_due(&self, certificate: &Certificate) -> Option<Time> {
         self.order_due_for(certificate, self.served_by(&certificate.name))
     }
 
-    /// The same for who has found out already which environments have it.
+    /// Like [`Self::order_due`], for a caller that already has the certificate's environments.
     pub(crate) fn order_due_for<'a>(
         &'a self,
         certificate: &Certificate,
@@ -423,7 +422,7 @@ impl State {
         )
     }
 
-    /// How far it is with a certificate; `None` for one that somebody brought.
+    /// Returns the progress of an ACME certificate; `None` for an uploaded one.
     #[must_use]
     pub fn progress(&self, certificate: &Certificate) -> Option<Progress> {
         let managed = certificate.managed.as_deref()?;

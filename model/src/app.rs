@@ -1,4 +1,4 @@
-//! Apps: what is released.
+//! Apps.
 
 use fleet_wire::Wire;
 
@@ -7,17 +7,17 @@ use crate::{
     ids::{AppName, EnvironmentName},
 };
 
-/// A thing that is released. `prod` is created with it.
+/// An application. It is created with the environment `prod`.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct App {
     #[wire(1)]
     pub name: AppName,
     #[wire(2)]
     pub created: Time,
-    /// The environment meant by commands that name none.
+    /// The environment for commands that name none.
     #[wire(3)]
     pub default_environment: EnvironmentName,
-    /// Guards deletion (`apps lock`).
+    /// Prevents deletion (`apps lock`).
     #[wire(5)]
     pub locked: bool,
     /// Log index of the last change.

@@ -1,44 +1,44 @@
-//! Backups that the cluster takes by itself: how often, how many are kept, and when one is due.
+//! Scheduled backups: interval, retention and history.
 
 use fleet_wire::Wire;
 
 use crate::{Time, ids::NodeId, time::Millis};
 
-/// Shortest time between two: a backup reads the whole state, which at its largest takes seconds.
+/// The minimum interval. A backup reads the whole state, which can take seconds.
 pub const MIN_INTERVAL: Millis = Millis::seconds(60);
 
-/// Longest time between two: a year. What is rarer is done by hand.
+/// The maximum interval: one year.
 pub const MAX_INTERVAL: Millis = Millis::seconds(366 * 24 * 3_600);
 
-/// Most files kept on one node.
+/// The maximum number of files kept on one node.
 pub const MAX_KEPT: u32 = 1_000;
 
-/// Kept where nothing else is said: a week of daily ones.
+/// The default number of files kept: one week of daily backups.
 pub const DEFAULT_KEPT: u32 = 7;
 
-/// After a failed one the next is tried this soon, or at the next regular time if that is sooner.
+/// The delay after a failed backup, unless the regular interval is shorter.
 const RETRY: Millis = Millis::seconds(600);
 
-/// What the cluster does about backups, and has done.
+/// The backup schedule and history.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Wire)]
 pub struct Backups {
-    /// `None`: only by hand.
+    /// `None` disables scheduled backups.
     #[wire(1)]
     pub schedule: Option<Schedule>,
-    /// When the last one was tried, and what came of it.
+    /// The last attempt.
     #[wire(2)]
     pub last: Option<Attempt>,
-    /// Those that are kept, oldest first, as many as the schedule says.
+    /// The retained backups, oldest first.
     #[wire(3)]
     pub taken: Vec<BackupFile>,
 }
 
-/// How often, and how many are kept.
+/// The interval and retention of backups.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct Schedule {
     #[wire(1)]
     pub every: Millis,
-    /// Files that each node keeps, and lines that are listed.
+    /// The number of backups that each node keeps.
     #[wire(2)]
     pub keep: u32,
     /// Where the leader writes them; `None`: `backups` in its data directory.
@@ -46,14 +46,14 @@ pub struct Schedule {
     pub directory: Option<String>,
 }
 
-/// A backup that was due.
+/// An attempt to take a scheduled backup.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct Attempt {
     #[wire(1)]
     pub at: Time,
     #[wire(2)]
     pub node: NodeId,
-    /// Why there is none; `None` if there is one.
+    /// The error; `None` on success.
     #[wire(3)]
     pub failure: Option<String>,
 }
@@ -61,25 +61,26 @@ pub struct Attempt {
 /// A backup that was written.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct BackupFile {
-    /// Log index of the state in it.
+    /// The log index of the state in the file.
     #[wire(1)]
     pub index: u64,
     #[wire(2)]
     pub at: Time,
-    /// Whose disk it is on.
+    /// The node that stores the file.
     #[wire(3)]
     pub node: NodeId,
     #[wire(4)]
     pub path: String,
     #[wire(5)]
     pub bytes: u64,
-    /// Hash of the state in it, in hexadecimal.
+    /// The hash of the state, in hexadecimal.
     #[wire(6)]
     pub hash: String,
 }
 
 impl Backups {
-    /// When the next backup is due; `None` without a schedule. The first is due at once.
+    /// Returns when the next backup is due; `None` without a schedule. The first is due
+    /// immediately.
     #[must_use]
     pub fn due(&self) -> Option<Time> {
         let schedule = self.schedule.as_ref()?;
@@ -94,9 +95,9 @@ impl Backups {
     }
 }
 
-/// Which of a directory's backups are too many: all but the `keep` newest. Names sort by age, as
-/// [`file_name`] makes them; files that are called otherwise are not looked at. Names that sort after
-/// `newest`, the file just written, date from before the clock was set back and count as the oldest.
+/// Returns the backup files to delete: all but the `keep` newest. Only names from [`file_name`] are
+/// considered; they sort by age. Names that sort after `newest`, the file just written, date from
+/// before the clock was set back and count as the oldest.
 #[must_use]
 pub fn surplus<'a>(names: &'a [String], newest: &str, keep: u32) -> Vec<&'a str> {
     let mut ours: Vec<&str> = names
@@ -110,8 +111,8 @@ pub fn surplus<'a>(names: &'a [String], newest: &str, keep: u32) -> Vec<&'a str>
     ours
 }
 
-/// What a scheduled backup is called: by its time first, because indices begin anew in a cluster
-/// that was restored.
+/// Returns the file name of a scheduled backup. The time comes first, because log indexes restart
+/// in a restored cluster.
 #[must_use]
 pub fn file_name(at: Time, index: u64) -> String {
     format!("{PREFIX}{:015}-{index}{SUFFIX}", at.0)

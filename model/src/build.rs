@@ -1,4 +1,4 @@
-//! Builds: immutable artefacts, and the step that makes one where the manifest asks for it.
+//! Builds: immutable artefacts, and the build steps that produce them.
 
 use std::sync::Arc;
 
@@ -13,39 +13,39 @@ use crate::{
     time::Millis,
 };
 
-/// An immutable artefact with its manifest and where it came from.
+/// An immutable artefact with its manifest and origin.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct Build {
     #[wire(1)]
     pub id: BuildId,
     #[wire(2)]
     pub app: AppName,
-    /// What people call it: the short git hash, as `8ef9d2f`.
+    /// The display name: the short git hash, such as `8ef9d2f`.
     #[wire(3)]
     pub name: String,
-    /// First line of the commit message, or what the user said instead.
+    /// The first line of the commit message, or a message from the user.
     #[wire(4)]
     pub message: String,
-    /// The archive: as uploaded while a step is due, afterwards what the step has made of it.
+    /// The digest of the archive: the uploaded source until the build step ends, then its output.
     #[wire(5)]
     pub digest: Digest,
-    /// Bytes of the archive.
+    /// The size of the archive, in bytes.
     #[wire(6)]
     pub size: u64,
     #[wire(7)]
     pub manifest: Arc<Manifest>,
     #[wire(8)]
     pub status: BuildStatus,
-    /// The step that is to make the artefact; `None` once it has, and where none is asked for.
+    /// The build step; `None` if it has ended or the build needs none.
     #[wire(13)]
     pub step: Option<BuildStep>,
-    /// What the step said, once it has ended.
+    /// The output of the build step, once it has ended.
     #[wire(14)]
     pub log: Option<Blob>,
-    /// Control nodes that hold a verified copy of the archive.
+    /// The control nodes that store a verified copy of the archive.
     #[wire(9)]
     pub replicas: OrdSet<NodeId>,
-    /// Services that are in none of them run as plain processes.
+    /// Services without an image here run as plain processes.
     #[wire(15)]
     pub images: Vec<BuildImage>,
     /// The distinct layers of all its images, sorted by digest.
@@ -64,19 +64,20 @@ pub struct Build {
 }
 
 impl Build {
-    /// Whether it failed for good. A build that has lost its artefact recovers with the next upload.
+    /// Whether the build failed permanently. One that lost its artefact recovers with the next
+    /// upload.
     #[must_use]
     pub fn step_failed(&self) -> bool {
         matches!(&self.status, BuildStatus::Failed { reason } if reason != LOST_ARTEFACT)
     }
 
-    /// The archive and the layers, each with its size and the nodes that hold it.
+    /// Returns the archive and the layers, each with its size and replicas.
     pub fn content(&self) -> impl Iterator<Item = (&Digest, u64, &OrdSet<NodeId>)> {
         std::iter::once((&self.digest, self.size, &self.replicas))
             .chain(self.layers.iter().map(Blob::parts))
     }
 
-    /// Everything stored for it: [`Self::content`], then the log.
+    /// Returns all blobs of the build: [`Self::content`], then the log.
     pub fn blobs(&self) -> impl Iterator<Item = (&Digest, u64, &OrdSet<NodeId>)> {
         self.content().chain(self.log.iter().map(Blob::parts))
     }
@@ -141,7 +142,7 @@ impl Build {
         self.layers.get(found.ok()?)
     }
 
-    /// The step that is still to end.
+    /// Returns the build step if it has not ended.
     #[must_use]
     pub fn pending_step(&self) -> Option<&BuildStep> {
         self.step
@@ -153,7 +154,7 @@ impl Build {
 /// `running`, `complete`, `failed`; shown as CREATING, AVAILABLE, FAILED by `release list`.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub enum BuildStatus {
-    /// Its step has not ended, or its artefact is not on as many control nodes as it must be.
+    /// Its step has not ended, or its artefact has too few replicas.
     #[wire(1)]
     Running,
     #[wire(2)]
@@ -162,24 +163,24 @@ pub enum BuildStatus {
     Failed { reason: String },
 }
 
-/// Why a build failed of whose artefact no copy is left. It is AVAILABLE again once there is one.
+/// The failure reason of a build whose artefact has no replica. The next upload restores the build.
 pub const LOST_ARTEFACT: &str = "no copy of its artefact is left: upload the same content again";
 
-/// Copies of an artefact before its build is AVAILABLE: two, so that the loss of any one machine
-/// loses nothing; fewer only where there are fewer control nodes.
+/// The number of replicas that a build needs to become AVAILABLE, so that it survives the loss of
+/// one machine. A cluster with one control node needs only one.
 pub const COPIES: usize = 2;
 
-/// A build step that is due or runs. A worker that was lost is replaced by another with a higher
-/// attempt, and nothing is heard of the lower ones any more.
+/// A pending or running build step. If its worker is lost, another worker starts a new attempt, and
+/// reports of earlier attempts are ignored.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Wire)]
 pub struct BuildStep {
-    /// The worker that runs it; `None` while none was found.
+    /// The worker that runs it; `None` until one is assigned.
     #[wire(1)]
     pub node: Option<NodeId>,
-    /// How often a worker was given it.
+    /// The number of assignments so far.
     #[wire(2)]
     pub attempt: u32,
-    /// When the present worker was given it.
+    /// The time of the current assignment.
     #[wire(3)]
     pub since: Time,
 }
@@ -189,10 +190,10 @@ pub struct BuildStep {
 pub struct Blob {
     #[wire(1)]
     pub digest: Digest,
-    /// Bytes.
+    /// The size in bytes.
     #[wire(2)]
     pub size: u64,
-    /// Control nodes that hold a verified copy.
+    /// The control nodes that store a verified copy.
     #[wire(3)]
     pub replicas: OrdSet<NodeId>,
 }
@@ -203,13 +204,13 @@ impl Blob {
     }
 }
 
-/// How long a build may take, its waiting for a worker included. What has not ended within an hour
-/// hangs more often than it works.
+/// The time limit of a build, including the wait for a worker. A longer build has probably hung.
 pub const STEP_DEADLINE: Millis = Millis::seconds(3_600);
 
-/// Workers that may be lost over one build step. One that takes its machine down with it must not
-/// take all of them.
+/// The maximum number of attempts, so that a step that crashes its machine cannot crash all
+/// workers.
 pub const STEP_ATTEMPTS: u32 = 3;
 
-/// Build steps on one worker at a time: a step may use more of it than all of its frontends.
+/// The number of concurrent build steps per worker. One step can use more resources than all its
+/// frontends.
 pub const STEPS_PER_NODE: usize = 1;

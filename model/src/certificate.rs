@@ -1,9 +1,7 @@
-//! Certificates that clients of the ingress see: which there are, which of them serves an
-//! environment, and when they end. What is in one is read where it comes in; the domain compares
-//! times and names.
+//! The TLS certificates and session ticket keys of the ingress. The API parses certificates; the
+//! model only compares times and names.
 //!
-//! Private keys are not here: they are sealed by the cluster's key, like those of authorities
-//! ([`crate::trust`]). Those of tickets, by which clients resume a session at any ingress, likewise.
+//! All private keys are encrypted with the cluster key, as in [`crate::trust`].
 
 use std::sync::Arc;
 
@@ -13,88 +11,86 @@ use crate::{
     State, Time, acme::Managed, environment::Environment, ids::EnvironmentKey, route, time::Millis,
 };
 
-/// The certificate every cluster makes for itself, and every environment has until it is given
-/// another.
+/// The name of the built-in certificate, which environments use by default.
 pub const SELF_SIGNED: &str = "self-signed";
 
-/// Certificates of a cluster. Each is 2 to 6 KiB, and an ingress that begins without a table is
-/// sent all of them in one order.
+/// The maximum number of certificates. Each has 2 to 6 KiB, and an ingress without a route table
+/// receives all of them in one message.
 pub const MAX_CERTIFICATES: usize = 1_000;
 
-/// Bytes of a chain with its sealed key: four times a long chain of large RSA certificates.
+/// The maximum size of a chain with its key: four times a long chain of large RSA certificates.
 pub const MAX_CHAIN_BYTES: usize = 32 << 10;
 
-/// Whoever is responsible is told that many days before a certificate ends, and when it has.
+/// The days before expiry at which a warning event is recorded.
 pub const WARNING_DAYS: [u32; 4] = [30, 7, 1, 0];
 
 const DAY: Millis = Millis::seconds(86_400);
 
-/// A certificate by name.
+/// A named certificate.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct Certificate {
     #[wire(1)]
     pub name: Arc<str>,
     #[wire(2)]
     pub created: Time,
-    /// When its present content came.
+    /// When the current content was stored.
     #[wire(400)]
     pub uploaded: Time,
-    /// The generation of the route table that brought its present content.
+    /// The route version that added the current content.
     #[wire(401)]
     pub route_version: u64,
-    /// `None`: the cluster's own until the leader has made it, and what an authority has yet to give.
+    /// `None` until the leader or the ACME server has issued it.
     #[wire(402)]
     pub issued: Option<Arc<Issued>>,
-    /// The last of [`WARNING_DAYS`] that was said of its present content.
+    /// The last of [`WARNING_DAYS`] that was recorded for the current content.
     #[wire(403)]
     pub warned: Option<u32>,
-    /// An authority gives it.
+    /// `Some` if it is obtained through ACME.
     #[wire(420)]
     pub managed: Option<Arc<Managed>>,
 }
 
-/// What a certificate says, and its key.
+/// The content of a certificate, with its key.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct Issued {
-    /// DER, that of the server first, each signed by the next.
+    /// The chain in DER, leaf first.
     #[wire(1)]
     pub chain: Vec<Arc<[u8]>>,
-    /// Its key, sealed by the cluster's key.
+    /// The private key, encrypted with the cluster key.
     #[wire(2)]
     pub sealed_key: Arc<[u8]>,
-    /// Of its subject; empty if it has none.
+    /// The common name of the subject, or empty.
     #[wire(3)]
     pub common_name: String,
     #[wire(4)]
     pub organization: String,
-    /// Hosts it is for, in lower case; the first label may be `*`.
+    /// The host names, in lower case. The first label may be `*`.
     #[wire(5)]
     pub names: Vec<String>,
     #[wire(6)]
     pub begins: Time,
     #[wire(7)]
     pub expires: Time,
-    /// When the first of those that signed it ends; `None` when none came with it.
+    /// The earliest expiry of the intermediate certificates; `None` if there are none.
     #[wire(8)]
     pub chain_expires: Option<Time>,
 }
 
-/// What ingresses need for TLS beside certificates.
+/// The TLS state that ingresses need in addition to certificates.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Wire)]
 pub struct Tls {
-    /// The generation of the route table in which a certificate or a key of tickets last came, went
-    /// or changed.
+    /// The route version of the last change of a certificate or ticket key.
     #[wire(1)]
     pub route_version: u64,
     #[wire(flatten)]
     pub tickets: Tickets,
 }
 
-/// Keys by which sessions are resumed, oldest first: the previous, the present and the next one.
+/// The session ticket keys, oldest first: previous, current and next.
 ///
-/// Tickets are sealed with the present one. The next one is known everywhere a whole period before it
-/// is used, so an ingress that hears of a rotation first gives out no ticket that others cannot
-/// open; the previous one opens what was given out just before.
+/// The current key encrypts new tickets. The next key is distributed a full period before its use,
+/// so an ingress that rotates first issues no ticket that the others cannot decrypt. The previous
+/// key decrypts tickets issued just before the rotation.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Wire)]
 pub struct Tickets {
     #[wire(2)]
@@ -103,26 +99,25 @@ pub struct Tickets {
 
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct TicketKey {
-    /// The log index it came with.
+    /// The log index at which it was added.
     #[wire(1)]
     pub id: u64,
-    /// Sealed by the cluster's key.
+    /// Encrypted with the cluster key.
     #[wire(2)]
     pub sealed: Arc<[u8]>,
     #[wire(3)]
     pub created: Time,
 }
 
-/// Of tickets: previous, present, next.
+/// The number of ticket keys: previous, current and next.
 pub const TICKET_KEYS: usize = 3;
 
-/// How long tickets are sealed with one key. A stolen key opens what was resumed by TLS 1.2 with it,
-/// so it lives hours and not weeks; a client that comes back after a night begins anew, which costs one
-/// signature.
+/// How long one key encrypts tickets. A stolen key decrypts the TLS 1.2 sessions resumed with it,
+/// so the period is short. An expired ticket only costs the client a full handshake.
 pub const TICKET_PERIOD: Millis = Millis::seconds(12 * 3_600);
 
 impl Tickets {
-    /// When the next key is due. The first two are at once.
+    /// Returns when the next key is due. The first two are due immediately.
     #[must_use]
     pub fn due(&self) -> Time {
         match self.keys.as_slice() {
@@ -131,7 +126,7 @@ impl Tickets {
         }
     }
 
-    /// The one that tickets are sealed with.
+    /// Returns the key that encrypts new tickets.
     #[must_use]
     pub fn current(&self) -> Option<&TicketKey> {
         let before_next = self.keys.len().saturating_sub(2);
@@ -140,21 +135,21 @@ impl Tickets {
 }
 
 impl Issued {
-    /// When it can no longer be believed: its own end, or that of one that signed it.
+    /// Returns the earliest expiry in the chain.
     #[must_use]
     pub fn ends(&self) -> Time {
         let chain = self.chain_expires.unwrap_or(self.expires);
         self.expires.min(chain)
     }
 
-    /// Whether the last ninth of its life has begun: ten days of ninety.
+    /// Whether the last ninth of its lifetime has begun (10 days of 90).
     #[must_use]
     pub fn expires_soon(&self, now: Time) -> bool {
         let life = self.ends().since(self.begins);
         self.ends().since(now).0 <= life.0 / 9
     }
 
-    /// Whether clients that ask for `host` accept it: a `*` stands for one label.
+    /// Whether it is valid for `host`. A `*` matches one label.
     #[must_use]
     pub fn covers(&self, host: &str) -> bool {
         let parent = host.split_once('.').map(|(_, parent)| parent);
@@ -164,7 +159,7 @@ impl Issued {
         })
     }
 
-    /// Bytes that every copy of the state carries.
+    /// Returns the size of the chain and the key, in bytes.
     #[must_use]
     pub fn size(&self) -> usize {
         let chain: usize = self.chain.iter().map(|der| der.len()).sum();
@@ -173,7 +168,8 @@ impl Issued {
 }
 
 impl Certificate {
-    /// The warning that is due at `now`: the smallest number of days that is reached and was not said.
+    /// Returns the warning that is due at `now`: the smallest of [`WARNING_DAYS`] that is reached,
+    /// unless it was already recorded.
     #[must_use]
     pub fn warning(&self, now: Time) -> Option<u32> {
         let ends = self.issued.as_ref()?.ends();
@@ -182,7 +178,7 @@ impl Certificate {
         self.warned.is_none_or(|said| due < said).then_some(due)
     }
 
-    /// When the next warning will be due, if nothing changes.
+    /// Returns when the next warning will be due.
     #[must_use]
     pub fn next_warning(&self, now: Time) -> Option<Time> {
         let ends = self.issued.as_ref()?.ends();
@@ -193,7 +189,8 @@ impl Certificate {
     }
 }
 
-/// Days from `now` to `end`, of which the last has begun; whole days since then as a negative number.
+/// Returns the days from `now` to `end`, rounded up. After `end`, returns the whole days since then
+/// as a negative number.
 #[must_use]
 pub fn days_until(end: Time, now: Time) -> i64 {
     let days = |days: u64| i64::try_from(days).unwrap_or(i64::MAX);
@@ -208,8 +205,8 @@ const fn days_long(days: u32) -> Millis {
 }
 
 impl State {
-    /// A host of an environment that a certificate is not for: one of its own domains, or, where it has none and
-    /// the certificate is for none of those that fleet gives it, the first of these.
+    /// Returns a custom domain of the environment that the certificate does not cover. Without
+    /// custom domains, returns the first generated host if the certificate covers none of them.
     #[must_use]
     pub fn uncovered_host(&self, key: &EnvironmentKey, certificate: &str) -> Option<String> {
         let issued = self.certificates.get(certificate)?.issued.as_deref()?;
@@ -227,8 +224,8 @@ impl State {
         }
     }
 
-    /// Which certificate serves an environment: the one it names, or the cluster's own where that has
-    /// no content yet.
+    /// Returns the name of the certificate that serves an environment: the configured one, or the
+    /// self-signed one until that is issued.
     #[must_use]
     pub fn certificate_of<'a>(&self, environment: &'a Environment) -> &'a str {
         let named = environment.settings.certificate.as_str();
@@ -238,15 +235,15 @@ impl State {
         }
     }
 
-    /// Whether plain HTTP of an environment is sent to HTTPS: wished for, and the certificate is one
-    /// that clients believe.
+    /// Whether HTTP is redirected to HTTPS: the setting is on and the certificate is not
+    /// self-signed.
     #[must_use]
     pub fn redirects(&self, environment: &Environment) -> bool {
         environment.settings.redirect && self.certificate_of(environment) != SELF_SIGNED
     }
 
-    /// Whether the cluster's own certificate must be made: there is none, it is for another domain, or
-    /// two thirds of its life are over.
+    /// Whether the self-signed certificate must be issued: it is missing, is for another domain, or
+    /// has passed two thirds of its lifetime.
     #[must_use]
     pub fn self_signed_due(&self, now: Time) -> bool {
         if self.cluster.id.is_empty() {
@@ -261,7 +258,7 @@ impl State {
         !fits || now >= issued.begins.plus(Millis(life.0 / 3 * 2))
     }
 
-    /// Environments that a certificate serves by its name.
+    /// Returns the environments that are configured to use a certificate.
     pub fn served_by<'a>(&'a self, certificate: &'a str) -> impl Iterator<Item = &'a Environment> {
         self.environments
             .values()
@@ -321,12 +318,12 @@ mod tests {
 
     #[test]
     fn each_warning_comes_once_and_the_nearest_alone() {
-        // It ends on day 100: the day it is, what was said, what is due, the day of the next.
+        // It expires on day 100. Columns: day, last warning, due warning, day of the next warning.
         let table = [
             (69, None, None, Some(70)),
             (70, None, Some(30), Some(93)),
             (71, Some(30), None, Some(93)),
-            // Uploaded late: 30 is over and not worth a word.
+            // Uploaded late: the 30-day warning is skipped.
             (95, None, Some(7), Some(99)),
             (99, Some(7), Some(1), Some(100)),
             (100, Some(1), Some(0), None),

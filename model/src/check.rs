@@ -1,5 +1,4 @@
-//! Invariants over the state. Tests hold them after every command; the names are those of
-//! docs/testing.md.
+//! Invariants of the state. Tests check them after every command.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,7 +16,7 @@ use crate::{
     timer,
 };
 
-/// Everything that is wrong with a state, in words; empty when nothing is.
+/// Returns a description of each violated invariant.
 #[must_use]
 pub fn violations(state: &State) -> Vec<String> {
     let mut found = Vec::new();
@@ -42,7 +41,7 @@ pub fn violations(state: &State) -> Vec<String> {
     found
 }
 
-/// Jobs have ids of their own, and what an active job needs exists.
+/// Job ids are unique, and the build and node of each active job exist.
 fn jobs_belong(state: &State, found: &mut Vec<String>) {
     for job in state.jobs.all() {
         if job.id.0 >= state.next_frontend || state.frontends.contains_key(&job.id) {
@@ -63,7 +62,8 @@ fn jobs_belong(state: &State, found: &mut Vec<String>) {
     }
 }
 
-/// There are two authorities while one replaces the other, and never more; certificates are of nodes.
+/// There are two authorities during a rotation and at most one otherwise. Node certificates belong
+/// to existing nodes.
 fn trust_is_of_nodes(state: &State, found: &mut Vec<String>) {
     let trust = &state.trust;
     let authorities = trust.authorities.len();
@@ -103,8 +103,7 @@ fn timers_have_state(state: &State, found: &mut Vec<String>) {
     }
 }
 
-/// Environments name certificates that exist, the cluster's own among them, and no ingress can miss a
-/// change.
+/// Environments refer to existing certificates, and every TLS change has a route version.
 fn certificates_are_there(state: &State, found: &mut Vec<String>) {
     for environment in state.environments.values() {
         let name = environment.settings.certificate.as_str();
@@ -143,7 +142,7 @@ fn log_settings_are_valid(state: &State, found: &mut Vec<String>) {
     }
 }
 
-/// Environments name whitelists that exist; the one that admits everybody is as it was made.
+/// Environments refer to existing whitelists, and the built-in one is unchanged.
 fn whitelists_are_there(state: &State, found: &mut Vec<String>) {
     for environment in state.environments.values() {
         let name = environment.settings.whitelist.as_str();
@@ -165,8 +164,8 @@ fn whitelists_are_there(state: &State, found: &mut Vec<String>) {
     }
 }
 
-/// No more orders are under way than may be, each with an account, and ingresses were told of every
-/// answer.
+/// ACME orders are within their limits and have an account, and every challenge response has a
+/// route version.
 fn orders_are_few_and_known(state: &State, found: &mut Vec<String>) {
     let orders = state.orders().count();
     if orders > MAX_CONCURRENT_ORDERS || state.accounts.len() > MAX_ACCOUNTS {
@@ -195,7 +194,7 @@ fn orders_are_few_and_known(state: &State, found: &mut Vec<String>) {
     }));
 }
 
-/// A step belongs to a build that is not over; no worker has more of them than it may.
+/// Only running builds have a step, and no worker exceeds its limit of steps.
 fn build_steps_are_due(state: &State, found: &mut Vec<String>) {
     let mut steps: BTreeMap<NodeId, usize> = BTreeMap::new();
     for build in state.builds.values() {
@@ -214,7 +213,7 @@ fn build_steps_are_due(state: &State, found: &mut Vec<String>) {
     found.extend(too_many.map(|(node, steps)| format!("node {node} runs {steps} build steps")));
 }
 
-/// I1: at most one active release per environment, and it is loaded.
+/// The active release of each environment is loaded.
 fn active_release_is_loaded(state: &State, found: &mut Vec<String>) {
     for environment in state.environments.values() {
         let Some(release) = &environment.active else {
@@ -285,8 +284,8 @@ fn frontends_belong(state: &State, found: &mut Vec<String>) {
     }
 }
 
-/// I5: in a slot, only one frontend of each incarnation. That none is placed beside one that holds
-/// the slot is a rule of placing; several may hold it when lost ones come back.
+/// Each incarnation of a slot has at most one frontend. A slot can still have several running
+/// frontends after a lost node returns.
 fn incarnations_are_unique(state: &State, found: &mut Vec<String>) {
     let mut seen = BTreeSet::new();
     for frontend in state.frontends.values() {
@@ -302,7 +301,7 @@ fn incarnations_are_unique(state: &State, found: &mut Vec<String>) {
     }
 }
 
-/// I4: counts stay within bounds; those of a promotion under way are on their way there.
+/// Counts are within their bounds, except during a promotion.
 fn counts_are_in_bounds(state: &State, found: &mut Vec<String>) {
     for (key, loaded) in &state.loaded {
         let Some(environment) = state.environments.get(&key.environment) else {
@@ -310,7 +309,7 @@ fn counts_are_in_bounds(state: &State, found: &mut Vec<String>) {
         };
         let rollout = state.rollouts.get(&key.environment);
         let rolling = rollout.is_some_and(|rollout| rollout.concerns(&key.release));
-        // A release that leaves after a promotion was brought to nothing before.
+        // A promotion scales the outgoing release to zero before it is unloaded.
         if rolling || !loaded.status.wants_frontends() {
             continue;
         }
@@ -325,8 +324,7 @@ fn counts_are_in_bounds(state: &State, found: &mut Vec<String>) {
     }
 }
 
-/// What autoscaling added to a promotion is part of what the promotion aims at, and that is within
-/// bounds like every count.
+/// The target counts of a promotion are within bounds and include what autoscaling added.
 fn promotions_aim_within_bounds(state: &State, found: &mut Vec<String>) {
     for rollout in state.rollouts.values().filter(|r| !r.phase.has_ended()) {
         let Some(roll) = rollout.roll() else { continue };
@@ -378,7 +376,7 @@ fn indexes_are_true(state: &State, found: &mut Vec<String>) {
     }
 }
 
-/// I22: what grows with time is bounded.
+/// Collections that grow over time are bounded.
 fn memory_is_bounded(state: &State, found: &mut Vec<String>) {
     if state.events.len() > crate::event::KEPT {
         found.push(format!("{} events are kept", state.events.len()));

@@ -1,7 +1,8 @@
-//! Commands: the only way to change the state. One file per command family under `command/`.
+//! Commands: the only way to change the state. `command/` has one file per command family.
 //!
-//! [`State::apply`] is total: every command is applied or rejected with a code and a sentence, it
-//! never panics, and it decides alone. The API may refuse early; what counts is decided here.
+//! [`State::apply`] is total: it applies every command or rejects it with a code and a message, and
+//! it never panics. The API may reject a request earlier, but only the checks here are
+//! authoritative.
 
 mod access;
 mod acme;
@@ -83,23 +84,23 @@ use crate::{
     time::Millis,
 };
 
-/// A committed command with what the log knows of it.
+/// A committed command with its log metadata.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
     pub index: u64,
     /// Stamped by the leader that proposed it.
     pub time: Time,
-    /// `None` for the cluster's own commands, which carry what they assumed instead.
+    /// `None` for system commands, which carry the revision that they assume instead.
     pub request: Option<RequestId>,
-    /// Who asked; `fleet` for the cluster itself.
+    /// The user; `fleet` for system commands.
     pub actor: Arc<str>,
     pub command: Command,
 }
 
-/// Everything that can be asked of the state.
+/// A change of the state.
 ///
-/// References (`reference`) are as typed, and resolved here against the committed state, so that
-/// two nodes can never understand the same command differently.
+/// A `reference` is the text that the user typed. It is resolved against the committed state, so
+/// all nodes resolve it in the same way.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub enum Command {
     // Cluster and nodes.
@@ -112,10 +113,10 @@ pub enum Command {
         #[wire(3)]
         domain: String,
     },
-    /// The first command of a log that begins with a backup.
+    /// The first command of a log that is restored from a backup.
     #[wire(200)]
     RestoreCluster(Restored),
-    /// The first command of a log that goes on with one control node of many.
+    /// The first command of a log that is recovered from a single control node.
     #[wire(201)]
     RecoverCluster(Recovered),
     #[wire(700)]
@@ -126,13 +127,13 @@ pub enum Command {
         #[wire(2)]
         confirmed: BTreeSet<NodeId>,
     },
-    /// `None`: no backups by schedule.
+    /// `None` disables scheduled backups.
     #[wire(202)]
     SetBackupSchedule {
         #[wire(1)]
         schedule: Option<Schedule>,
     },
-    /// From the leader: what became of the backup that was due.
+    /// From the leader: the result of a scheduled backup.
     #[wire(203)]
     RecordBackup {
         #[wire(1)]
@@ -151,7 +152,7 @@ pub enum Command {
         #[wire(flatten)]
         change: NodeChange,
     },
-    /// From the planner: a lease ran out, or a worker was heard again.
+    /// From the planner: a lease expired, or a worker reconnected.
     #[wire(14)]
     MarkNode {
         #[wire(1)]
@@ -160,11 +161,11 @@ pub enum Command {
         from: Lease,
         #[wire(3)]
         to: Lease,
-        /// Revision of the node this was planned for.
+        /// The node revision that the plan assumed.
         #[wire(80)]
         assumed: u64,
     },
-    /// From a worker's hello.
+    /// From a worker, when it connects.
     #[wire(15)]
     RecordFacts {
         #[wire(1)]
@@ -172,13 +173,13 @@ pub enum Command {
         #[wire(2)]
         facts: Facts,
     },
-    /// Authorities, join tokens, certificates. Boxed: most commands are much smaller.
+    /// Authorities, join tokens and node certificates. Large commands are boxed.
     #[wire(140)]
     Trust(Box<TrustChange>),
-    /// Certificates that clients of the ingress see, and who has which. Boxed likewise.
+    /// The TLS certificates of the ingress.
     #[wire(400)]
     Certificate(Box<CertificateChange>),
-    /// Whitelists, who has which, and limits of requests. Boxed likewise.
+    /// Whitelists and request limits.
     #[wire(500)]
     Access(Box<AccessChange>),
     #[wire(1120)]
@@ -232,7 +233,7 @@ pub enum Command {
         #[wire(2)]
         reference: String,
     },
-    /// From the planner: a worker shall run the step of a build.
+    /// From the planner: assigns a build step to a worker.
     #[wire(27)]
     AssignBuild {
         #[wire(1)]
@@ -242,7 +243,7 @@ pub enum Command {
         #[wire(3)]
         node: NodeId,
     },
-    /// From the planner: the step of a build will not end any more.
+    /// From the planner: a build step timed out or lost too many workers.
     #[wire(28)]
     FailBuild {
         #[wire(1)]
@@ -278,7 +279,6 @@ pub enum Command {
         #[wire(2)]
         limits: Limits,
     },
-    /// How counts follow the load.
     #[wire(300)]
     SetAutoscaling {
         #[wire(1)]
@@ -330,7 +330,7 @@ pub enum Command {
         #[wire(flatten)]
         change: VariableChange,
     },
-    /// Whose values are shown on a terminal; nothing else changes.
+    /// Selects the variables whose values are hidden on a terminal.
     #[wire(39)]
     SetMasked {
         #[wire(1)]
@@ -340,7 +340,7 @@ pub enum Command {
         #[wire(3)]
         unset: BTreeSet<Arc<str>>,
     },
-    /// Counts and sizes of a service, by hand.
+    /// Sets the count and resources of a service manually.
     #[wire(70)]
     Scale(Scale),
     #[wire(1060)]
@@ -386,7 +386,7 @@ pub enum Command {
         reference: String,
     },
 
-    /// Rolls the frontends of the active release over to those of another.
+    /// Replaces the frontends of the active release with those of another in a rolling update.
     #[wire(44)]
     Promote {
         #[wire(1)]
@@ -394,7 +394,7 @@ pub enum Command {
         /// `None`: the active release with the pending changes.
         #[wire(2)]
         reference: Option<String>,
-        /// The active release too: its frontends are replaced.
+        /// If the release is already active, restarts its frontends.
         #[wire(3)]
         force: bool,
     },
@@ -407,7 +407,7 @@ pub enum Command {
         #[wire(2)]
         reference: Option<String>,
     },
-    /// A release with the build of one and the variables of another.
+    /// Creates a release with the build of one release and the variables of another.
     #[wire(46)]
     CreateFrom {
         #[wire(1)]
@@ -458,7 +458,7 @@ pub enum Command {
         #[wire(2)]
         assumed: u64,
     },
-    /// A frontend shall be replaced where it spreads better.
+    /// Moves a frontend to rebalance its service.
     #[wire(161)]
     Move {
         #[wire(1)]
@@ -472,13 +472,13 @@ pub enum Command {
         #[wire(1)]
         to: Time,
     },
-    /// How many frontends may move a minute only to spread better.
+    /// Sets the rate limit of rebalancing.
     #[wire(162)]
     SetRebalanceRate {
         #[wire(1)]
         per_minute: u32,
     },
-    /// Nodes came or went: an agent service has as many frontends as nodes to run on.
+    /// Sets the count of an agent service to the number of nodes that it can run on.
     #[wire(55)]
     Recount {
         #[wire(1)]
@@ -490,7 +490,7 @@ pub enum Command {
         #[wire(4)]
         count: u32,
     },
-    /// The load asks for other counts, or the reason why they stay is another.
+    /// Records autoscaling decisions.
     #[wire(301)]
     Rescale(#[wire(1)] Vec<Rescale>),
 
@@ -504,7 +504,7 @@ pub enum Command {
     },
 }
 
-/// A node that asks to join.
+/// A node that requests to join.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct Registration {
     #[wire(1)]
@@ -517,7 +517,7 @@ pub struct Registration {
     pub labels: BTreeMap<String, String>,
     #[wire(5)]
     pub architecture: String,
-    /// Only for the node that makes the cluster, which needs its id before there is a log.
+    /// Set only by the first node, which needs its id before the log exists.
     #[wire(6)]
     pub id: Option<NodeId>,
 }
@@ -537,18 +537,18 @@ pub struct NewBuild {
     pub size: u64,
     #[wire(6)]
     pub manifest: Arc<Manifest>,
-    /// The control node that took the upload.
+    /// The control node that received the upload.
     #[wire(7)]
     pub replica: NodeId,
-    /// Makes a release of it there, with the variables that are newest there.
+    /// Creates a release in this environment, with its newest variables.
     #[wire(8)]
     pub environment: Option<EnvironmentName>,
-    /// What the release says of itself; else `build`, the name and the message.
+    /// The description of that release. The default is `build NAME MESSAGE`.
     #[wire(9)]
     pub description: Option<String>,
     #[wire(10)]
     pub images: Vec<BuildImage>,
-    /// Digest and size of the uploaded layers on `holder`. Other builds provide the rest.
+    /// Digest and size of the layers uploaded to `replica`. Other builds provide the rest.
     #[wire(11)]
     pub layers: Vec<(Digest, u64)>,
 }
@@ -560,24 +560,24 @@ pub struct VariableChange {
     pub set: BTreeMap<Arc<str>, Arc<str>>,
     #[wire(3)]
     pub unset: BTreeSet<Arc<str>>,
-    /// Begins with no variables at all instead of those there are.
+    /// Starts from an empty set instead of the existing variables.
     #[wire(4)]
     pub replace: bool,
-    /// The release to begin with; else the active one with the pending changes.
+    /// The release to start from. The default is the active one with the pending changes.
     #[wire(5)]
     pub base: Option<String>,
 }
 
-/// What became of a loaded release.
+/// The result of loading or unloading a release.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub enum LoadResult {
-    /// LOADING ended well.
+    /// Loading succeeded.
     #[wire(3)]
     Running,
-    /// LOADING ended badly.
+    /// Loading failed.
     #[wire(4)]
     Failed { reason: String },
-    /// UNLOADING ended: forget it.
+    /// Unloading is complete.
     #[wire(5)]
     Gone,
 }
@@ -585,40 +585,40 @@ pub enum LoadResult {
 /// A step of a rollout.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub enum Advance {
-    /// Warm enough: move the pointer.
+    /// The incoming release is warm: make it active.
     #[wire(4)]
     Switch,
-    /// Every live ingress confirmed the generation.
+    /// Every live ingress confirmed the route version.
     #[wire(5)]
     Confirmed,
-    /// The last requests ended.
+    /// The last requests to the outgoing release ended.
     #[wire(6)]
     Drained,
     #[wire(7)]
     Fail { reason: String },
-    /// Of a promotion: the next frontends, as the committed state allows.
+    /// Promotion: change the counts as far as the committed state allows.
     #[wire(8)]
     Roll,
-    /// Every frontend is of the incoming release.
+    /// Promotion: the incoming release has replaced the outgoing one.
     #[wire(9)]
     Settle,
-    /// The time of watching is over.
+    /// Promotion: the guard period has ended.
     #[wire(10)]
     Guarded,
     #[wire(11)]
     Revert { reason: String },
-    /// The outgoing release is back.
+    /// Promotion: the outgoing release is restored.
     #[wire(12)]
     Reverted,
 }
 
-/// The actor of what the cluster does by itself.
+/// Returns the actor of system commands.
 #[must_use]
 pub fn system_actor() -> Arc<str> {
     "fleet".into()
 }
 
-/// Which builds an app has, newest first.
+/// Returns the builds of an app, newest first.
 pub(crate) fn builds_newest_first<'a>(
     state: &'a State,
     app: &'a AppName,

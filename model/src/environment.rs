@@ -35,18 +35,18 @@ pub struct Environment {
     pub active: Option<ReleaseId>,
     #[wire(5)]
     pub previous: Previous,
-    /// What the next release of this environment runs with.
+    /// The variables of the next release.
     #[wire(6)]
     pub variables: Variables,
-    /// The release whose build the next release has, unless it brings its own.
+    /// The release that provides the build of the next release, unless that has a new build.
     #[wire(7)]
     pub newest: Option<ReleaseId>,
     #[wire(8)]
     pub settings: Settings,
-    /// Variables whose values are not shown on a terminal; a matter of display only.
+    /// The variables whose values are hidden on a terminal. This affects display only.
     #[wire(11)]
     pub masked: OrdSet<Arc<str>>,
-    /// Being destroyed: everything in it is unloaded, then it is gone.
+    /// The environment is removed once all its releases are unloaded.
     #[wire(9)]
     pub destroying: bool,
     /// Log index of the last change.
@@ -54,62 +54,60 @@ pub struct Environment {
     pub revision: u64,
 }
 
-/// What was active before; three different blanks in the predecessors' tables.
+/// The release that was active before. Tables show `Never` and `None` differently.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub enum Previous {
     /// Nothing was ever active.
     #[wire(1)]
     Never,
-    /// The release active now is the first.
+    /// The active release is the first one.
     #[wire(2)]
     None,
     #[wire(3)]
     Release(ReleaseId),
 }
 
-/// What users set per environment.
+/// The user's settings of an environment.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct Settings {
     #[wire(1)]
     pub whitelist: String,
     #[wire(2)]
     pub certificate: String,
-    /// Plain HTTP is sent to HTTPS once the certificate is one that clients believe.
+    /// Redirects HTTP to HTTPS, unless the certificate is self-signed.
     #[wire(400, with = with::negated)]
     pub redirect: bool,
-    /// ON: an unhealthy frontend is replaced. OFF: it only leaves routing.
+    /// Replaces unhealthy frontends. Otherwise they are only removed from routing.
     #[wire(3)]
     pub recycling: bool,
-    /// Guards destroy, deactivate and the unloading of the active release.
+    /// Prevents destroying or deactivating the environment and unloading its active release.
     #[wire(4)]
     pub protected: bool,
-    /// The ingress answers 503 with a page.
+    /// The ingress returns 503 with a maintenance page.
     #[wire(5)]
     pub maintenance: bool,
     #[wire(6)]
     pub limits: Limits,
-    /// What is asked of it at most.
     #[wire(flatten)]
     pub requests: RequestLimits,
     #[wire(7)]
     pub tracked_branches: Vec<String>,
-    /// How long requests in flight may hold back the stop of a frontend.
+    /// How long requests in flight may delay the stop of a frontend.
     #[wire(8)]
     pub drain: Millis,
-    /// How long a promoted release is watched after it took over; zero: not at all.
+    /// The guard period, in which a promoted release is rolled back if it fails. Zero disables it.
     #[wire(9)]
     pub guard: Millis,
-    /// What `scale` set by hand, stronger than the manifest.
+    /// The values set with `scale`, which override the manifest.
     #[wire(10)]
     pub scale: OrdMap<ServiceName, Scaling>,
-    /// How counts follow the load.
     #[wire(300, with = with::or_default)]
     pub autoscaling: Autoscaling,
     #[wire(1000, with = with::omit_default)]
     pub logs: LogSettings,
 }
 
-/// What `scale` set for a service. An absent value leaves the manifest's or the environment's.
+/// The values set with `scale` for a service. `None` keeps the manifest's or the environment's.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Wire)]
 pub struct Scaling {
     #[wire(1)]
@@ -124,7 +122,7 @@ pub struct Scaling {
     pub memory_bytes: Option<u64>,
 }
 
-/// Bounds of the count of each scaled service of each loaded release.
+/// The bounds of the frontend count of a service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Wire)]
 pub struct Limits {
     #[wire(1)]
@@ -134,24 +132,24 @@ pub struct Limits {
 }
 
 impl Limits {
-    /// The nearest count within; the maximum counts where the two are no range.
+    /// Returns the nearest count within the bounds. If `min` exceeds `max`, returns `max`.
     #[must_use]
     pub fn clamp(self, count: u32) -> u32 {
         count.max(self.min).min(self.max)
     }
 }
 
-/// How long requests in flight may hold back a stop where nothing else was set.
+/// The default of [`Settings::drain`].
 pub const DEFAULT_DRAIN: Millis = Millis::seconds(30);
 
-/// How long a promoted release is watched where nothing else was set (docs/rollout.md).
+/// The default of [`Settings::guard`].
 pub const DEFAULT_GUARD: Millis = Millis::seconds(30);
 
-/// The largest count one service may be given; beyond it a typo is more likely than a wish.
+/// The maximum count of one service. A larger value is probably a typo.
 pub const MAX_FRONTENDS: u32 = 10_000;
 
 impl Settings {
-    /// Fleet's defaults (surface.md A.4): 2/10 for `prod`, 2/2 elsewhere; recycling OFF.
+    /// Returns the default settings: 2 to 10 frontends in `prod`, and 2 in other environments.
     #[must_use]
     pub fn initial(name: &EnvironmentName) -> Self {
         let max = if name.as_str() == DEFAULT_NAME { 10 } else { 2 };
@@ -174,7 +172,7 @@ impl Settings {
     }
 }
 
-/// A release loaded into an environment: its frontends exist.
+/// A release that is loaded into an environment and has frontends there.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 #[wire(finish = count_failures)]
 pub struct Loaded {
@@ -182,8 +180,8 @@ pub struct Loaded {
     pub release: ReleaseId,
     #[wire(2)]
     pub build: BuildId,
-    /// What it is called in this environment: the build's name, with `-2` and so on behind it when
-    /// that is taken. A DNS label.
+    /// Its name in this environment, a DNS label: the build's name, with a suffix such as `-2` if
+    /// that is taken.
     #[wire(3)]
     pub name: String,
     #[wire(4)]
@@ -199,18 +197,18 @@ pub struct Loaded {
     pub manifest: Arc<Manifest>,
     #[wire(9)]
     pub variables: Variables,
-    /// The count wanted per service.
+    /// The desired count of each service.
     #[wire(10)]
     pub desired: OrdMap<ServiceName, u32>,
     #[wire(11, with = slot_list)]
     pub slots: OrdMap<(ServiceName, u32), Slot>,
-    /// Failures in a row of all slots together, kept with `slots` so that nobody has to walk them.
+    /// The sum of [`Slot::failures`], cached to avoid a scan of `slots`.
     #[wire(skip)]
     pub failures: u32,
-    /// Services whose frontends placed before a moment are to be replaced (`restart`).
+    /// For each restarted service: frontends placed before this time must be replaced.
     #[wire(13)]
     pub restarts: OrdMap<ServiceName, Time>,
-    /// When and why counts changed, of services whose count follows the load.
+    /// The scaling history of each service.
     #[wire(300)]
     pub scaling: OrdMap<ServiceName, ScalingHistory>,
     /// Log index of the last change of `status` or `desired`.
@@ -266,20 +264,20 @@ mod slot_list {
     }
 }
 
-/// What is remembered of a slot across the frontends that occupied it.
+/// The history of a slot across the frontends that occupied it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Wire)]
 pub struct Slot {
-    /// How many frontends it has seen; the incarnation of the newest.
+    /// The incarnation of its newest frontend, counted from 1.
     #[wire(3)]
     pub incarnation: u64,
-    /// Failures in a row.
+    /// The number of consecutive failures.
     #[wire(4)]
     pub failures: u32,
     #[wire(5)]
     pub last_failure: Option<Failure>,
 }
 
-/// How the last frontend of a slot ended.
+/// The last failure of a frontend in a slot.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct Failure {
     #[wire(1)]
@@ -291,8 +289,7 @@ pub struct Failure {
     pub output: Vec<String>,
 }
 
-/// States of a loaded release (surface.md A.2); who may follow whom stands in
-/// [`LoadedStatus::may_become`].
+/// The status of a loaded release. [`LoadedStatus::may_become`] defines the transitions.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub enum LoadedStatus {
     #[wire(1)]
@@ -313,7 +310,7 @@ pub enum LoadedStatus {
 }
 
 impl LoadedStatus {
-    /// As the predecessors print it.
+    /// Returns the name that the CLI prints.
     #[must_use]
     pub fn as_str(&self) -> &'static str {
         match self {
@@ -336,19 +333,19 @@ impl LoadedStatus {
             (Loading, Running | Activating | Failed { .. })
                 | (Running, Activating | Active)
                 | (Activating, Active | Running)
-                // A promotion is being reversed.
+                // A promotion is being rolled back.
                 | (Activating, Deactivating)
                 | (Active, Deactivating)
-                // Back at once: activated again while its last requests were still in flight.
+                // Activated again while its last requests were still in flight.
                 | (Deactivating, Running | Activating | Active)
-                // The first release of an environment failed, and there is none to go back to.
+                // The first release of an environment failed, so there is nothing to roll back to.
                 | (Deactivating, Failed { .. })
                 | (Failed { .. } | Unloading, Loading | Activating)
                 | (Loading | Running | Deactivating | Failed { .. }, Unloading)
         )
     }
 
-    /// Whether its frontends are wanted.
+    /// Whether its frontends should run.
     #[must_use]
     pub fn wants_frontends(&self) -> bool {
         !matches!(self, Self::Unloading | Self::Failed { .. })
@@ -356,13 +353,13 @@ impl LoadedStatus {
 }
 
 impl Loaded {
-    /// Bounds of a service's count: what `scale` set by hand, else the manifest's where it has any,
-    /// else the environment's.
+    /// Returns the bounds of a service's count: from `scale`, else the manifest, else the
+    /// environment.
     #[must_use]
     pub fn bounds(&self, service: &ServiceName, settings: &Settings) -> Limits {
         let described = self.manifest.services.get(service);
         if described.is_some_and(|service| service.agent) {
-            // As many as there are workers.
+            // The number of workers determines the count.
             return Limits {
                 min: 0,
                 max: MAX_FRONTENDS,
@@ -383,8 +380,8 @@ impl Loaded {
         }
     }
 
-    /// What each frontend of a service is held to: what `scale` set by hand, else the manifest's.
-    /// CPU is a share to plan with unless the manifest limits it.
+    /// Returns the resource limits of each frontend: from `scale`, else the manifest. The CPU value
+    /// of `scale` is a limit only if the manifest has a CPU limit.
     #[must_use]
     pub fn limits(&self, service: &ServiceName, settings: &Settings) -> Resources {
         let described = self.manifest.services.get(service);
@@ -398,8 +395,7 @@ impl Loaded {
         }
     }
 
-    /// What each frontend of a service is reckoned to need: what `scale` set by hand, else the
-    /// manifest's.
+    /// Returns the resource requests of each frontend: from `scale`, else the manifest.
     #[must_use]
     pub fn requests(&self, service: &ServiceName, settings: &Settings) -> Resources {
         let described = self.manifest.services.get(service);
@@ -413,8 +409,8 @@ impl Loaded {
         }
     }
 
-    /// Whether the count of a service may follow the load: it is no agent, and its bounds leave a
-    /// choice.
+    /// Whether a service can be autoscaled: it is not an agent, and its minimum is below its
+    /// maximum.
     #[must_use]
     pub fn is_elastic(&self, service: &ServiceName, settings: &Settings) -> bool {
         let Limits { min, max } = self.bounds(service, settings);
@@ -422,7 +418,7 @@ impl Loaded {
         min < max && described.is_some_and(|service| !service.agent)
     }
 
-    /// Whether the environment scales this service, in contrast to its own manifest entry.
+    /// Whether the service uses the environment's bounds because its manifest has no `scale`.
     #[must_use]
     pub fn scaled_by_environment(&self, service: &ServiceName) -> bool {
         self.manifest
@@ -432,8 +428,8 @@ impl Loaded {
     }
 }
 
-/// Checks what [`EnvironmentName::parse`] does not: no verb of the grammar, nothing that reads as a
-/// git name (surface.md D).
+/// Rejects names that [`EnvironmentName::parse`] accepts but that are ambiguous on the command
+/// line: reserved words and names that look like a commit hash.
 pub fn check_name(app: &AppName, name: &EnvironmentName) -> Result<(), Rejection> {
     let text = name.as_str();
     let hex = text.len() >= 7 && text.bytes().all(|b| b.is_ascii_hexdigit());
@@ -457,8 +453,8 @@ fn reserved(name: &str) -> bool {
     RESERVED.binary_search(&name).is_ok()
 }
 
-/// Sorted. Variable verbs, environment verbs, words that read as a release, and those kept for later;
-/// the command line has the same list.
+/// Subcommands of `fleet env`, release references, and words reserved for future use. The list is
+/// sorted, and the CLI has the same one.
 const RESERVED: &[&str] = &[
     "activate",
     "active",

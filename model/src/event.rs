@@ -1,4 +1,4 @@
-//! History: who or what did something to which objects, and why.
+//! Events: the history of changes, with their actors and reasons.
 
 use std::sync::Arc;
 
@@ -9,10 +9,10 @@ use crate::{
     ids::{AppName, EnvironmentKey},
 };
 
-/// One line of history.
+/// One entry of the history.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct Event {
-    /// Grows by one per event, never reused; what a follower of the history resumes from.
+    /// Increases by one per event and is never reused. Clients resume a stream from it.
     #[wire(1)]
     pub sequence: u64,
     /// Log index of the command that caused it.
@@ -20,21 +20,20 @@ pub struct Event {
     pub index: u64,
     #[wire(3)]
     pub at: Time,
-    /// Who asked, or `fleet` when the cluster acted by itself.
+    /// The user, or `fleet` for system commands.
     #[wire(4)]
     pub actor: Arc<str>,
     #[wire(5)]
     pub kind: Kind,
-    /// The environment it happened in, if in one.
+    /// The environment, if the event belongs to one.
     #[wire(6)]
     pub environment: Option<EnvironmentKey>,
     /// For an event about an app or a build, outside any environment. Always `None` at format level 1.
     #[wire(9)]
     pub app: Option<AppName>,
-    /// The object it happened to: a release, a frontend, a node.
+    /// The affected object, such as a release, frontend or node.
     #[wire(7)]
     pub subject: String,
-    /// The sentence people read.
     #[wire(8)]
     pub message: String,
 }
@@ -48,7 +47,7 @@ impl Event {
     }
 }
 
-/// What an event is about, for filters. `fleet/v1/events.proto` lists the names.
+/// The category of an event, for filters. `fleet/v1/events.proto` lists the names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Wire)]
 pub enum Kind {
     #[wire(1)]
@@ -94,5 +93,6 @@ impl Kind {
     }
 }
 
-/// How many events are kept: a bound on memory and snapshot, about a month of a busy team.
+/// The number of events kept. It bounds memory and snapshot size, and covers about a month of heavy
+/// use.
 pub const KEPT: usize = 10_000;

@@ -1,7 +1,7 @@
 //! Frontends: the running instances of a service of a loaded release.
 //!
-//! What is wanted ([`Desired`], written by the planner's commands) and what is seen ([`Observed`],
-//! written by workers' reports) never share a field.
+//! The desired state ([`Desired`], set by the planner) and the observed state ([`Observed`],
+//! reported by workers) never share a field.
 
 use std::fmt;
 
@@ -24,7 +24,7 @@ pub struct Frontend {
     /// 1 to the service's count.
     #[wire(4)]
     pub slot: u32,
-    /// Grows with every frontend placed in the slot.
+    /// Increases with every frontend placed in the slot.
     #[wire(5)]
     pub incarnation: u64,
     #[wire(6)]
@@ -42,45 +42,46 @@ pub struct Frontend {
     pub revision: u64,
 }
 
-/// What is wanted of a frontend. It only moves forward.
+/// The desired state of a frontend. It only advances, in this order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Wire)]
 pub enum Desired {
     #[wire(1)]
     Run,
-    /// Out of the route table since `generation`; runs on until no ingress can still send to it.
+    /// Removed from the route table in `route_version`. It runs until no ingress can send to it.
     #[wire(2)]
     Withdrawn { route_version: u64 },
     #[wire(3)]
     Stop,
 }
 
-/// What its worker last said of it.
+/// The state that the worker last reported.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct Observed {
     #[wire(1)]
     pub phase: Phase,
     #[wire(2)]
     pub since: Time,
-    /// Where it listens, `ip:port`; known from its start on.
+    /// The listen address, `ip:port`; known once it has started.
     #[wire(3)]
     pub address: Option<String>,
     #[wire(4)]
     pub pid: Option<u32>,
-    /// Why it is in this phase, if there is something to say.
+    /// The reason for the phase, or empty.
     #[wire(5)]
     pub reason: String,
     #[wire(6)]
     pub exit: Option<Exit>,
-    /// Whether it was healthy when last heard of, or before it was started again in its place. A
-    /// lost frontend that was stays in the route table until its replacement is healthy: the ingress
-    /// finds out by itself whether it still answers. One that starts again leaves it, but is not
-    /// stopped before every ingress has heard that.
+    /// Whether it was healthy when its node was lost, or before it was restarted in place.
+    ///
+    /// Such a lost frontend stays in the route table until its replacement is healthy, because the
+    /// ingress detects whether it still responds. A restarted one leaves the table, but is not
+    /// stopped until every ingress has confirmed that.
     #[wire(7)]
     pub served: bool,
 }
 
 impl Observed {
-    /// Of a frontend just placed.
+    /// Returns the state of a newly placed frontend.
     #[must_use]
     pub fn assigned(since: Time) -> Self {
         Self {
@@ -95,51 +96,51 @@ impl Observed {
     }
 }
 
-/// Where a frontend is in its life.
+/// The lifecycle phase of a frontend.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Wire)]
 pub enum Phase {
-    /// Placed; its worker has not spoken of it yet.
+    /// Placed, but not yet reported by its worker.
     #[wire(1)]
     Assigned,
-    /// Its artefact is on the way.
+    /// Its artefact is being downloaded.
     #[wire(2)]
     Fetching,
     #[wire(3)]
     Starting,
     #[wire(4)]
     Healthy,
-    /// Was healthy; three checks in a row failed.
+    /// It was healthy, and then failed three consecutive checks.
     #[wire(5)]
     Unhealthy,
     #[wire(6)]
     Stopping,
-    /// Stopped as ordered.
+    /// Stopped on request.
     #[wire(7)]
     Stopped,
-    /// Ended or never got healthy, unordered.
+    /// It exited unexpectedly or never became healthy.
     #[wire(8)]
     Failed,
-    /// Its node's lease ran out; it may run on there.
+    /// The lease of its node expired. It may still be running.
     #[wire(9)]
     Lost,
 }
 
 impl Phase {
-    /// Whether the process behind it is over, as far as its worker said.
+    /// Whether the worker reported that the process has ended.
     #[must_use]
     pub fn has_ended(self) -> bool {
         matches!(self, Self::Stopped | Self::Failed)
     }
 
-    /// The transition table of what a worker may report. A frontend that is over stays over; a lost
-    /// one may turn out to be in any phase.
+    /// The transitions that a worker may report. Ended phases are final, and a lost frontend may be
+    /// reported in any phase.
     #[must_use]
     pub fn may_become(self, next: Self) -> bool {
         match (self, next) {
             (Self::Lost, _) => true,
             (from, _) if from.has_ended() => false,
             (Self::Healthy, Self::Unhealthy) | (Self::Unhealthy, Self::Healthy) => true,
-            // Its machine lost its power, and its worker starts it again in its place.
+            // The worker restarts it in place after a power failure.
             (Self::Healthy | Self::Unhealthy, Self::Starting) => true,
             (_, Self::Assigned) => false,
             (from, to) => from < to,
@@ -189,7 +190,7 @@ impl fmt::Display for Exit {
 }
 
 impl Frontend {
-    /// Whether the ingress may be told of it.
+    /// Whether it belongs in the route table.
     #[must_use]
     pub fn routable(&self) -> bool {
         let answers = match self.observed.phase {
@@ -200,25 +201,25 @@ impl Frontend {
         self.desired == Desired::Run && answers && self.observed.address.is_some()
     }
 
-    /// Whether it runs or is about to, as far as anybody can tell: neither over nor lost.
+    /// Whether it is starting, running or stopping: it has not ended and is not lost.
     #[must_use]
     pub fn is_live(&self) -> bool {
         !self.observed.phase.has_ended() && self.observed.phase != Phase::Lost
     }
 
-    /// Whether it is wanted and known to be healthy.
+    /// Whether it is healthy and should run.
     #[must_use]
     pub fn healthy(&self) -> bool {
         self.desired == Desired::Run && self.observed.phase == Phase::Healthy
     }
 
-    /// Whether it holds its slot: wanted, and neither over nor lost.
+    /// Whether it occupies its slot: it is live and should run.
     #[must_use]
     pub fn holds_slot(&self) -> bool {
         self.desired == Desired::Run && self.is_live()
     }
 
-    /// What `ps` and the logs call it.
+    /// Returns its name in `ps` and in the logs.
     #[must_use]
     pub fn name(&self) -> String {
         format!("{}-{}", self.service, self.id)

@@ -200,7 +200,7 @@ impl Branch {
 }
 
 impl Push {
-    /// Whether all its builds succeeded; `None` while that is open.
+    /// Whether all its builds succeeded; `None` while that is undecided.
     pub(crate) fn succeeded(&self, state: &State) -> Option<bool> {
         let mut result = Some(true);
         for id in self.builds.values() {

@@ -1,4 +1,4 @@
-//! What somebody waits for after a command, and whether it has come to pass.
+//! The conditions that a client can wait for after a command, and their progress.
 
 use crate::{
     State,
@@ -10,21 +10,21 @@ use crate::{
     rollout::{Phase, Rollout},
 };
 
-/// The state in which waiting ends well.
+/// A condition to wait for.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Goal {
     BuildAvailable(BuildId),
     Loaded(LoadedKey),
-    /// With the release that it was to make active, if that is known.
+    /// Includes the release that the rollout activates, if known.
     RolloutComplete(EnvironmentKey, RolloutId, Option<ReleaseId>),
     Unloaded(LoadedKey),
     Gone(EnvironmentKey),
     CountReached(LoadedKey),
-    /// No frontend is left on a node that is drained.
+    /// A draining node has no frontends left.
     Drained(NodeId),
 }
 
-/// How far it is.
+/// The progress towards a [`Goal`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Progress {
     Pending {
@@ -33,12 +33,12 @@ pub enum Progress {
         total: u32,
     },
     Reached(String),
-    /// It will not come to pass; why.
+    /// The goal can no longer be reached, for this reason.
     Failed(String),
 }
 
 impl Goal {
-    /// Where it happens, if in an environment.
+    /// Returns the environment that the goal belongs to, if any.
     #[must_use]
     pub fn environment(&self) -> Option<&EnvironmentKey> {
         match self {
@@ -50,7 +50,7 @@ impl Goal {
         }
     }
 
-    /// How far it is in `state`, given what the last plan waits for.
+    /// Returns the progress in `state`. `waiting` comes from the last plan.
     #[must_use]
     pub fn progress(&self, state: &State, waiting: &[Waiting]) -> Progress {
         match self {
@@ -163,9 +163,9 @@ fn followed(state: &State, later: &Rollout, release: Option<&ReleaseId>) -> Prog
     }
 }
 
-/// A complete promotion is waited for until the frontends that were on standby have ended, so that the
-/// next command finds the old release unloaded. A rollback does not wait, and nothing waits for a node
-/// or an ingress that does not respond.
+/// After a promotion is complete, the client waits until the standby frontends have ended, so that
+/// its next command finds the old release unloaded. It does not wait after a rollback, or for a
+/// node or ingress that does not respond.
 fn stopping(state: &State, rollout: &Rollout, waiting: &[Waiting]) -> Option<Progress> {
     let key = rollout.outgoing_key()?;
     let unloading = state.loaded.get(&key)?.status == LoadedStatus::Unloading;

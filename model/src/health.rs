@@ -1,19 +1,19 @@
-//! The numbers of health and recovery, each with its reason.
+//! Limits and delays for frontends that fail to start.
 
 use crate::time::Millis;
 
-/// Failed starts in a row of one slot before a release that is LOADING is called FAILED. One could
-/// be the machine's fault; three on the same code are the code's.
+/// The number of consecutive failed starts in one slot after which a LOADING release is FAILED. A
+/// single failure may be caused by the machine.
 pub const START_ATTEMPTS: u32 = 3;
 
-/// After this long in LOADING a release is FAILED (docs/rollout.md).
+/// A release that is still LOADING after this time is FAILED.
 pub const LOAD_DEADLINE: Millis = Millis::seconds(600);
 
-/// A frontend healthy for this long has proved itself: its next failure counts as the first.
+/// The failure count of a slot is reset once its frontend has been healthy for this time.
 pub const STABLE_AFTER: Millis = Millis::seconds(60);
 
-/// Waiting time before the slot of a failed frontend is filled again: 1 s, doubled with every
-/// failure in a row, 60 s at most, so that a crash loop costs little and a hiccup even less.
+/// Returns the delay before a failed frontend is replaced: 1 s, doubled with each consecutive
+/// failure, up to 60 s.
 #[must_use]
 pub fn back_off(failures: u32) -> Millis {
     let doublings = failures.saturating_sub(1).min(6);

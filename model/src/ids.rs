@@ -1,10 +1,10 @@
-//! One type per name and per id, so that an app is never handed over where a service is meant.
+//! A distinct type for each kind of name and id.
 
 use std::{fmt, sync::Arc};
 
 use fleet_wire::{Wire, text_value};
 
-/// Why a name was refused; the sentence is ready to print.
+/// An invalid name. The message is meant for users.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{kind} name {name:?} {problem}")]
 pub struct InvalidName {
@@ -22,7 +22,7 @@ macro_rules! name {
         text_value!($type, |name| name.0, |text| Self::parse(text).ok());
 
         impl $type {
-            /// Checks and takes a name; see [`InvalidName`] for what can be wrong with it.
+            /// Validates a name.
             pub fn parse(name: &str) -> Result<Self, InvalidName> {
                 match problem(name, $longest) {
                     None => Ok(Self(name.into())),
@@ -55,8 +55,8 @@ name!(
     AppName, "app", 63
 );
 name!(
-    /// An environment of an app. At most 31 characters (surface.md D), and further rules that keep
-    /// it apart from verbs and git names stand in [`crate::environment::check_name`].
+    /// An environment of an app. [`crate::environment::check_name`] has further rules for new
+    /// names.
     EnvironmentName, "environment", 31
 );
 name!(
@@ -91,8 +91,8 @@ macro_rules! letters {
         text_value!($type, |id| id.0, |text| Self::parse(text));
 
         impl $type {
-            /// The id of what the command at log index `index` creates. An index is used once, so
-            /// the id is never given twice.
+            /// Returns the id of the object that the command at log index `index` creates. Indexes
+            /// are unique, so ids are too.
             #[must_use]
             pub fn from_index(index: u64) -> Self {
                 Self(spell($prefix, index).into())
@@ -106,13 +106,13 @@ macro_rules! letters {
                 (number * UNSCATTER % SPELLINGS) as u64
             }
 
-            /// Orders before every id; the start of a range.
+            /// Returns a value that sorts before every id, for range queries.
             #[must_use]
             pub fn lowest() -> Self {
                 Self($prefix.to_string().into())
             }
 
-            /// Takes an id as stored or typed: the prefix and 6 or more uppercase letters.
+            /// Parses an id: the prefix and 6 to 16 uppercase letters.
             #[must_use]
             pub fn parse(id: &str) -> Option<Self> {
                 let letters = id.strip_prefix($prefix)?;
@@ -152,8 +152,8 @@ letters!(
 
 /// 26^10, the number of ids of ten letters.
 const SPELLINGS: u128 = 141_167_095_653_376;
-/// Odd and not a multiple of 13, hence coprime to 26^10: multiplying by it is a bijection, so that
-/// neighbours in the log do not look alike and no two indexes below 26^10 share an id.
+/// Odd and not a multiple of 13, hence coprime to 26^10. Multiplication by it is a bijection, so
+/// indexes below 26^10 have distinct ids, and adjacent indexes have dissimilar ones.
 const SCATTER: u128 = 87_244_560_871_353;
 
 /// The multiplicative inverse of [`SCATTER`] modulo [`SPELLINGS`].
@@ -184,12 +184,12 @@ macro_rules! number {
 }
 
 number!(
-    /// A node. Taken from the log index of its registration and never reused: reusing one can split
-    /// a raft cluster (docs/consensus.md).
+    /// A node: the log index of its registration. Ids are never reused, because that could split
+    /// the Raft cluster.
     NodeId
 );
 number!(
-    /// A frontend, unique for ever: a replacement in the same slot is another frontend.
+    /// A frontend or job. Ids are never reused: a replacement in the same slot has a new one.
     FrontendId
 );
 number!(
@@ -197,7 +197,7 @@ number!(
     RolloutId
 );
 
-/// What a client calls one intention, so that a retry takes effect once.
+/// The idempotency key of a client request, so that a retry takes effect once.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Wire)]
 pub struct RequestId(pub Arc<str>);
 
@@ -266,7 +266,7 @@ mod tests {
         assert_eq!(ids.len(), 50_000);
         assert!(ids.iter().all(|id| ReleaseId::parse(id.as_str()).is_some()));
         assert!(ids.iter().all(|id| id.as_str().len() == 11));
-        // Coprime to 26^10, which is what makes the spelling a bijection.
+        // The multiplier must be coprime to 26^10.
         const { assert!(!SCATTER.is_multiple_of(2) && !SCATTER.is_multiple_of(13)) };
         assert_eq!(SPELLINGS, 26_u128.pow(10));
     }

@@ -130,7 +130,7 @@ impl fmt::Display for ImageSource {
 }
 
 impl BuildImage {
-    /// What runs it, for display: `web`, `web (init)`.
+    /// Returns the services that use it, for display: `web`, `web (init)`.
     #[must_use]
     pub fn users(&self) -> Vec<String> {
         let services = self.services.iter().map(ToString::to_string);

@@ -1,9 +1,9 @@
-//! The pure domain of fleet.
+//! The pure domain model of fleet.
 //!
-//! [`State`] is everything the cluster has agreed on. [`State::apply`] is the only way to change
-//! it; [`plan::plan`] is the only place that decides what should change next. Both are synchronous
-//! and deterministic: there is no clock, no I/O, no randomness and no hash order in this crate, so
-//! that every node computes the same state from the same log, and a test can replay any night.
+//! [`State`] is the replicated state of the cluster. [`State::apply`] is the only way to change it,
+//! and [`plan::plan`] is the only place that decides what should change next. Both are synchronous
+//! and deterministic: this crate uses no clock, I/O, randomness or hash order. Every node therefore
+//! computes the same state from the same log, and a test can replay any history.
 //!
 //! The stored types carry their protobuf field numbers (`#[wire(N)]`, see [`fleet_wire`]). These
 //! define the format of the log, of snapshots and of backups.

@@ -1,8 +1,8 @@
-//! What an app says of itself in `fleet.yml`.
+//! The parsed content of `fleet.yml`.
 //!
-//! These are the values of a manifest, read and checked where a build is taken in. The text of a
-//! manifest belongs to its build and never changes; what `${NAME}` in it stands for belongs to a
-//! release. [`Manifest::interpolate`] brings the two together when a release is loaded.
+//! A manifest is parsed and validated when a build is created, and never changes. The values of its
+//! `${NAME}` references belong to a release: [`Manifest::interpolate`] substitutes them when the
+//! release is loaded.
 
 pub mod check;
 mod health;
@@ -33,7 +33,7 @@ use fleet_wire::{Wire, with};
 
 use crate::ids::{ServiceName, TimerName};
 
-/// The manifest of a build: its text as written, and what of it this version understands.
+/// The manifest of a build: its original text and the keys that this version supports.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Wire)]
 pub struct Manifest {
     #[wire(1)]

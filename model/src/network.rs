@@ -1,7 +1,8 @@
-//! A network as `10.0.0.0/8`, or one address.
+//! IP networks in CIDR notation.
 //!
-//! There is one way to write each: an address stands with its whole length (`192.0.2.7/32`), bits beyond
-//! the prefix are refused, and an IPv4 address in the clothes of IPv6 (RFC 4291, 2.5.5.2) is the IPv4 one.
+//! Each network has one canonical form: a single address has the full prefix length
+//! (`192.0.2.7/32`), host bits are rejected, and an IPv4-mapped IPv6 address (RFC 4291, 2.5.5.2)
+//! becomes IPv4.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv6Addr};
@@ -9,7 +10,7 @@ use std::str::FromStr;
 
 use crate::command::{Code, Rejection};
 
-/// Addresses that begin alike. Ordered by family, then as numbers.
+/// An IP network. Networks sort by address family, then numerically.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Network {
     address: IpAddr,
@@ -29,10 +30,10 @@ pub enum NetworkError {
 }
 
 impl Network {
-    /// As it is typed in a command.
+    /// Parses a network that a user typed.
     ///
     /// # Errors
-    /// With the network that was probably meant, where that can be told.
+    /// If it is invalid. If only host bits are set, the hint names the intended network.
     pub fn parse_argument(text: &str) -> Result<Self, Rejection> {
         text.parse().map_err(|error| {
             let code = Code::InvalidValue;
@@ -52,19 +53,19 @@ impl Network {
         address.is_ipv4() == self.address.is_ipv4() && masked(address, self.bits) == self.address
     }
 
-    /// Whether all of another network is in it.
+    /// Whether it contains all of `other`.
     #[must_use]
     pub fn covers(&self, other: &Self) -> bool {
         self.contains(other.first()) && self.contains(other.last())
     }
 
-    /// Its first address.
+    /// Returns the first address.
     #[must_use]
     pub fn first(&self) -> IpAddr {
         self.address
     }
 
-    /// Its last address.
+    /// Returns the last address.
     #[must_use]
     pub fn last(&self) -> IpAddr {
         match self.address {
@@ -119,7 +120,7 @@ impl fmt::Display for Network {
     }
 }
 
-/// What begins with `::ffff:0:0/96`, all of it, is of IPv4.
+/// Converts a network within `::ffff:0:0/96` to IPv4.
 fn undressed(address: IpAddr, bits: u8) -> (IpAddr, u8) {
     let mapped = match address {
         IpAddr::V6(address) => address.to_ipv4_mapped(),

@@ -13,7 +13,7 @@ pub struct Node {
     pub id: NodeId,
     #[wire(2)]
     pub name: String,
-    /// Where its control process is reached, `host:port`.
+    /// The address of its control process, `host:port`.
     #[wire(3)]
     pub address: String,
     #[wire(4)]
@@ -29,28 +29,28 @@ pub struct Node {
     pub lease: Lease,
     #[wire(9)]
     pub lease_since: Time,
-    /// Nothing new comes to it, and what is there moves elsewhere.
+    /// It gets no new frontends, and its frontends move to other nodes.
     #[wire(10)]
     pub draining: bool,
-    /// From then on what is still there is sent away, replaced or not. Only of a node that is
-    /// drained.
+    /// The deadline of a drain. After it, remaining frontends stop even without a replacement.
     #[wire(60)]
     pub drain_until: Option<Time>,
-    /// It is about to be removed: it takes no part in consensus any more.
+    /// It is about to be removed, and leaves the Raft membership.
     #[wire(61)]
     pub leaving: bool,
     #[wire(62)]
     pub vote: Vote,
-    /// Since when its control process was known to be silent for longer than [`UNREACHABLE_AFTER`].
+    /// When its control process was marked unreachable, after [`UNREACHABLE_AFTER`] without a
+    /// response.
     #[wire(63)]
     pub unreachable_since: Option<Time>,
-    /// How often it was lost and came back without being steady between
-    /// ([`Node::quarantined_until`]), and when it did last.
+    /// How often it returned from being lost without a stable period in between. See
+    /// [`Node::quarantined_until`].
     #[wire(64)]
     pub flap_count: u32,
     #[wire(65)]
     pub returned_at: Option<Time>,
-    /// The worker's version, capacity and ladder; `None` until it was heard once.
+    /// The worker's version, capacity and capabilities; `None` until it first connects.
     #[wire(11)]
     pub facts: Option<Facts>,
     /// Log index of the last change.
@@ -58,7 +58,7 @@ pub struct Node {
     pub revision: u64,
 }
 
-/// What a node is for; all three by default.
+/// A role of a node. By default, a node has all three.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Wire)]
 pub enum Role {
     #[wire(1)]
@@ -87,18 +87,18 @@ impl Role {
     }
 }
 
-/// How long a worker has been silent, as a committed state.
+/// The committed liveness status of a worker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Wire)]
 pub enum Lease {
-    /// Never heard since it joined.
+    /// It has not connected since it joined.
     #[wire(1)]
     New,
     #[wire(2)]
     Ready,
-    /// Silent for [`SUSPECT_AFTER`]: nothing moves, nothing new is placed there.
+    /// No heartbeat for [`SUSPECT_AFTER`]: it keeps its frontends but gets no new ones.
     #[wire(3)]
     Suspect,
-    /// Silent for [`LOST_AFTER`]: its frontends are replaced elsewhere.
+    /// No heartbeat for [`LOST_AFTER`]: its frontends are replaced on other nodes.
     #[wire(4)]
     Lost,
 }
@@ -115,17 +115,17 @@ impl Lease {
     }
 }
 
-/// Whether a control node may vote; what was asked for, not what is.
+/// The operator's preference for whether a control node votes. The actual membership may differ.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Wire)]
 pub enum Vote {
-    /// As the cluster finds best.
+    /// The leader decides.
     #[default]
     #[wire(1)]
     Automatic,
-    /// `node promote`: before all others.
+    /// `node promote`: it is chosen as a voter first.
     #[wire(2)]
     Always,
-    /// `node demote`: it learns, and never votes.
+    /// `node demote`: it stays a learner.
     #[wire(3)]
     Never,
 }
@@ -141,28 +141,27 @@ impl Vote {
     }
 }
 
-/// A voter whose control process is silent for that long is replaced by a control node that waits
-/// (docs/nodes.md).
+/// A voter that does not respond for this time is replaced by a learner.
 pub const UNREACHABLE_AFTER: Millis = Millis::seconds(600);
 
-/// A node that comes back from being lost is held back from new frontends for this long, doubled
-/// with each time in a row, up to [`MAX_QUARANTINE`]. The first return costs nothing.
+/// A flapping node gets no new frontends for this time after its second return. The time doubles
+/// with each further return, up to [`MAX_QUARANTINE`].
 pub const MIN_QUARANTINE: Millis = Millis::seconds(30);
 pub const MAX_QUARANTINE: Millis = Millis::seconds(1_800);
 
-/// Readiness for this long in a row makes up for every relapse before.
+/// [`Node::flap_count`] is reset once a node has not been lost for this time.
 pub const FLAP_RESET_AFTER: Millis = Millis::seconds(1_800);
 
-/// docs/rollout.md: session heartbeat 1 s, suspect after 3 s, lost after 15 s.
+/// Workers send a heartbeat every second.
 pub const SUSPECT_AFTER: Millis = Millis::seconds(3);
 pub const LOST_AFTER: Millis = Millis::seconds(15);
 
-/// When a worker that hears no control node tells its singletons to end, counted from the heartbeat
-/// that was last confirmed (docs/survival.md).
+/// A worker without contact to a control node stops its singletons this long after its last
+/// confirmed heartbeat.
 pub const SINGLETONS_STOP_AFTER: Millis = Millis::seconds(10);
 
-/// When it kills those that have not ended, whatever their termination grace. What is left until
-/// [`LOST_AFTER`] is for a kill that takes long, and for clocks that do not agree on a second.
+/// The worker then kills the remaining singletons, regardless of their grace period. The margin to
+/// [`LOST_AFTER`] covers a slow kill and clock drift.
 pub const SINGLETONS_KILLED_AFTER: Millis = Millis::seconds(13);
 
 const _: () = assert!(
@@ -171,7 +170,7 @@ const _: () = assert!(
     "a singleton must be dead well before its replacement may start"
 );
 
-/// What a worker says of its machine.
+/// What a worker reports about its machine.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Wire)]
 pub struct Facts {
     #[wire(1)]
@@ -182,17 +181,16 @@ pub struct Facts {
     pub cpu_millicores: u64,
     #[wire(4)]
     pub memory_bytes: u64,
-    /// The rungs of the capability ladder it stands on.
     #[wire(5)]
     pub capabilities: Vec<Capability>,
 }
 
-/// One thing a node can or cannot enforce.
+/// A feature or limit that a node may support.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct Capability {
     #[wire(1)]
     pub name: String,
-    /// `false`: promised as *advisory* only.
+    /// `false`: it is only advisory on this node.
     #[wire(2)]
     pub enforced: bool,
     #[wire(3)]
@@ -218,19 +216,19 @@ impl Node {
             .is_some_and(|found| found.enforced)
     }
 
-    /// The failure domain it is in: its label `zone`.
+    /// Returns its failure domain: the label `zone`.
     #[must_use]
     pub fn zone(&self) -> Option<&str> {
         self.labels.get("zone").map(String::as_str)
     }
 
-    /// Whether draining it has lasted longer than it may.
+    /// Whether the deadline of its drain has passed.
     #[must_use]
     pub fn drain_is_forced(&self, now: Time) -> bool {
         self.draining && self.drain_until.is_some_and(|until| until <= now)
     }
 
-    /// Until when it gets no new frontends, because it was lost and came back again and again.
+    /// Returns the time until which a flapping node gets no new frontends.
     #[must_use]
     pub fn quarantined_until(&self) -> Option<Time> {
         let doublings = self.flap_count.checked_sub(2)?;

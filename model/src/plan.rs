@@ -1,21 +1,13 @@
-//! What should happen next.
+//! The planner: decides everything that the cluster does automatically.
 //!
-//! [`plan`] looks at the state, at what the leader has heard ([`Observations`]) and at the time, and answers
-//! with the commands to commit, the sentences that say what is waited for, and when to look again.
-//! It is pure and infallible; it decides everything the cluster does by itself.
+//! [`plan`] takes the state, the leader's [`Observations`] and the time. It returns the commands to
+//! commit, the reasons why work is waiting, and the time of the next run. It is pure and cannot
+//! fail.
 //!
-//! Invariants: a plan never asks for something the state already has under way, so planning twice
-//! before the first plan is applied does no harm (each item carries the revision it assumed). What a
-//! new leader has not yet heard may cause waiting, never an action.
-//!
-//! The rooms, in the order in which they are asked:
-//! [`lease`] who is silent; [`slots`] which frontends there should be, [`placement`] and where;
-//! [`withdrawal`] how the others leave; [`loading`] which releases finished loading or unloading;
-//! [`rollout`] how far activations are; [`warmth`] when a release is warm enough to be switched to;
-//! `promotion` how far rolling updates are, by the bounds of [`rolling`] and under its `guard`;
-//! [`builds`] which worker runs which build step; [`copies`] who holds which artefact;
-//! `scaling` how many frontends the load asks for; [`membership`] who votes; `trust` how far the
-//! replacement of the authority is; `certificates` which end soon; `acme` which are ordered.
+//! Invariants:
+//! - A plan never requests what is already in progress, and each item carries the revision that it
+//!   assumes. Planning twice before the first plan is applied is therefore harmless.
+//! - Observations that a new leader still lacks can delay an action, but never cause one.
 
 mod acme;
 pub mod balance;
@@ -57,37 +49,37 @@ use crate::{
     time::Millis,
 };
 
-/// What the leader has heard since it became leader. Never committed, never assumed.
+/// What the leader has observed since its election. It is not replicated.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Observations {
-    /// When this leader began to listen; nothing heard counts as heard then.
+    /// When this leader began to receive reports. Timeouts count from here until the first report.
     pub since: Time,
-    /// When each worker's session was last heard.
+    /// The time of each worker's last heartbeat.
     pub workers: BTreeMap<NodeId, Time>,
-    /// By node and process: while an ingress is replaced, a node has two.
+    /// By node and process: a node has two while its ingress is being replaced.
     pub ingresses: BTreeMap<NodeId, BTreeMap<u64, IngressObservation>>,
-    /// What ingresses counted of the responses of each loaded release.
+    /// The responses that ingresses counted for each loaded release.
     pub responses: BTreeMap<LoadedKey, Responses>,
-    /// What agents and ingresses measured ([`Signals::snapshot`]).
+    /// The autoscaling metrics from agents and ingresses ([`Signals::snapshot`]).
     pub signals: Signals,
     /// Nodes that report less free disk space than the reserve.
     pub full_disks: BTreeSet<NodeId>,
 }
 
-/// What an ingress process last said.
+/// The last report of an ingress process.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct IngressObservation {
     pub last_seen: Time,
-    /// The generation of the route table it routes by.
+    /// The route version that it uses.
     pub applied: u64,
-    /// Frontends with requests in flight there.
+    /// The frontends to which it has requests in flight.
     pub busy: BTreeSet<FrontendId>,
-    /// Environments with requests in flight that were routed before the applied generation, and
-    /// the generation the oldest of them was routed by.
+    /// For each environment with requests in flight from an older route version: the oldest such
+    /// version.
     pub outdated: BTreeMap<EnvironmentKey, u64>,
 }
 
-/// What to do, what is waited for, and when to look again if nothing happens before.
+/// The commands to commit, the reasons for waiting, and the latest time of the next run.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Plan {
     pub commands: Vec<Command>,
@@ -95,7 +87,8 @@ pub struct Plan {
     pub next_wake: Option<Time>,
 }
 
-/// How many items one command may carry, far below the 512 KiB a proposal may have.
+/// The maximum number of items in one command, which keeps it far below the proposal limit of 512
+/// KiB.
 const BATCH: usize = 256;
 
 /// Decides what should happen next.
@@ -112,7 +105,7 @@ pub fn plan(state: &State, load: &Observations, now: Time) -> Plan {
     jobs::plan(state, &load.full_disks, &mut draft);
     withdrawal::plan(state, &ingresses, &mut draft);
     loading::plan(state, &mut draft);
-    // Before rollouts: a time that is due belongs to the release that is active now.
+    // Before rollouts: a due timer belongs to the release that is active now.
     timers::plan(state, load, &mut draft);
     rollout::plan(state, load, &ingresses, &mut draft);
     builds::plan(state, &load.full_disks, &mut draft);
@@ -128,7 +121,7 @@ pub fn plan(state: &State, load: &Observations, now: Time) -> Plan {
     scaling::plan(state, load, &ingresses, &mut draft);
     disks::report(state, &load.full_disks, &mut draft);
     if leases > 0 {
-        // Who is lost changes what all others would decide: they wait for the next look.
+        // A lease change invalidates the other decisions, so they wait for the next plan.
         draft.commands.truncate(leases);
         draft.steps.clear();
         draft.placements.clear();
@@ -136,8 +129,8 @@ pub fn plan(state: &State, load: &Observations, now: Time) -> Plan {
     draft.finish()
 }
 
-/// Decides what the load asks for, and nothing else: the part of a plan that is made again whenever
-/// something was measured. It costs in proportion to the services that were.
+/// Plans only autoscaling. The leader runs this after each report; its cost is proportional to the
+/// number of services with new samples.
 #[must_use]
 pub fn rescale(state: &State, load: &Observations, now: Time) -> Vec<Command> {
     let mut draft = Draft {
@@ -149,7 +142,7 @@ pub fn rescale(state: &State, load: &Observations, now: Time) -> Vec<Command> {
     draft.finish().commands
 }
 
-/// A plan in the making.
+/// A plan under construction.
 #[derive(Debug, Default)]
 pub(crate) struct Draft {
     pub now: Time,
@@ -161,12 +154,12 @@ pub(crate) struct Draft {
 }
 
 impl Draft {
-    /// One step per frontend and plan: whoever speaks first has the reason.
+    /// Adds a step. Only the first step for each frontend is kept.
     pub(crate) fn step(&mut self, step: Step) {
         self.steps.entry(step.frontend).or_insert(step);
     }
 
-    /// Asks to be planned again at `at` at the latest.
+    /// Requests another plan no later than `at`.
     pub(crate) fn wake(&mut self, at: Time) {
         let at = at.max(self.now.plus(Millis(1)));
         self.next_wake = Some(self.next_wake.map_or(at, |before| before.min(at)));
@@ -175,7 +168,7 @@ impl Draft {
     fn finish(self) -> Plan {
         let steps: Vec<Step> = self.steps.into_values().collect();
         let mut commands = self.commands;
-        // Forgetting before placing: a failed frontend gives its slot back first.
+        // Steps come before placements, so that a failed frontend frees its slot first.
         commands.extend(
             steps
                 .chunks(BATCH)

@@ -1,7 +1,7 @@
-//! What people type for a release, resolved against the committed state.
+//! Resolves the names that users type against the committed state.
 //!
-//! Shapes are disjoint (surface.md D): `R` and uppercase letters, lowercase hex, `active`,
-//! `previous`, or the name a loaded release has in its environment (`8ef9d2f-2`).
+//! The forms of a release reference are disjoint: an id (`R` and uppercase letters), lowercase hex,
+//! `active`, `previous`, or the name of a loaded release in its environment (`8ef9d2f-2`).
 
 use std::cmp::Reverse;
 
@@ -13,7 +13,7 @@ use crate::{
     ids::{AppName, BuildId, EnvironmentKey, LoadedKey, ReleaseId},
 };
 
-/// An environment that exists.
+/// Returns an environment, or a rejection that suggests similar names.
 pub fn environment<'a>(
     state: &'a State,
     key: &EnvironmentKey,
@@ -47,7 +47,7 @@ pub fn unknown_app(state: &State, name: &str) -> Rejection {
     .hint_if_none(format!("create it: fleet apps create {name}"))
 }
 
-/// The one release loaded in `environment` that `reference` means.
+/// Resolves `reference` to a release that is loaded in `environment`.
 pub fn loaded(
     state: &State,
     environment: &Environment,
@@ -97,8 +97,8 @@ pub fn loaded(
     if state.is_v2() && matching.iter().any(stays) {
         matching.retain(stays);
     }
-    // `8ef9d2f` beside `8ef9d2f-2`: the bare name could mean both, so it is refused; only a name
-    // with its suffix or the release id is exact.
+    // If `8ef9d2f` and `8ef9d2f-2` are both loaded, the bare name is ambiguous. Only a name with a
+    // suffix or the release id is exact.
     let exact = |(loaded_key, loaded): &&(&LoadedKey, &Loaded)| {
         loaded_key.release.as_str() == reference
             || loaded.name == reference && loaded.name != stem(&loaded.name)
@@ -116,7 +116,7 @@ pub fn loaded(
     }
 }
 
-/// What a hint calls a loaded release so that the command is never ambiguous.
+/// Returns an unambiguous reference to a loaded release, for commands in hints.
 pub(crate) fn exact<'a>(state: &State, loaded: &'a Loaded) -> &'a str {
     match state.is_v2() {
         true => loaded.release.as_str(),
@@ -124,7 +124,7 @@ pub(crate) fn exact<'a>(state: &State, loaded: &'a Loaded) -> &'a str {
     }
 }
 
-/// A loaded release by a name that no build has, such as `8ef9d2f-2`.
+/// Finds a loaded release by a name with a suffix, such as `8ef9d2f-2`.
 fn numbered(state: &State, key: &EnvironmentKey, reference: &str) -> Option<ReleaseId> {
     let own = |l: &Loaded| state.builds.get(&l.build).is_some_and(|b| b.name != l.name);
     let mut loaded = state.loaded_in(key).filter(|_| state.is_v2());
@@ -132,14 +132,14 @@ fn numbered(state: &State, key: &EnvironmentKey, reference: &str) -> Option<Rele
     found.map(|(key, _)| key.release.clone())
 }
 
-/// What `load` is given: a release of the environment by id, or the newest build by git name.
+/// The argument of `load`: a release by id, or the newest build with a git name.
 #[derive(Debug)]
 pub enum Loadable<'a> {
     Release(ReleaseId),
     Build(&'a Build),
 }
 
-/// Finds what `reference` means to `load`.
+/// Resolves the argument of `load`.
 pub fn loadable<'a>(
     state: &'a State,
     environment: &'a Environment,
@@ -169,7 +169,7 @@ pub fn loadable<'a>(
     Ok(Loadable::Build(build))
 }
 
-/// Refuses a build that cannot be run, or not yet.
+/// Rejects a build that has failed or is not complete.
 pub fn available(build: &Build) -> Result<(), Rejection> {
     match &build.status {
         BuildStatus::Complete => Ok(()),
@@ -189,8 +189,8 @@ pub fn available(build: &Build) -> Result<(), Rejection> {
     }
 }
 
-/// The release of `environment` that `reference` means: by id, `active`, `previous`, or a git
-/// name that only one release has.
+/// Resolves a release of `environment` by id, `active`, `previous`, or a git name that only one
+/// release has.
 pub fn release(
     state: &State,
     environment: &Environment,
@@ -261,7 +261,7 @@ fn only_release_of(
     }
 }
 
-/// The newest usable build `reference` means; two commits that share the prefix are ambiguous.
+/// Resolves `reference` to the newest usable build. A prefix of two different commits is ambiguous.
 pub fn build<'a>(
     state: &'a State,
     app: &'a AppName,
@@ -352,7 +352,7 @@ fn ambiguous(reference: &str, candidates: Vec<String>) -> Rejection {
     .candidates(candidates)
 }
 
-/// The build's part of a loaded release's name: `8ef9d2f` of `8ef9d2f-2`.
+/// Returns the build name in the name of a loaded release: `8ef9d2f` for `8ef9d2f-2`.
 fn stem(name: &str) -> &str {
     match name.rsplit_once('-') {
         Some((stem, number)) if number.bytes().all(|b| b.is_ascii_digit()) => stem,
@@ -371,8 +371,8 @@ impl Rejection {
     }
 }
 
-/// Up to three existing names nearest to what was asked, none farther than a third of its length
-/// in edits (F. J. Damerau, 1964, as optimal string alignment).
+/// Returns up to three names similar to `asked`: those within an edit distance of a third of its
+/// length, and those that begin with it.
 pub fn nearest<'a>(asked: &str, existing: impl Iterator<Item = &'a str>) -> Vec<String> {
     let reach = (asked.chars().count() / 3).max(1);
     let mut ranked: Vec<(usize, &str)> = existing
@@ -390,7 +390,8 @@ pub fn nearest<'a>(asked: &str, existing: impl Iterator<Item = &'a str>) -> Vec<
         .collect()
 }
 
-/// Edits between two names; two neighbours that changed places are one.
+/// Returns the optimal string alignment distance (Damerau, 1964): a swap of adjacent characters is
+/// one edit.
 fn distance(a: &str, b: &str) -> usize {
     let (a, b): (Vec<char>, Vec<char>) = (a.chars().collect(), b.chars().collect());
     let mut rows = vec![vec![0; b.len() + 1]; a.len() + 1];

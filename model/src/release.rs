@@ -11,7 +11,7 @@ use crate::{
     ids::{BuildId, EnvironmentKey, LoadedKey, ReleaseId},
 };
 
-/// Variables by name; ordered, so that everything derived from them is.
+/// Variables by name. The map is ordered, so all data derived from it is deterministic.
 pub type Variables = OrdMap<Arc<str>, Arc<str>>;
 
 /// The names that have different values in `a` and `b`, or are set in only one.
@@ -38,10 +38,11 @@ pub struct Release {
     pub description: String,
     #[wire(6)]
     pub created: Time,
-    /// Who created it; empty at format level 1.
+    /// The user who created it; empty at format level 1.
     #[wire(1160)]
     pub user: Arc<str>,
-    /// When it last became the active release and stayed healthy; what a rollback may return to.
+    /// When it last became active and stayed healthy. Only such a release is a default rollback
+    /// target.
     #[wire(7)]
     pub served: Option<Time>,
     /// When it last became active. This and the following fields are empty at format level 1.

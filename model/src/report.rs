@@ -1,4 +1,4 @@
-//! Why something waits, as data. `env describe`, `--wait` and the events say the same sentence.
+//! The reasons why the planner is waiting. `env describe`, `--wait` and events show the same text.
 
 use std::fmt;
 
@@ -9,20 +9,20 @@ use crate::{
     time::Millis,
 };
 
-/// One thing that is waited for.
+/// A condition that the planner is waiting for.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Waiting {
     pub environment: Option<EnvironmentKey>,
-    /// The release it is about, if about one.
+    /// The affected release, if any.
     pub release: Option<ReleaseId>,
     pub since: Time,
     pub reason: Reason,
 }
 
-/// What is waited for and what would change it.
+/// The reason for waiting.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Reason {
-    /// Frontends are on their way.
+    /// Frontends are starting.
     Starting {
         service: ServiceName,
         healthy: u32,
@@ -32,21 +32,21 @@ pub enum Reason {
     /// No node can take another frontend.
     NoNode {
         service: ServiceName,
-        /// Of so many that are wanted.
+        /// The desired count.
         wanted: u32,
         missing: u32,
         refusals: Vec<Refusal>,
     },
     /// No node can take a job.
     NoNodeForJob { job: String, refusals: Vec<Refusal> },
-    /// What has to stop before the next one starts stays, for that one would have no place.
+    /// A frontend must stop before its replacement starts, but no node can take the replacement.
     Stuck { frontend: String, why: String },
-    /// Many workers vanished at once: replacements are made a few at a time.
+    /// Many workers were lost at once, so replacements are throttled.
     MassFailure {
         failure: MassFailure,
         held_back: u32,
     },
-    /// A slot failed and rests before the next attempt.
+    /// A frontend failed, and its slot is in backoff.
     BackOff {
         service: ServiceName,
         slot: u32,
@@ -54,32 +54,33 @@ pub enum Reason {
         remaining: Millis,
         last: String,
     },
-    /// The incoming release is not at the count of the outgoing one.
+    /// The incoming release has not reached the count of the outgoing one.
     Warming { healthy: u32, wanted: u32 },
-    /// Frontends are being replaced; `left` ones of the outgoing release are still there.
+    /// Frontends are being replaced; the outgoing release still has `left`.
     Rolling {
         healthy: u32,
         wanted: u32,
         left: u32,
     },
-    /// The promoted release is watched for this much longer.
+    /// The guard period of a promotion has not ended.
     Guarding { remaining: Millis },
-    /// The outgoing release is being brought back, because of this.
+    /// A promotion is being rolled back.
     Reverting {
         healthy: u32,
         wanted: u32,
         cause: String,
     },
-    /// Live ingresses have not confirmed a generation.
+    /// Live ingresses have not confirmed a route version.
     Unconfirmed {
         route_version: u64,
         nodes: Vec<NodeName>,
     },
-    /// An ingress is silent; it is not waited for, but it may still serve its last table.
+    /// An ingress does not report. The rollout continues, but the ingress may still use its last
+    /// table.
     SilentIngress { nodes: Vec<NodeName>, held: u32 },
-    /// Requests in flight are ending.
+    /// Requests in flight are draining.
     InFlight { frontends: u32, remaining: Millis },
-    /// A new leader has not heard everybody yet.
+    /// A new leader has no report from these ingresses yet.
     AwaitingReports { nodes: Vec<NodeName> },
     /// A worker runs the build step.
     Building { node: NodeName },
@@ -91,14 +92,14 @@ pub enum Reason {
     DiskFull { nodes: Vec<NodeName> },
 }
 
-/// Id and name of a node, as sentences name it.
+/// The id and name of a node, for messages.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct NodeName {
     pub id: NodeId,
     pub name: String,
 }
 
-/// How many nodes one filter turned away, and why.
+/// The number of nodes that a placement filter rejected, and the reason.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Refusal {
     pub nodes: u32,
@@ -217,7 +218,7 @@ impl fmt::Display for Reason {
     }
 }
 
-/// The counts of refusals, behind what they refuse.
+/// Appends the number of nodes that each filter rejected.
 pub(crate) fn refused(f: &mut fmt::Formatter<'_>, refusals: &[Refusal]) -> fmt::Result {
     for (index, refusal) in refusals.iter().enumerate() {
         let lead = if index == 0 { ": " } else { ", " };
@@ -226,7 +227,7 @@ pub(crate) fn refused(f: &mut fmt::Formatter<'_>, refusals: &[Refusal]) -> fmt::
     Ok(())
 }
 
-/// How often something failed without success between, as people say it.
+/// Formats a number of consecutive failures.
 pub(crate) struct Times(pub(crate) u32);
 
 impl fmt::Display for Times {

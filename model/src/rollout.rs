@@ -1,4 +1,4 @@
-//! Rollouts: one activation, deactivation or promotion under way.
+//! Rollouts: activations, deactivations and promotions.
 
 use std::sync::Arc;
 
@@ -12,8 +12,8 @@ use crate::{
     time::Millis,
 };
 
-/// A change of the active release, under way or ended. An environment has one at most; the last one
-/// is kept so that whoever waits for it learns how it ended.
+/// A change of the active release. An environment has at most one. It is kept after it ends, so
+/// that a waiting client can read the result.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct Rollout {
     #[wire(1)]
@@ -31,13 +31,13 @@ pub struct Rollout {
     pub phase: Phase,
     #[wire(6)]
     pub started: Time,
-    /// Who requested it; empty at format level 1.
+    /// The user who requested it; empty at format level 1.
     #[wire(1160)]
     pub user: Arc<str>,
     /// When `phase` began.
     #[wire(7)]
     pub since: Time,
-    /// Still Warming, Rolling or Reverting at this moment: it fails.
+    /// The rollout fails if it is still Warming, Rolling or Reverting at this time.
     #[wire(8)]
     pub deadline: Time,
     /// Log index of the last change.
@@ -45,17 +45,17 @@ pub struct Rollout {
     pub revision: u64,
 }
 
-/// How traffic gets from the outgoing release to the incoming one (docs/rollout.md).
+/// How traffic moves from the outgoing release to the incoming one.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub enum Strategy {
-    /// One committed pointer moves between two releases that both stand (`activate`).
+    /// One log entry switches all traffic between two running releases (`activate`).
     #[wire(10)]
     Switch {
-        /// Frontends the incoming release had before it was warmed up, of each service.
+        /// The counts of the incoming release before the warm-up.
         #[wire(1)]
         before: OrdMap<ServiceName, u32>,
     },
-    /// Frontends are replaced a few at a time, and both releases serve meanwhile (`promote`).
+    /// A rolling update, during which both releases serve (`promote`).
     #[wire(11)]
     Roll(Roll),
 }
@@ -76,27 +76,27 @@ mod strategy_or_switch {
     }
 }
 
-/// What a promotion aims at, and what it returns to.
+/// The targets of a promotion, and the state to restore in a rollback.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct Roll {
-    /// Frontends of each service of the incoming release when it is through.
+    /// The final counts of the incoming release.
     #[wire(1)]
     pub targets: OrdMap<ServiceName, u32>,
-    /// Frontends the outgoing release had when it began.
+    /// The counts of the outgoing release at the start.
     #[wire(2)]
     pub outgoing: OrdMap<ServiceName, u32>,
-    /// How many of them autoscaling added since.
+    /// The part of both counts that autoscaling has added since the start.
     #[wire(flatten)]
     pub autoscaled: AutoscaledCounts,
-    /// Frontends the incoming release had: it was loaded before, and is RUNNING again after a
-    /// reversal. `None`: the promotion loaded it.
+    /// The counts of the incoming release if it was already loaded; it is RUNNING again after a
+    /// rollback. `None` if the promotion loaded it.
     #[wire(3, with = with::wrapped)]
     pub incoming: Option<OrdMap<ServiceName, u32>>,
-    /// What was active before the outgoing release.
+    /// The release that was active before the outgoing one.
     #[wire(4)]
     pub previous: Previous,
-    /// Failures of frontends of the outgoing release in the time a guard lasts before it began: so
-    /// much does not speak against the incoming one.
+    /// The failures of the outgoing release in one guard period before the start. The incoming
+    /// release may have as many without being rolled back.
     #[wire(5)]
     pub tolerated_failures: u32,
     /// The services whose old frontends stay on standby, each with the number of new frontends that
@@ -108,35 +108,34 @@ pub struct Roll {
     pub known_good: bool,
 }
 
-/// What autoscaling added to the counts of a promotion under way. They are wanted like the others,
-/// but the promotion neither waits for them nor keeps old frontends for them: a cluster that has no
-/// room for more must not hold it up.
+/// The frontends that autoscaling added during a promotion. The promotion does not wait for them or
+/// keep old frontends for them, so that a full cluster does not block it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Wire)]
 pub struct AutoscaledCounts {
-    /// Of [`Roll::targets`].
+    /// The part of [`Roll::targets`].
     #[wire(300)]
     pub targets: OrdMap<ServiceName, u32>,
-    /// Of [`Roll::outgoing`].
+    /// The part of [`Roll::outgoing`].
     #[wire(301)]
     pub outgoing: OrdMap<ServiceName, u32>,
 }
 
-/// docs/rollout.md has a picture of each strategy.
+/// The phase of a rollout.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub enum Phase {
-    /// The incoming release is brought to the count of the outgoing one.
+    /// The incoming release is scaled to the count of the outgoing one.
     #[wire(1)]
     Warming,
-    /// The pointer moved with route table `generation`; not every live ingress has confirmed it.
+    /// Traffic switched in `route_version`, which not every live ingress has confirmed.
     #[wire(2)]
     Switching { route_version: u64 },
-    /// Every live ingress confirmed; requests sent to the outgoing release before are ending.
+    /// Every live ingress confirmed, and earlier requests to the outgoing release are draining.
     #[wire(3)]
     Draining { route_version: u64 },
-    /// Frontends are being replaced, both releases serve.
+    /// Frontends are being replaced, and both releases serve.
     #[wire(6)]
     Rolling,
-    /// The incoming release has taken over, and is watched.
+    /// The incoming release is active and in its guard period.
     #[wire(7)]
     Guarding {
         #[wire(1)]
@@ -144,7 +143,7 @@ pub enum Phase {
         #[wire(2)]
         until: Time,
     },
-    /// The outgoing release is being brought back.
+    /// The outgoing release is being restored.
     #[wire(8)]
     Reverting { reason: String },
     #[wire(4)]
@@ -168,8 +167,8 @@ impl Phase {
         }
     }
 
-    /// The transition table. An activation can fail without harm up to the switch and not after it;
-    /// a promotion can be reversed until it is complete.
+    /// The transition table. An activation can fail only before the switch. A promotion can be
+    /// rolled back until it is complete.
     #[must_use]
     pub fn may_become(&self, next: &Self) -> bool {
         match (self, next) {
@@ -200,7 +199,7 @@ impl Phase {
         )
     }
 
-    /// The generation of the switch, once it happened.
+    /// Returns the route version of the switch, once it has happened.
     #[must_use]
     pub fn route_version(&self) -> Option<u64> {
         match self {
@@ -232,7 +231,7 @@ impl Rollout {
         }
     }
 
-    /// The guard period of this promotion. The first release has nothing to go back to.
+    /// Returns the guard period of this promotion. It is zero for a first or known good release.
     #[must_use]
     pub fn guard(&self, state: &State) -> Millis {
         let guarded = self.outgoing.is_some() && self.roll().is_some_and(|roll| !roll.known_good);
@@ -242,21 +241,21 @@ impl Rollout {
             .map_or(Millis(0), |environment| environment.settings.guard)
     }
 
-    /// Whether it is in progress and not being reversed.
+    /// Whether it is in progress and not being rolled back.
     #[must_use]
     pub fn advances(&self) -> bool {
         !self.phase.has_ended() && !matches!(self.phase, Phase::Reverting { .. })
     }
 
-    /// Whether a release takes part in a promotion that is under way.
+    /// Whether a release takes part in a promotion that is in progress.
     #[must_use]
     pub fn concerns(&self, release: &ReleaseId) -> bool {
         self.phase.shares_traffic()
             && (self.incoming.as_ref() == Some(release) || self.outgoing.as_ref() == Some(release))
     }
 
-    /// Whether this is the promotion that somebody means who asks for `release` again, having lost
-    /// sight of it: under way, going back, or over with the release still `active`.
+    /// Whether a repeated request to promote `release` refers to this rollout: it is in progress,
+    /// is being rolled back, or is complete and the release is still `active`.
     #[must_use]
     pub fn is_promotion_of(&self, release: &ReleaseId, active: Option<&ReleaseId>) -> bool {
         let stands = match self.phase {
@@ -267,7 +266,7 @@ impl Rollout {
         self.roll().is_some() && self.incoming.as_ref() == Some(release) && stands
     }
 
-    /// The release whose frontends a promotion is taking away just now.
+    /// Returns the release that a promotion is currently scaling down.
     #[must_use]
     pub fn shrinking_release(&self) -> Option<&ReleaseId> {
         match self.phase {
@@ -285,9 +284,9 @@ impl Rollout {
     }
 }
 
-/// How long an activation may warm, a promotion roll, and its reversal last.
+/// The time limit for the warm-up of an activation, for a rolling update, and for its rollback.
 pub const DEADLINE: Millis = Millis::seconds(600);
 
-/// How long a silent ingress may hold back the stop of frontends it might still send to: the
-/// rollback window, after which its machine is taken for gone.
+/// How long an ingress that does not report may delay the stop of frontends in its last table.
+/// After this time, its machine is assumed to be down.
 pub const SILENT_INGRESS_HOLD: Millis = Millis::seconds(15 * 60);

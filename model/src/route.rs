@@ -13,65 +13,67 @@ use crate::{
     time::Millis,
 };
 
-/// How the hosts of one environment lead to frontends.
+/// The routes of one environment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EnvironmentRoutes {
     pub environment: EnvironmentKey,
     pub maintenance: bool,
-    /// Whose clients are let in; `None`: everybody's.
+    /// The allowed client networks; `None` allows all.
     pub allowed_networks: Option<Vec<Network>>,
     pub requests: RequestLimits,
-    /// The certificate that its hosts show.
+    /// The name of the certificate for its hosts.
     pub certificate: String,
-    /// Plain HTTP is sent to HTTPS.
+    /// Whether HTTP is redirected to HTTPS.
     pub redirect: bool,
-    /// Host (exact, or `*.` and a suffix) to what answers there.
+    /// The target of each host, which is exact or `*.` and a suffix.
     pub hosts: BTreeMap<String, Target>,
-    /// Frontends that may be sent to, by target.
+    /// The routable frontends of each target.
     pub backends: BTreeMap<Target, BTreeMap<FrontendId, Backend>>,
-    /// How requests are sent to them.
+    /// The proxy options of each target.
     pub options: BTreeMap<Target, TargetOptions>,
 }
 
-/// A frontend that may be sent to.
+/// A routable frontend.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Backend {
     pub address: String,
-    /// It speaks HTTP/2 from the first byte, as gRPC does.
+    /// It uses HTTP/2 with prior knowledge, as gRPC does.
     pub http2: bool,
 }
 
-/// What the manifest says about requests to a service.
+/// The proxy options from the manifest of a service.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TargetOptions {
-    /// How long an answer is waited for; `None`: as long as the ingress thinks right.
+    /// The response timeout; `None` uses the default of the ingress.
     pub timeout: Option<Millis>,
-    /// A client keeps its frontend.
+    /// Session affinity: the requests of a client go to the same frontend.
     pub sticky: bool,
     /// Request bodies are not buffered.
     pub streams_requests: bool,
-    /// How long a connection without an end of its own lasts once the routes lead elsewhere.
+    /// How long an open-ended connection, such as a WebSocket, may continue after its route has
+    /// changed.
     pub drain: Millis,
-    /// Each of these must let a client in, beside what its environment says. Where two releases share
-    /// the traffic, nobody is shown one that would not have him.
+    /// A client must match each of these and the environment's whitelist. If two releases share the
+    /// traffic, the whitelists of both apply.
     pub whitelists: Vec<Vec<Network>>,
 }
 
 /// A service of a release.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Target {
-    /// `None`: of both releases of a promotion, while they share the environment's traffic.
+    /// `None`: both releases of a promotion, while they share the environment's traffic.
     pub release: Option<ReleaseId>,
     pub service: ServiceName,
 }
 
-/// The routes of one environment as of `state`; `None` when there is no such environment.
+/// Returns the routes of an environment, or `None` if it does not exist.
 ///
-/// The active release answers at `<service>.<env>.<app>.<domain>` and below it; every loaded
-/// release, active or not, at `<service>.<release>.<env>.<app>.<domain>`. Where the active release
-/// answers, it does so at the domains of its manifest too. While a promotion is under way both its
-/// releases answer where the active one does; what they say of requests differently, the incoming
-/// one decides. Frontends on [`standby`] answer only at their release's own hosts.
+/// - The active release serves `<service>.<env>.<app>.<domain>`, its subdomains, and the domains in
+///   the manifest.
+/// - Every loaded release serves `<service>.<release>.<env>.<app>.<domain>`.
+/// - During a promotion, both releases serve the hosts of the active one. If their options differ,
+///   those of the incoming release apply.
+/// - Frontends on [`standby`] serve only the hosts of their own release.
 #[must_use]
 pub fn environment(state: &State, key: &EnvironmentKey) -> Option<EnvironmentRoutes> {
     let environment = state.environments.get(key)?;
@@ -86,7 +88,7 @@ pub fn environment(state: &State, key: &EnvironmentKey) -> Option<EnvironmentRou
         backends: BTreeMap::new(),
         options: BTreeMap::new(),
     };
-    // The first release has nobody to share with: it answers when it is complete.
+    // The first release of an environment gets traffic only when it is complete.
     let shared = state
         .rollouts
         .get(key)
@@ -121,7 +123,7 @@ pub fn environment(state: &State, key: &EnvironmentKey) -> Option<EnvironmentRou
             let active = environment.active.as_ref() == release;
             let on_standby = sharing && standby::is_bypassed(state, loaded_key, name);
             bypassed.extend(on_standby.then_some(name));
-            // A service that only the incoming release has answers as soon as it can.
+            // A service that only the incoming release has is routed as soon as it is healthy.
             let answers = active || !on_standby && serves(state, loaded_key, name);
             let front = match (sharing, answers) {
                 (true, true) => Some(target.of_both()),
@@ -167,13 +169,14 @@ pub fn environment(state: &State, key: &EnvironmentKey) -> Option<EnvironmentRou
             }
         }
     }
-    // Names may add up to more than a host has. Nobody can ask for such a one, and an ingress takes no table with it.
+    // The combined names can exceed the length limit of a host name. No client can request such a
+    // host, and an ingress would reject the table.
     routes.hosts.retain(|host, _| check::domain(host).is_ok());
     Some(routes)
 }
 
-/// The networks that a service's manifest lets in; `None`: it says nothing. Texts that are none are
-/// refused long before this, and admit nobody.
+/// Returns the whitelist in a service's manifest, if any. Invalid entries, which are rejected when
+/// the release is loaded, allow no client.
 fn admitted(service: &Service) -> Option<Vec<Network>> {
     let texts = &service.whitelist;
     let networks = texts.iter().filter_map(|text| text.parse().ok());
@@ -181,8 +184,8 @@ fn admitted(service: &Service) -> Option<Vec<Network>> {
 }
 
 impl TargetOptions {
-    /// This one, of a release that shares a target with another whose manner is known already; it
-    /// decides, or the other does, but whom either keeps out is kept out.
+    /// Merges the options of two releases that share a target. `self` takes precedence if `wins` is
+    /// set, and the whitelists of both apply.
     fn beside(self, other: Option<Self>, decides: bool) -> Self {
         let Some(other) = other else {
             return self;

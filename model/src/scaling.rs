@@ -1,16 +1,16 @@
-//! Autoscaling: how many frontends a service shall have, by what its frontends and the ingresses
-//! measure.
+//! Autoscaling: computes the count of a service from the metrics of its frontends and the
+//! ingresses.
 //!
-//! Three things are kept apart. [`Signals`] is the leader's memory of what it has heard: windows of
-//! a fixed size, never committed, empty when another leads. [`decide`] is a function of a
-//! [`DecisionInput`] that says everything it depends on, so that a simulator asks exactly what the
-//! leader asks. [`Decision`] is the answer with the numbers it was reached by; it is committed, and
-//! [`ScalingHistory`] remembers the last ones. `plan::scaling` brings the three together.
+//! - [`Signals`] holds the metrics in windows of a fixed size. It is not replicated, so a new
+//!   leader starts without any.
+//! - [`decide`] is a pure function of a [`DecisionInput`], so the simulator runs the same code as
+//!   the leader.
+//! - [`Decision`] is the result with the numbers that led to it. It is committed, and
+//!   [`ScalingHistory`] keeps the most recent ones.
 //!
-//! Invariants: a decision never leaves the bounds; what was not heard, or makes no sense, never
-//! lowers a count; frontends that start count as capacity when more are asked for. All arithmetic
-//! is of whole numbers, so that no input is "not a number" and every machine reckons alike
-//! (docs/autoscaling.md has the mathematics).
+//! Invariants: a decision stays within the bounds; missing or implausible samples never lower a
+//! count; starting frontends count as capacity when scaling up. All arithmetic uses integers, so
+//! there is no NaN and all machines get the same result. docs/autoscaling.md has the formulas.
 
 mod decide;
 mod decision;

@@ -1,4 +1,4 @@
-//! Everything the cluster has agreed on.
+//! The replicated state of the cluster.
 
 mod group;
 
@@ -37,8 +37,8 @@ use crate::{
     trust::Trust,
 };
 
-/// The replicated state. All maps are ordered and persistent: iteration is the same on every node,
-/// and a clone, which is what a snapshot, a reader or the planner takes, costs O(1).
+/// The replicated state. All maps are ordered and persistent: iteration order is the same on every
+/// node, and a clone for a snapshot, a reader or the planner costs O(1).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct State {
     pub cluster: Cluster,
@@ -48,9 +48,10 @@ pub struct State {
     pub backups: Backups,
     /// Log index of the last applied command.
     pub index: u64,
-    /// The latest time any command was stamped with. Only `SetClock` sets it back.
+    /// The highest timestamp of any applied command. Only `SetClock` sets it back.
     pub now: Time,
-    /// Generation of the route table; grows whenever a route, a backend or a pointer changes.
+    /// The version of the route table. It increases with every change of a route, backend or active
+    /// release.
     pub route_version: u64,
     pub nodes: OrdMap<NodeId, Node>,
     pub apps: OrdMap<AppName, App>,
@@ -65,21 +66,21 @@ pub struct State {
     pub jobs: Jobs,
     pub whitelists: OrdMap<Arc<str>, Whitelist>,
     pub certificates: OrdMap<Arc<str>, Certificate>,
-    /// With authorities that give certificates, by their directories.
+    /// ACME accounts, by directory URL.
     pub accounts: OrdMap<Arc<str>, Account>,
     /// By fingerprint.
     pub ssh_keys: OrdMap<String, SshKey>,
     /// Image registries, by server.
     pub registries: OrdMap<String, Registry>,
     pub events: OrdMap<u64, Event>,
-    /// Answers to requests, so that a retry takes effect once.
+    /// The cached responses to requests, so that a retry takes effect once.
     pub requests: OrdMap<RequestId, Arc<CachedResponse>>,
-    /// The same by age, so that the oldest can be forgotten.
+    /// The keys of `requests` by log index, for evicting the oldest.
     pub request_order: OrdMap<u64, RequestId>,
-    /// The generation in which an environment's routes last changed; a removed environment stays
-    /// listed until it is created again, so that its removal is news too.
+    /// The route version in which each environment's routes last changed. A removed environment
+    /// stays listed, so that ingresses receive the removal.
     pub route_changes: OrdMap<EnvironmentKey, u64>,
-    /// Authorities, join tokens, and what nodes were given.
+    /// Authorities, join tokens and node certificates.
     pub trust: Trust,
     pub tls: Tls,
     pub balance: Balance,
@@ -88,15 +89,15 @@ pub struct State {
     /// The sequence number the next event gets.
     pub next_event: u64,
 
-    // Indexes, derived from `frontends` and kept with it.
+    // Indexes derived from `frontends`.
     pub(crate) by_loaded: OrdMap<LoadedKey, OrdSet<FrontendId>>,
     pub(crate) by_node: OrdMap<NodeId, OrdSet<FrontendId>>,
     pub(crate) groups: OrdMap<(LoadedKey, ServiceName), Group>,
-    /// Frontends that are not wanted any more and not yet forgotten.
+    /// The frontends that are withdrawn or stopping and not yet removed.
     pub(crate) leaving: OrdSet<FrontendId>,
 }
 
-/// What the cluster is called and where its hosts live.
+/// The identity and domain of the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Wire)]
 pub struct Cluster {
     /// Empty until `node init`.
@@ -104,16 +105,16 @@ pub struct Cluster {
     pub id: String,
     #[wire(2)]
     pub name: String,
-    /// Hosts end in it; `localhost` in development, because those names resolve by themselves.
+    /// The suffix of generated host names. Development uses `localhost`, which needs no DNS
+    /// records.
     #[wire(3)]
     pub domain: String,
     #[wire(4)]
     pub created: Time,
-    /// How often the log began anew, by a restore or a recovery; 0 for the log that the cluster was
-    /// founded with. Logs of different generations never mix.
+    /// Starts at 0 and increases with each restore or recovery. Logs of different epochs never mix.
     #[wire(100)]
     pub log_epoch: u64,
-    /// The backup it was restored from, if it was.
+    /// The backup that it was restored from, if any.
     #[wire(101)]
     pub origin: Option<Origin>,
 }
@@ -124,7 +125,7 @@ pub struct Origin {
     /// Id of the cluster that the backup was taken of.
     #[wire(1)]
     pub cluster: String,
-    /// Log index at which this one began.
+    /// The log index at which the restored cluster began.
     #[wire(2)]
     pub index: u64,
     /// Time of the last command in the backup.
@@ -132,7 +133,7 @@ pub struct Origin {
     pub taken: Time,
 }
 
-/// The first answer to a request, given again to every retry.
+/// The first response to a request, which every retry receives too.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct CachedResponse {
     #[wire(2)]
@@ -162,12 +163,12 @@ impl fleet_wire::Value for RequestFingerprint {
     }
 }
 
-/// How many answers are remembered. At 100 commands a second a retry may come 100 s late; the CLI
-/// gives up long before.
+/// The number of cached responses. At 100 commands per second they last 100 s, longer than the CLI
+/// retries.
 pub const MAX_CACHED_RESPONSES: usize = 10_000;
 
 impl State {
-    /// The state before the first command: what exists in every cluster from the beginning.
+    /// Returns the state before the first command, with the built-in whitelist and certificate.
     #[must_use]
     pub fn genesis() -> Self {
         let mut state = Self {
@@ -242,7 +243,7 @@ impl State {
             .filter(move |environment| environment.key.app == *app)
     }
 
-    /// Frontends of a loaded release, wanted or not, oldest first.
+    /// Returns the frontends of a loaded release, in any state, oldest first.
     pub fn frontends_of<'a>(
         &'a self,
         loaded: &LoadedKey,
@@ -254,7 +255,7 @@ impl State {
             .filter_map(|id| self.frontends.get(id))
     }
 
-    /// How many frontends a loaded release has, wanted or not.
+    /// Returns the number of frontends of a loaded release, in any state.
     #[must_use]
     pub fn count_of(&self, loaded: &LoadedKey) -> u32 {
         let ids = self.by_loaded.get(loaded);
@@ -275,15 +276,14 @@ impl State {
         self.nodes.values().filter(move |node| node.has(role))
     }
 
-    /// Whether a node of this id was here once and is not any more. Ids come from the log and are
-    /// never given again, so what is not here and not to come was removed.
+    /// Whether a node was removed. Ids are log indexes and never reused, so an unknown id that is
+    /// not in the future belongs to a removed node.
     #[must_use]
     pub fn was_removed(&self, id: NodeId) -> bool {
         !self.nodes.is_empty() && id.0 <= self.index && !self.nodes.contains_key(&id)
     }
 
-    /// What is counted of the frontends of a service of a loaded release; `None` while there are
-    /// none.
+    /// Returns the index of the frontends of a service; `None` if it has none.
     #[must_use]
     pub fn group(&self, loaded: &LoadedKey, service: &ServiceName) -> Option<&Group> {
         self.groups.get(&(loaded.clone(), service.clone()))
@@ -297,12 +297,12 @@ impl State {
         service.is_some_and(|service| service.singleton)
     }
 
-    /// Frontends that are not wanted any more, oldest first.
+    /// Returns the frontends that are withdrawn or stopping, oldest first.
     pub fn leaving(&self) -> impl Iterator<Item = &Frontend> {
         self.leaving.iter().filter_map(|id| self.frontends.get(id))
     }
 
-    /// Wanted frontends in a slot of a group.
+    /// Returns the frontends in a slot that should run.
     pub(crate) fn frontends_in<'a>(
         &'a self,
         group: &Group,
@@ -312,7 +312,7 @@ impl State {
         ids.into_iter().filter_map(|id| self.frontends.get(&id))
     }
 
-    /// Adds or replaces a frontend and keeps the indexes true.
+    /// Adds or replaces a frontend and updates the indexes.
     pub fn put_frontend(&mut self, frontend: Frontend) {
         let group = (frontend.loaded.clone(), frontend.service.clone());
         let group = self.groups.entry(group).or_default();

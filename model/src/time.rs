@@ -1,4 +1,4 @@
-//! Time as data.
+//! Timestamps and durations.
 
 use std::fmt;
 
@@ -12,44 +12,44 @@ use fleet_wire::Wire;
 pub struct Time(pub u64);
 
 impl Time {
-    /// The moment `millis` milliseconds later; the end of time instead of an overflow.
+    /// Returns the time `millis` later, saturating on overflow.
     #[must_use]
     pub const fn plus(self, millis: Millis) -> Self {
         Self(self.0.saturating_add(millis.0))
     }
 
-    /// The moment `millis` milliseconds earlier, but not before 1970.
+    /// Returns the time `millis` earlier, but not before 1970.
     #[must_use]
     pub const fn minus(self, millis: Millis) -> Self {
         Self(self.0.saturating_sub(millis.0))
     }
 
-    /// The span between two moments, in either order.
+    /// Returns the absolute difference of two times.
     #[must_use]
     pub const fn distance(self, other: Self) -> Millis {
         Millis(self.0.abs_diff(other.0))
     }
 
-    /// How long it is from `earlier` to here; zero when `earlier` is not earlier.
+    /// Returns the time elapsed since `earlier`, or zero if that is in the future.
     #[must_use]
     pub const fn since(self, earlier: Self) -> Millis {
         Millis(self.0.saturating_sub(earlier.0))
     }
 }
 
-/// A span of time in milliseconds.
+/// A duration in milliseconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Wire)]
 pub struct Millis(pub u64);
 
 impl Millis {
-    /// A span of whole seconds.
+    /// Returns a duration of whole seconds.
     #[must_use]
     pub const fn seconds(seconds: u64) -> Self {
         Self(seconds.saturating_mul(1000))
     }
 }
 
-/// Printed as people say it: `850 ms`, `12 s`, `3 min 20 s`.
+/// Formats as `850 ms`, `12 s` or `3 min 20 s`.
 impl fmt::Display for Millis {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match (self.0, self.0 / 1000) {

@@ -1,8 +1,7 @@
-//! Whom the cluster trusts: its authorities, what their certificates were given for, join tokens,
-//! and how far a rotation is.
+//! The cluster's PKI: certificate authorities, node certificates, join tokens and CA rotation.
 //!
-//! Secrets are not here. Keys of authorities are sealed by a key that lies in a file of every
-//! control node; of tokens there are digests.
+//! The state has no plaintext secrets. CA keys are encrypted with the cluster key, which is in a
+//! file on every control node, and tokens are stored as digests.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -16,38 +15,38 @@ use crate::{
     time::Millis,
 };
 
-/// Part of the state.
+/// The PKI state of the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Wire)]
 pub struct Trust {
-    /// The sha256 of the operator's token; `None` until the cluster is made.
+    /// The sha256 of the operator's token; `None` until the cluster is initialised.
     #[wire(1)]
     pub operator: Option<Digest>,
-    /// By number, which is the log index they came with. One; two while one replaces the other.
+    /// By number, the log index at which each was added. There are two during a rotation, otherwise
+    /// one.
     #[wire(2, with = with::keyed)]
     pub authorities: OrdMap<u64, Authority>,
     #[wire(3)]
     pub rotation: Option<Rotation>,
     #[wire(4, with = with::keyed)]
     pub tokens: OrdMap<Arc<str>, Token>,
-    /// What each node was given.
     #[wire(5, with = with::keyed)]
     pub node_certificates: OrdMap<NodeId, NodeCertificate>,
 }
 
-/// An authority whose nodes are believed.
+/// A certificate authority that signs node certificates.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct Authority {
-    /// Its certificate, DER.
+    /// Its certificate, in DER.
     #[wire(2)]
     pub certificate: Arc<[u8]>,
-    /// Its key, sealed by the cluster's key.
+    /// Its key, encrypted with the cluster key.
     #[wire(3)]
     pub sealed_key: Arc<[u8]>,
     #[wire(4)]
     pub created: Time,
 }
 
-/// One authority replaces another.
+/// The replacement of one authority by another.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct Rotation {
     #[wire(1)]
@@ -56,13 +55,13 @@ pub struct Rotation {
     pub since: Time,
 }
 
-/// How far a rotation is. Each stage ends when every live node has gone along.
+/// The stage of a rotation. Each ends when every live node has confirmed it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Wire)]
 pub enum Stage {
-    /// Nodes learn to believe the new authority; the old one still signs.
+    /// Nodes add the new authority to their trust store. The old one still signs.
     #[wire(1)]
     Dual,
-    /// The new one signs; nodes get new certificates.
+    /// The new authority signs, and nodes get new certificates.
     #[wire(2)]
     Reissue,
 }
@@ -77,57 +76,58 @@ impl Stage {
     }
 }
 
-/// Lets machines in.
+/// A join token.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct Token {
     /// The sha256 of its secret.
     #[wire(2)]
     pub digest: Digest,
-    /// What a machine may become with it.
+    /// The roles that a joining node may have.
     #[wire(3)]
     pub roles: BTreeSet<Role>,
-    /// How many machines it still lets in.
+    /// The remaining number of uses.
     #[wire(4)]
     pub uses: u32,
-    /// By committed time: no clock of one machine makes it live longer.
+    /// In cluster time, so that the clock of a single machine cannot extend it.
     #[wire(5)]
     pub expires: Time,
     #[wire(6)]
     pub created: Time,
 }
 
-/// What a node was given, and says of itself.
+/// The certificate issued to a node, and the trust state that the node last confirmed.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct NodeCertificate {
-    /// Of the key that its newest certificate is for.
+    /// The digest of the public key in its newest certificate.
     #[wire(2)]
     pub key: Digest,
     #[wire(3)]
     pub expires: Time,
-    /// The number of the authority that signed what it last showed; 0 until it showed something.
+    /// The number of the authority that signed the certificate it last presented; 0 before the
+    /// first.
     #[wire(4)]
     pub issuer: u64,
-    /// The numbers of the authorities that it believes.
+    /// The numbers of the authorities in its trust store.
     #[wire(5)]
     pub trusted_authorities: BTreeSet<u64>,
 }
 
-/// Fifteen minutes are enough to walk to another machine.
+/// The default lifetime of a join token.
 pub const TOKEN_TTL: Millis = Millis::seconds(15 * 60);
 
-/// A token that lives longer than a week is forgotten by people before it is by the cluster.
+/// The maximum lifetime of a join token, so that a forgotten one does not stay valid.
 pub const MAX_TOKEN_TTL: Millis = Millis::seconds(7 * 86_400);
 
 pub const MAX_TOKEN_USES: u32 = 1000;
 
-/// Tokens that are listed at once, usable or not.
+/// The maximum number of stored tokens, including expired ones.
 pub const MAX_TOKENS: usize = 1000;
 
-/// How long a token that cannot be used any more is still listed.
+/// How long an expired token is still listed.
 pub const TOKEN_RETENTION: Millis = Millis::seconds(86_400);
 
 impl Trust {
-    /// The authority that signs now, with its number.
+    /// Returns the authority that currently signs, with its number.
     #[must_use]
     pub fn signing(&self) -> Option<(u64, &Authority)> {
         let dual = self
@@ -142,7 +142,7 @@ impl Trust {
         signing.map(|(number, authority)| (*number, authority))
     }
 
-    /// The number of an authority by its certificate.
+    /// Returns the number of the authority with this certificate.
     #[must_use]
     pub fn number_of(&self, certificate: &[u8]) -> Option<u64> {
         let same = |(_, authority): &(&u64, &Authority)| *authority.certificate == *certificate;
@@ -154,8 +154,8 @@ impl Trust {
 }
 
 impl State {
-    /// Whether a certificate of this node counts. One of a node that this state has not reached yet
-    /// does: whoever lags behind must not shut out those who are ahead.
+    /// Whether a certificate of this node is accepted. An id beyond the applied log index is
+    /// accepted, so that a lagging replica does not reject a new node.
     #[must_use]
     pub fn may_call(&self, node: NodeId) -> bool {
         self.nodes.contains_key(&node) || node.0 > self.index
@@ -169,7 +169,7 @@ impl State {
         held.is_some_and(|held| held.key == *key)
     }
 
-    /// The live nodes that a rotation waits for, by id; nobody without one.
+    /// Returns the live nodes that have not confirmed the current stage of a rotation.
     #[must_use]
     pub fn rotation_awaits(&self) -> Vec<NodeId> {
         let Some(rotation) = &self.trust.rotation else {

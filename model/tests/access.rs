@@ -1,4 +1,4 @@
-//! Whom environments let in, and how much may be asked of them; the story is in `scripts`.
+//! Whitelists and request limits. `scripts/whitelists.txt` has a full example.
 
 use fleet_model::{
     Command, Outcome, Rejection, Time,
@@ -220,7 +220,7 @@ fn bodies_have_a_limit_of_their_own() {
         let routes = route::environment(&checked.state, &key);
         routes.unwrap().requests.body
     };
-    // What is not named stays; 0 is none.
+    // `None` keeps the limit, and 0 removes it.
     for (body, after) in [(Some(9), Some(9)), (None, Some(9)), (Some(0), None)] {
         let limit = Change::Limit {
             environment: key.clone(),

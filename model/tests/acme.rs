@@ -1,5 +1,4 @@
-//! Certificates that an authority gives: when they are ordered, who may look when, and how rarely an
-//! authority is asked for what it refuses.
+//! ACME certificates: when they are ordered and validated, and the backoff after failures.
 
 mod accounts;
 mod renewal_info;
@@ -47,7 +46,7 @@ fn the_authority_looks_when_every_live_ingress_has_the_answers() {
         let early = world.issue("shop", 90).unwrap_err();
         assert_eq!(early.code, Code::Stale);
     }
-    // A leader that has just begun has heard of nobody: it waits.
+    // A new leader has no reports from ingresses yet, so it waits.
     let fresh = Observations {
         since: world.now,
         ..Observations::default()
@@ -105,7 +104,7 @@ fn renewal_begins_between_two_thirds_of_life_and_a_24th_later() {
         seen.insert(due);
     }
     assert_eq!(seen.len(), names.len(), "they are renewed together");
-    // The planner wakes for the first one and begins that one alone.
+    // The planner wakes for the first renewal and begins only that one.
     let first = *seen.first().unwrap();
     assert!(world.settle().is_some_and(|wake| wake <= first));
     world.now = Time(first.0 - 1);
@@ -146,7 +145,7 @@ fn failures_are_followed_by_ever_longer_rests() {
         let least = RETRY_DELAYS[at.min(RETRY_DELAYS.len() - 1)].0;
         assert!((least..=least * 5 / 4).contains(rest), "{rests:?}");
     }
-    // A success forgets them.
+    // A success resets the failures.
     world.settle();
     world.fulfil("shop", 90);
     let managed = world.checked.state.certificates["shop"]
@@ -169,8 +168,8 @@ fn a_host_that_leads_elsewhere_does_not_take_the_certificate_from_its_neighbours
         world.settle();
     };
 
-    // One of them moves away before the renewal. It may be back in an hour, and has a certificate for as long
-    // as this lasts: only near its end is the other one's saved alone.
+    // One host fails validation at the renewal. The failure may be temporary, so the other host is
+    // ordered alone only when the certificate is about to expire.
     let ends = world.now.plus(Millis(90 * DAY));
     go_on(&mut world);
     while names(&world).len() == 2 {
@@ -186,7 +185,7 @@ fn a_host_that_leads_elsewhere_does_not_take_the_certificate_from_its_neighbours
         "certificate shop renewed without www.shop.test: it ends in 90 days"
     );
 
-    // It is asked for again, and again, ever more rarely.
+    // The failed host is retried with backoff.
     let renewed = world.now;
     for _ in 0..2 {
         go_on(&mut world);
@@ -194,7 +193,7 @@ fn a_host_that_leads_elsewhere_does_not_take_the_certificate_from_its_neighbours
         assert_eq!(names(&world), both.map(str::to_owned).into());
         world.refuse("shop", &["www.shop.test"], None);
     }
-    // A new one does not wait for it.
+    // The failed host does not block a new one.
     let three = ["new.shop.test", "shop.test", "www.shop.test"];
     let domains = three.map(str::to_owned).into();
     let wider = NewManaged {
@@ -208,7 +207,7 @@ fn a_host_that_leads_elsewhere_does_not_take_the_certificate_from_its_neighbours
     go_on(&mut world);
     assert_eq!(names(&world).len(), 2);
     world.fulfil("shop", 90);
-    // When it is back, all is as before.
+    // A successful validation clears the failures.
     go_on(&mut world);
     world.fulfil("shop", 90);
     let managed = world.checked.state.certificates["shop"].managed.clone();
@@ -251,7 +250,7 @@ fn asking_anew_forgets_failures_and_keeps_the_content() {
     };
     world.change(AcmeChange::Manage(wider.clone())).unwrap();
     assert!(world.checked.state.certificates["shop"].issued.is_some());
-    // It is for another host too: ordered at once.
+    // The new host makes an order due immediately.
     world.settle();
     world.fail("shop", None);
     assert!(world.due("shop") > world.now);
@@ -273,11 +272,11 @@ fn what_another_authority_gave_is_replaced_at_once() {
             ..wish("shop", &["shop.test"])
         })
     };
-    // The same one again has nothing to do.
+    // The same directory causes no new order.
     world.change(from(CA)).unwrap();
     world.settle();
     assert!(world.due("shop") >= world.now.plus(Millis(60 * DAY)));
-    // From staging to production, and somebody who asks for it twice.
+    // Switch to another directory, with a repeated request.
     let other = "https://other.test/dir";
     world.change(from(other)).unwrap();
     world.change(from(other)).unwrap();

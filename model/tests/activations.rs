@@ -1,4 +1,4 @@
-//! Commands that follow one another without waiting, and hints that lead somewhere.
+//! Commands that overlap with an activation, and the hints in their rejections.
 
 use fleet_model::{
     Command,

@@ -1,5 +1,4 @@
-//! Logs that begin anew: who is a member afterwards, what is placed, which builds have no copy left,
-//! and that a generation begins once. And the schedule of backups.
+//! Restores and recoveries: their effect on nodes, frontends and builds. Also the backup schedule.
 
 use fleet_model::{
     Command, Time,
@@ -16,8 +15,8 @@ use fleet_model::{
 
 use crate::common::{Checked, build_of, digest, environment, registration};
 
-/// Nodes 1, 3 and 4 with everything and 5 that only works; a build with copies on 1 and 4 whose
-/// frontends are placed; a build with a copy on 1 alone.
+/// Three nodes with all roles and one that is only a worker. One build has two replicas and placed
+/// frontends; another has a replica only on node 1.
 fn cluster() -> Checked {
     let mut checked = Checked::new();
     let only_worker = {
@@ -108,7 +107,7 @@ fn a_restored_cluster_has_one_node_and_places_everything_anew() {
         [NodeId(11)]
     );
     assert!(state.frontends.is_empty());
-    // One artefact came along, one did not.
+    // The backup has only one of the two artefacts.
     assert_eq!(status(&checked, "aaaa111"), BuildStatus::Complete);
     assert!(matches!(
         status(&checked, "bbbb222"),
@@ -122,7 +121,7 @@ fn a_restored_cluster_has_one_node_and_places_everything_anew() {
     assert_eq!(checked.state.frontends.len(), frontends);
     let newest = checked.state.frontends.keys().min().unwrap();
     assert!(newest.0 > frontends as u64, "ids are not given twice");
-    // After a crash it is asked again, and nothing happens twice.
+    // The command may be repeated after a crash, and is then rejected.
     assert_eq!(
         checked.commit(Time(21), restored(1)).unwrap_err().code,
         Code::Stale
@@ -171,7 +170,7 @@ fn the_survivor_keeps_what_runs_on_it_and_on_pure_workers() {
         (state.cluster.id.as_str(), state.cluster.log_epoch),
         ("c1", 1)
     );
-    // Whatever the lost may have given out is not given again.
+    // Numbers that the lost nodes may have assigned are skipped.
     assert!(state.next_frontend > RECOVERY_ID_GAP && state.route_version > RECOVERY_ID_GAP);
     let slots = state
         .loaded
@@ -185,7 +184,8 @@ fn the_survivor_keeps_what_runs_on_it_and_on_pure_workers() {
         .collect();
     assert_eq!(names, ["n3", "n4"]);
     assert!(kept.iter().all(|id| state.frontends.contains_key(id)));
-    // Its copy is the last one; the other build had its only copy on a node that is gone.
+    // The survivor has the last replica of one build. The other build had its only replica on a
+    // removed node.
     assert!(!matches!(
         status(&checked, "aaaa111"),
         BuildStatus::Failed { .. }
@@ -206,7 +206,7 @@ fn the_survivor_keeps_what_runs_on_it_and_on_pure_workers() {
         checked.commit(Time(22), unknown).unwrap_err().code,
         Code::UnknownNode
     );
-    // A worker of before is nobody: what it says changes nothing.
+    // Reports of a removed worker are ignored.
     let report = Command::Observe {
         node: NodeId(1),
         reports: vec![Report {
@@ -221,7 +221,7 @@ fn the_survivor_keeps_what_runs_on_it_and_on_pure_workers() {
     let before = checked.state.frontends.clone();
     let _ = checked.commit(Time(23), report);
     assert_eq!(checked.state.frontends, before);
-    // And nobody of before is asked to vote again.
+    // The plan does not refer to a removed node.
     let next = plan(&checked.state, &Observations::default(), Time(24));
     assert!(!format!("{:?}", next.commands).contains("NodeId(1)"));
 }

@@ -101,7 +101,7 @@ impl Shop {
         )
     }
 
-    /// What `env set Z=1` makes.
+    /// Returns the content of the release that `env set Z=1` creates.
     fn next(&mut self) -> String {
         let release = self.set("Z=1");
         self.content(&release)

@@ -1,4 +1,4 @@
-//! Build steps: which worker runs them, what becomes of them when it is lost, and how they end.
+//! Build steps: assignment to workers, lost workers, and results.
 
 mod images;
 
@@ -14,7 +14,7 @@ use fleet_model::{
 
 use crate::common::{Checked, app, digest, drain, environment, manifest, registration, web};
 
-/// Asks for a step, for one app of two services that share it.
+/// Creates a build with one step that two services share.
 pub fn source(name: &str, number: u64) -> Command {
     let made = Service {
         build: Some(manifest::Build {
@@ -45,7 +45,7 @@ struct Shop {
 }
 
 impl Shop {
-    /// Nodes 1, 2 and 3 with everything, an app, and nothing built.
+    /// Three nodes with all roles and an app without builds.
     fn new() -> Self {
         let mut shop = Self {
             checked: Checked::new(),
@@ -67,7 +67,8 @@ impl Shop {
         self.checked.commit(self.now, command).unwrap();
     }
 
-    /// Plans, with everybody heard who is not silent; answers what is waited for.
+    /// Plans with heartbeats from all nodes that are not silent, and returns the reasons for
+    /// waiting.
     fn settle(&mut self) -> Vec<String> {
         let nodes = self.checked.state.nodes.keys().copied();
         let heard = nodes.map(|node| match self.silent.contains(&node) {
@@ -158,7 +159,7 @@ fn what_a_step_made_is_copied_before_it_is_available() {
     let mut shop = Shop::new();
     shop.commit(source("aaaa111", 1));
     shop.settle();
-    // The source is safe before the artefact is there.
+    // A second replica of the source does not complete the build.
     let copy = Command::RecordCopy {
         digest: digest(1),
         node: NodeId(3),

@@ -1,4 +1,4 @@
-//! Certificates that clients see: what is refused, who is shown which, what is said of their ends.
+//! Ingress certificates: validation, assignment to environments, and expiry warnings.
 
 use std::sync::Arc;
 
@@ -206,7 +206,7 @@ fn ends_are_told_once_each() {
         let rest = checked.settle(&Observations::default(), Time(day * DAY));
         let said = checked.state.events.range(heard..);
         told.extend(said.map(|(_, event)| (day, event.message.clone())));
-        // Nobody has to look each day: the plan says when.
+        // The plan's wake time must not miss a warning.
         let wake = rest.next_wake.map_or(200, |at| at.0 / DAY);
         day = wake.max(day + 1);
     }
@@ -231,7 +231,7 @@ fn ends_are_told_once_each() {
         (190, "certificate shop: it has ended; it serves shop/prod"),
     ];
     assert_eq!(told, expected.map(|(day, text)| (day, text.to_owned())));
-    // The next content begins anew.
+    // New content resets the warnings.
     let mut again = new("shop", issued(190, 195, None));
     again.replace = true;
     change(&mut checked, 190, Change::Add(again)).unwrap();
@@ -249,7 +249,7 @@ fn keys_of_tickets_rotate_and_the_oldest_goes() {
     let mut newest = 0;
     for byte in 1..=4 {
         let made = change(&mut checked, 100, ticket(byte, newest)).unwrap();
-        // Another leader that meant the same key comes too late.
+        // The same rotation from another leader is stale.
         let late = change(&mut checked, 100, ticket(99, newest)).unwrap_err();
         assert_eq!(late.code, Code::Stale);
         newest = made.index;

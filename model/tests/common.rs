@@ -1,4 +1,4 @@
-//! What all tests of the heart share.
+//! Helpers for all tests of the model.
 
 mod checked;
 mod fleet;

@@ -1,4 +1,4 @@
-//! Control nodes that fall silent, leave and are removed: their copies of artefacts and their vote.
+//! Control nodes that fail, leave or are removed: the effect on replicas and voters.
 
 use std::collections::BTreeSet;
 
@@ -19,7 +19,7 @@ use crate::common::{Checked, build_of, change, digest, registration, removal};
 
 const NOW: Time = Time(1_000);
 
-/// So many ready nodes with everything, and an app.
+/// Ready nodes with all roles, and an app.
 fn cluster(nodes: u64) -> (Checked, Vec<NodeId>) {
     let mut checked = Checked::new();
     for number in 1..=nodes {
@@ -118,7 +118,7 @@ fn no_vote_ends_while_a_leader_that_goes_has_no_heir() {
     let (mut checked, nodes) = cluster(3);
     let leave = change(nodes[0], NodeChange::Leave);
     checked.commit(NOW, leave).unwrap();
-    // The others vote, and are far behind.
+    // The other voters are far behind.
     let members = Membership {
         leader: Some(nodes[0]),
         voters: nodes.iter().copied().collect(),
@@ -151,7 +151,7 @@ fn releases_become_available_while_one_of_three_is_lost() {
     mark(&mut checked, nodes[2], Lease::Ready, Lease::Suspect);
     mark(&mut checked, nodes[2], Lease::Suspect, Lease::Lost);
     for number in 1..=8 {
-        // Their places in the line differ.
+        // Vary the digest prefix, which selects the preferred replica.
         let place = Digest::parse(&format!("{number:07x}{:057x}", 0)).unwrap();
         let Command::CreateBuild(mut build) = build_of(&format!("aaaa{number}"), number) else {
             panic!("no build");
@@ -181,7 +181,7 @@ fn others_fetch_what_the_next_in_line_has_not_fetched_in_time() {
     assert_eq!(due(state, NOW.plus(Millis(FETCH_TIMEOUT.0 - 1))), [].into());
     assert_eq!(due(state, NOW.plus(FETCH_TIMEOUT)), [digest(1)].into());
 
-    // Whoever was next has it by now.
+    // The preferred node has fetched it by now.
     copy(&mut checked, digest(1), next[0]);
     let later = NOW.plus(FETCH_TIMEOUT);
     assert_eq!(

@@ -1,19 +1,11 @@
-//! Tests of the heart: the pure domain, driven through its two doors, `State::apply` and `plan`.
+//! Tests of the model through its two entry points, `State::apply` and `plan`.
 //!
-//! [`common::Checked`] holds the invariants after every single command, whoever sent it;
-//! [`properties`] sends anything in any order; [`world`] lets simulated workers and ingresses live
-//! through seeded faults; [`access`] is about whom environments let in, [`anew`] about logs that begin
-//! with a state, [`builds`] about their steps, [`certificates`] about what clients are shown, [`acme`] about
-//! how authorities give them, [`nodes`] about machines that come and go, [`control_nodes`] about those that keep the
-//! truth,
-//! [`singletons`] about services of which there may never be two, [`scaling`] about counts that follow the
-//! load, [`survivors`] about what goes on beside something that does not, [`trust`] about who is let in;
-//! [`scripts`] are readable stories with their expected
-//! words; [`promises`]
-//! were broken once.
+//! [`common::Checked`] checks the invariants after every command. [`properties`] applies random
+//! command sequences, [`simulation`] runs simulated workers and ingresses with seeded faults, and
+//! [`scripts`] compares commands with their expected output. The other modules each test one topic.
 
 #![allow(clippy::unwrap_used, unreachable_pub)]
-// The model does no I/O; its tests name the seed they live, and write stories anew when asked to.
+// Unlike the model, its tests print their seeds and can rewrite the expected output of scripts.
 #![allow(clippy::print_stderr, clippy::disallowed_methods)]
 
 mod access;

@@ -1,4 +1,4 @@
-//! Machines that are emptied, fall silent and come back, with services of every kind on them.
+//! Nodes that are drained, lost and return, with services of every kind.
 
 use fleet_model::{
     Command,
@@ -50,7 +50,7 @@ fn a_restarted_singleton_is_never_two_wherever_it_goes() {
         service: Some("job".to_owned()),
     });
     fleet.look();
-    // Told to stop and still there: [`Checked`] looks at every placement, and here is none.
+    // The old frontend is still stopping, so no new one is placed.
     assert_eq!(fleet.spread("job").iter().sum::<usize>(), 1);
     fleet.rest();
     assert_eq!(fleet.spread("job").iter().sum::<usize>(), 1);
@@ -162,7 +162,7 @@ fn a_node_that_flaps_is_held_back_for_longer_each_time() {
         holds.push(until.map_or(0, |until| until.since(node.returned_at.unwrap()).0 / 1_000));
     }
     assert_eq!(holds, [0, 30, 60, 120]);
-    // The other one is emptied, and must wait for the hold to end.
+    // The drain of the other node must wait until the quarantine ends.
     fleet.commit(drain(NodeId(1), true));
     fleet.pass(100);
     assert_eq!(fleet.spread("web"), [1, 0]);
@@ -173,7 +173,7 @@ fn a_node_that_flaps_is_held_back_for_longer_each_time() {
     );
     fleet.pass(30);
     assert_eq!(fleet.spread("web"), [0, 1]);
-    // After a long time without, it begins anew.
+    // A long stable period resets the count.
     fleet.now = fleet.now.plus(fleet_model::node::FLAP_RESET_AFTER);
     fleet.pass(1);
     fleet.silence(2);

@@ -1,4 +1,4 @@
-//! Promises that were broken once, each as small as it was found.
+//! Minimal regression tests for bugs that other tests found.
 
 use fleet_model::{
     Command, Time,

@@ -1,6 +1,5 @@
-//! Anything, in any order: what users ask, what the planner decided (just now, or long ago), what
-//! workers say, nodes that fall silent, retries. After every command all of [`crate::common::Checked`]
-//! must hold.
+//! Random sequences of user commands, current and stale plans, worker reports, node failures and
+//! retries. [`crate::common::Checked`] checks the invariants after every command.
 
 mod access;
 mod anew;

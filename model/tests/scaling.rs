@@ -1,6 +1,5 @@
-//! Counts that follow the load: what must hold of every decision whatever was measured
-//! ([`decisions`], [`nonsense`]), and what it comes to in a small cluster whose frontends carry a
-//! load ([`cluster`]).
+//! Autoscaling: properties of decisions for any input ([`decisions`], [`implausible_samples`]), and
+//! the behaviour of a small simulated cluster under load ([`cluster`]).
 
 mod by_hand;
 mod cluster;

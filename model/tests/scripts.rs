@@ -1,6 +1,6 @@
-//! Stories in plain text: a line behind `> ` is what happens, the lines under it are what the
-//! cluster answers, tells and waits for. Run with `UPDATE_SCRIPTS=1` to have them written anew, and
-//! read the difference.
+//! Runs the scripts in `tests/scripts`. A line that starts with `> ` is a command, and the indented
+//! lines below it are the expected result, events and reasons for waiting. `UPDATE_SCRIPTS=1`
+//! rewrites the expected output; review the diff afterwards.
 
 mod orders;
 mod show;
@@ -47,7 +47,7 @@ fn tell(script: &str) -> String {
             told.push('\n');
             for said in stage.play(command) {
                 told.push_str("  ");
-                // What spans lines, as the last output of a failed frontend, stays under its line.
+                // Indent multi-line output, such as the last output of a failed frontend.
                 told.push_str(&said.replace('\n', "\n  "));
                 told.push('\n');
             }

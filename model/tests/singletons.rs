@@ -1,5 +1,5 @@
-//! Services of which there may never be two: when another may be placed, and that nobody is called
-//! lost before their worker has ended them.
+//! Singletons: when a replacement may be placed, and that a worker kills its singletons before it
+//! is marked as lost.
 
 use fleet_model::{
     Command, Time,
@@ -134,7 +134,7 @@ fn a_lost_singleton_never_runs_again_and_its_place_is_taken_from_then_on() {
     };
     assert_eq!(second.node, elsewhere);
 
-    // Its worker comes back and tells how it ended it; nothing is left to do.
+    // The worker returns and reports the stop. Only the replacement remains.
     let second = second.id;
     load.workers.insert(first.node, lost_at);
     checked.settle(&load, lost_at);
@@ -147,7 +147,7 @@ fn a_lost_singleton_never_runs_again_and_its_place_is_taken_from_then_on() {
 #[test]
 fn a_drained_singleton_is_over_before_another_is_placed() {
     let (mut checked, _, first) = healthy();
-    // By then the leader knows of every ingress.
+    // By this time, every ingress has reported to the leader.
     let load = heard(&[1, 2], Time(16_000));
     let drained = drain(first.node, true);
     checked.commit(Time(16_000), drained).unwrap();
@@ -174,7 +174,7 @@ fn a_verdict_that_comes_late_finds_a_worker_that_was_ready_since() {
     let suspect = checked.mark(node, Lease::Ready, Lease::Suspect);
     checked.commit(Time(4_000), suspect).unwrap();
     let late = checked.mark(node, Lease::Suspect, Lease::Lost);
-    // The worker is heard after all, and may have been told so; then it falls silent once more.
+    // The worker becomes ready, which may confirm its singleton lease, and then suspect again.
     for (from, to) in [
         (Lease::Suspect, Lease::Ready),
         (Lease::Ready, Lease::Suspect),
@@ -193,17 +193,17 @@ fn a_verdict_that_comes_late_finds_a_worker_that_was_ready_since() {
     assert_eq!(only(&checked).observed.phase, Phase::Healthy);
 }
 
-/// Every time, by whichever clocks: the worker counts from when it sent the last heartbeat that was
-/// confirmed, the leader from when it heard the last one at all, and both clocks may be wrong by 5 %,
-/// a hundred times what NTP allows.
+/// The worker counts from when it sent the last confirmed heartbeat, and the leader from when it
+/// received the last heartbeat. Both clock rates may be wrong by 5 %, a hundred times what NTP
+/// allows.
 #[test]
 fn the_worker_is_always_done_before_the_leader_begins() {
     let silence = lost_after();
     let rates = [950, 1_000, 1_050];
     let mut smallest = i64::MAX;
     for (worker_rate, leader_rate) in rates.iter().flat_map(|w| rates.map(|l| (*w, l))) {
-        // Heartbeats leave each second of the worker until the network is cut; one may be heard and
-        // its confirmation be lost.
+        // The worker sends a heartbeat every second until the partition. The last confirmations may
+        // be lost.
         for (delay, unconfirmed, cut) in cuts() {
             let period = 1_000 * 1_000 / worker_rate;
             let beats: Vec<u64> = (0..)
@@ -225,7 +225,7 @@ fn the_worker_is_always_done_before_the_leader_begins() {
     assert!(smallest >= 500, "the smallest margin was {smallest} ms");
 }
 
-/// Delays of the network, heartbeats whose confirmation was lost, and moments of the cut.
+/// Returns combinations of network delay, lost confirmations and partition time.
 fn cuts() -> impl Iterator<Item = (u64, usize, u64)> {
     let delays = [0, 1, 200, 2_900, 9_000];
     let unconfirmed = [0, 1, 3];
@@ -239,7 +239,7 @@ fn cuts() -> impl Iterator<Item = (u64, usize, u64)> {
     })
 }
 
-/// How long the leader, asked as often as can be, hears nothing before it says so.
+/// Measures the time without heartbeats after which the planner marks a worker as lost.
 fn lost_after() -> Millis {
     let (mut checked, load, first) = healthy();
     let (node, began) = (first.node, load.workers[&first.node]);

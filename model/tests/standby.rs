@@ -52,7 +52,7 @@ fn guarding() -> (Fleet, Vec<FrontendId>) {
     (fleet, old)
 }
 
-/// One second in which the incoming or the outgoing release answers.
+/// Reports one second of responses for a release, and returns whether the guard period has ended.
 fn second(fleet: &mut Fleet, release: &ReleaseId, failed: u64, all: u64) -> bool {
     fleet.pass(1);
     let key = LoadedKey {

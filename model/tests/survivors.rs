@@ -1,5 +1,5 @@
-//! What must go on while something else does not: restarts, drains and promotions beside nodes that
-//! are gone, frontends that are unhealthy or do not end, leaders that know little.
+//! Restarts, drains and promotions must make progress despite lost nodes, unhealthy or slow
+//! frontends, and leader changes.
 
 use fleet_model::{
     Command,
@@ -20,8 +20,7 @@ fn ids(frontends: &[Frontend]) -> Vec<FrontendId> {
     frontends.iter().map(|frontend| frontend.id).collect()
 }
 
-/// Nobody knows what a silent ingress does, and a service of which there is one at most cannot wait
-/// for it: it would be away for everybody else.
+/// A singleton cannot wait for a silent ingress: the service would be down for all other ingresses.
 #[test]
 fn a_silent_ingress_keeps_no_singleton_away() {
     let silent = |mut service: Service| {
@@ -70,7 +69,7 @@ fn a_promotion_does_not_go_back_to_frontends_that_take_long_to_end() {
     assert_eq!(fleet.checked.state.loaded.len(), 1);
 }
 
-/// Where the old one stops first, its end is waited for however long it may take.
+/// If the old frontend must stop first, its grace period extends the deadline.
 #[test]
 fn a_singleton_may_take_long_to_end() {
     let slow = || {
@@ -89,7 +88,7 @@ fn a_singleton_may_take_long_to_end() {
     assert_eq!(fleet.healthy("job").len(), 1);
 }
 
-/// On the way back too: the new ones make room for the old ones, and those that were ending already do.
+/// A rollback also waits for new frontends to stop, and for old ones that were already stopping.
 #[test]
 fn a_reversal_waits_for_frontends_that_take_long_to_end() {
     let slow = |service: &mut Service| service.termination_grace = Millis::seconds(900);
@@ -105,7 +104,7 @@ fn a_reversal_waits_for_frontends_that_take_long_to_end() {
     }
     go_back_slowly(&mut fleet, "job", 1);
 
-    // Only the old ones are slow here, and the second of them is ending.
+    // Only the old frontends are slow here, and the second one is stopping.
     let full = |service: &mut Service| service.deployment.maximum = 100;
     let mut fleet = Fleet::of(3, &[("web", count(3, slow))]);
     let old = ids(&fleet.healthy("web"));
@@ -116,7 +115,8 @@ fn a_reversal_waits_for_frontends_that_take_long_to_end() {
     go_back_slowly(&mut fleet, "web", 3);
 }
 
-/// There are never more than `count`, and in the end there are that many.
+/// Cancels the rollout, and checks that there are never more than `count` frontends and finally
+/// exactly that many.
 fn go_back_slowly(fleet: &mut Fleet, service: &str, count: usize) {
     fleet.endless = true;
     fleet.commit(Command::CancelRollout {
@@ -134,7 +134,7 @@ fn go_back_slowly(fleet: &mut Fleet, service: &str, count: usize) {
     assert_eq!(fleet.healthy(service).len(), count);
 }
 
-/// Recycling is OFF, as it is by itself: nothing but a restart or a drain replaces an unhealthy one.
+/// Recycling is off by default, so only a restart or a drain replaces an unhealthy frontend.
 #[test]
 fn an_unhealthy_frontend_holds_up_neither_restart_nor_drain() {
     let mut fleet = Fleet::of(3, &[("web", count(3, |_| {}))]);
@@ -164,7 +164,7 @@ fn an_unhealthy_frontend_holds_up_neither_restart_nor_drain() {
     assert_eq!(fleet.healthy("web").len(), 3);
 }
 
-/// It rests for a second, and is no reason to do with one less.
+/// A backoff of one second is no reason to run below the count.
 #[test]
 fn a_replaced_frontend_stays_while_a_crashed_one_rests() {
     let mut fleet = Fleet::of(4, &[("web", count(3, |_| {}))]);
@@ -210,13 +210,13 @@ fn a_lost_node_holds_up_no_release_with_agents() {
     let loaded = fleet.checked.state.loaded.values();
     let status = loaded.filter(|l| l.name == "cccc333").map(|l| &l.status);
     assert_eq!(status.collect::<Vec<_>>(), [&LoadedStatus::Running]);
-    // And it gets its agents when it is back and has proved itself.
+    // The node gets its agents when it returns.
     fleet.back(1);
     fleet.pass(60);
     assert_eq!(fleet.healthy("agent").len(), 6);
 }
 
-/// Even if it is the only one its agents belong to.
+/// The lost node is the only one that matches the agent's selector.
 #[test]
 fn agents_whose_nodes_are_all_lost_come_later() {
     let pinned = |service: &mut Service| {
@@ -247,7 +247,7 @@ fn agents_whose_nodes_are_all_lost_come_later() {
     assert_eq!(state.loaded[&agents[0].loaded].name, "bbbb222");
 }
 
-/// One frontend at 100 to 150 % rounds to no room at all; two do not.
+/// Bounds of 100 to 150 % allow a surge for two frontends, but not for one.
 #[test]
 fn there_is_a_way_back_to_fewer() {
     let tight = |service: &mut Service| {
@@ -286,13 +286,13 @@ fn agents_are_restarted_one_after_another() {
     assert!(after.iter().all(|id| !before.contains(id)));
 }
 
-/// While the first does not start, or ends before it is stopped, the others run on.
+/// The other agents keep running while the first one crashes or its replacement fails to start.
 #[test]
 fn a_restarted_agent_that_fails_lets_no_other_stop() {
     let mut fleet = Fleet::of(3, &[("agent", agent())]);
     let before = fleet.healthy("agent");
     fleet.restart("agent");
-    // No ingress has heard of it yet.
+    // No ingress has confirmed the withdrawal yet.
     fleet.checked.settle(&fleet.load, fleet.now);
     fleet.commit(report(&before[0], frontend::Phase::Failed));
     fleet.checked.settle(&fleet.load, fleet.now);
@@ -318,7 +318,7 @@ fn a_restarted_agent_that_fails_lets_no_other_stop() {
 
 #[test]
 fn what_has_to_stop_first_stops_only_if_the_next_one_has_a_place() {
-    // It takes all of its node, and makes room for its own successor.
+    // It requests the whole node, so its replacement fits only after it has stopped.
     let pinned = count(1, |service| {
         *service = singleton();
         service.requests.cpu_millicores = Some(1_000);
@@ -391,8 +391,8 @@ fn agents_have_no_count_to_set() {
     assert!(refused.to_string().starts_with("agent is an agent: "));
 }
 
-/// While an ingress is replaced a node has two processes, and the one that is ending may be heard
-/// last: until it must have spoken, silence about a frontend does not mean that it is idle.
+/// A node has two ingress processes while one is replaced, and the old one may report last. Until
+/// every process must have reported, a frontend without known requests may still be busy.
 #[test]
 fn a_new_leader_does_not_take_a_frontend_for_idle_that_it_has_not_heard_of() {
     let mut fleet = Fleet::of(2, &[("web", count(1, |_| {}))]);

@@ -1,5 +1,4 @@
-//! Join tokens, certificates and the replacement of the authority: what is decided when commands
-//! are applied.
+//! Join tokens, node certificates and the rotation of the certificate authority.
 
 use std::collections::BTreeSet;
 
@@ -15,7 +14,7 @@ use fleet_model::{
 
 use crate::common::{Checked, digest, registration, removal};
 
-/// A cluster of one node that has an authority; everything at time 1000.
+/// A cluster with one node and an authority, at time 1000.
 fn cluster() -> Checked {
     let mut checked = Checked::new();
     let found = TrustChange::Init {
@@ -49,7 +48,8 @@ fn token(id: &str, roles: &[Role], uses: u32, ttl: u64) -> TrustChange {
     })
 }
 
-/// Node `number`, which wants all roles, with the secret of digest `secret` and the key `number`.
+/// A join request of node `number` with all roles and the key `number`. `secret` is the digest of
+/// its token.
 fn join(number: u64, id: &str, secret: u64) -> TrustChange {
     TrustChange::Join {
         registration: registration(number, None),
@@ -102,7 +102,7 @@ fn wrong_unknown_expired_and_used_up_are_one_answer() {
 fn no_clock_that_runs_backwards_makes_a_token_live_longer() {
     let mut checked = cluster();
     change(&mut checked, 1000, token("a", &Role::ALL, 1, 500)).unwrap();
-    // The next leader's clock is slow; the log's time stands still meanwhile.
+    // The next leader's clock is behind, but cluster time does not go back.
     change(&mut checked, 1600, token("b", &Role::ALL, 1, 500)).unwrap();
     let refused = change(&mut checked, 1100, join(2, "a", 7));
     assert_eq!(code(refused), Some(Code::TokenRefused));
@@ -184,7 +184,7 @@ fn a_removed_node_may_not_call_and_one_that_is_not_known_yet_may() {
     assert!(checked.state.may_call(NodeId(checked.state.index + 1)));
 }
 
-/// The founder and two that joined, all of whom have a certificate of the first authority.
+/// Three nodes with certificates from the first authority.
 fn three() -> (Checked, Vec<NodeId>) {
     let mut checked = cluster();
     change(&mut checked, 1000, token("a", &Role::ALL, 2, 500)).unwrap();
@@ -213,7 +213,7 @@ fn confirm(checked: &mut Checked, node: NodeId, shown: u64, believes: &[u64]) {
     change(checked, 1000, confirm).unwrap();
 }
 
-/// What the planner makes of it, workers being heard all the time.
+/// Plans with heartbeats from all workers, and returns the stage of the rotation.
 fn settle(checked: &mut Checked) -> Option<Stage> {
     let nodes = checked.state.nodes.keys();
     let load = Observations {
@@ -244,7 +244,7 @@ fn an_authority_is_dropped_only_when_no_live_node_needs_it() {
         Some(Code::RolloutInProgress)
     );
 
-    // Nodes learn to believe both; the old one signs until the last of them does.
+    // The old authority signs until every node trusts both.
     for (at, node) in nodes.iter().enumerate() {
         assert_eq!(settle(&mut checked), Some(Stage::Dual));
         assert_eq!(checked.state.rotation_awaits(), &nodes[at..]);
@@ -252,7 +252,7 @@ fn an_authority_is_dropped_only_when_no_live_node_needs_it() {
         assert_eq!(signing, old);
         confirm(&mut checked, *node, old, &[old, new]);
     }
-    // Nodes get new certificates; the old authority is believed until the last of them has.
+    // The old authority is trusted until every node has a new certificate.
     for node in &nodes {
         assert_eq!(settle(&mut checked), Some(Stage::Reissue));
         assert_eq!(checked.state.trust.signing().unwrap().0, new);
@@ -284,7 +284,7 @@ fn a_lost_node_does_not_hold_a_rotation_back_and_a_silent_one_does() {
         checked.commit(Time(1000), mark).unwrap();
     }
     assert_eq!(checked.state.rotation_awaits(), []);
-    // Nobody may say that it is over but the state itself.
+    // A command for the wrong stage is stale.
     let early = TrustChange::Advance {
         from: Stage::Reissue,
     };

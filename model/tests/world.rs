@@ -1,10 +1,9 @@
-//! A small world with seeded weather: workers that start, fail and fall silent, ingresses that
-//! route by old tables and have requests in flight, leaders that forget everything, users who ask
-//! for anything. One seed is one life; a failure names the seed to live it again.
+//! A deterministic simulation of workers, ingresses, leader changes and users, with seeded faults.
+//! Each run prints its seed, so that a failure can be reproduced.
 //!
-//! First the weather and the users do what they like, and every promise is held at every command.
-//! Then both stop, and the cluster has to come to rest: what is wanted is what is seen, nothing
-//! waits, nothing changes any more.
+//! In the first phase, random commands and faults occur, and the invariants are checked after every
+//! command. Then both stop and the cluster must converge: the observed state matches the desired
+//! state, nothing waits, and nothing changes.
 
 mod clocks;
 mod ingress;
@@ -22,12 +21,12 @@ use fleet_model::{format::FormatLevel, plan::clock::TOLERANCE};
 
 use self::life::{Climate, World};
 
-/// Lives that must have been lived: else the promises were held over nothing.
+/// Runs the simulation for each seed, and checks that the runs together exercised every feature.
 fn live(seeds: impl Iterator<Item = u64>, climate: Climate) {
     let mut total = life::Tally::default();
     let seeds: Vec<u64> = asked_for().map_or_else(|| seeds.collect(), Range::collect);
     for seed in seeds {
-        // Named before it can fail: the panic that follows belongs to it.
+        // Print the seed first, so that it precedes a panic.
         eprintln!("seed {seed} of {climate:?}");
         let mut world = World::new(seed, climate);
         if !seed.is_multiple_of(4) {
@@ -39,7 +38,7 @@ fn live(seeds: impl Iterator<Item = u64>, climate: Climate) {
     }
     eprintln!("{climate:?}: {total:?}");
     let lived = [
-        // Most switch at once, because what they go back to is warm.
+        // Most activations switch immediately, because the release is already warm.
         total.switches + total.warm_switches,
         total.stops,
         total.requests,
@@ -49,7 +48,7 @@ fn live(seeds: impl Iterator<Item = u64>, climate: Climate) {
     assert!(lived.iter().all(|count| *count > 0), "{total:?}");
 }
 
-/// Other seeds than the usual: `WORLD_SEEDS=1000..2000`.
+/// Returns the seeds from the environment, such as `WORLD_SEEDS=1000..2000`.
 fn asked_for() -> Option<Range<u64>> {
     let asked = std::env::var("WORLD_SEEDS").ok()?;
     let (first, end) = asked.split_once("..")?;
@@ -58,8 +57,8 @@ fn asked_for() -> Option<Range<u64>> {
 
 #[test]
 fn without_faults_no_request_is_lost() {
-    // In the last one a promotion of a release that stood with more frontends than there is room for
-    // is cancelled.
+    // Seed 68 cancels the promotion of a release that was loaded with more frontends than the
+    // maximum allows.
     live((0..12).chain([68]), Climate::Mild);
 }
 

@@ -24,7 +24,7 @@ fn renewals_of_what_was_issued_together_are_apart_and_none_is_early_or_late() {
             at / (DAY / 4)
         })
         .collect();
-    // 3.75 days are 15 quarters of a day, and each has some.
+    // The jitter spans 3.75 days, or 15 quarter days, and each of them is used.
     assert_eq!(days.len(), 15);
     let again = renewal("shop", &issued(0, 90 * DAY), Time(0));
     assert_eq!(again, renewal("shop", &issued(0, 90 * DAY), Time(0)));
@@ -66,7 +66,7 @@ fn rests_grow_and_end_at_the_longest() {
     }
     assert_eq!(rests[5], rests[7]);
     assert_eq!(rest(u32::MAX), rests[7]);
-    // Fewer than five in the first hour, which is what a public authority bears.
+    // Let's Encrypt allows five failed validations per hour.
     assert!(
         rests[0] + rests[1] + rests[2] >= RETRY_DELAYS[0].0 + RETRY_DELAYS[1].0 + RETRY_DELAYS[2].0
     );

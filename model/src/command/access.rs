@@ -1,4 +1,4 @@
-//! Whitelists come, change and go; environments choose among them, and limit what is asked of them.
+//! Changes whitelists, their assignment to environments, and request limits.
 
 use std::sync::Arc;
 
@@ -14,10 +14,10 @@ use crate::{
     reference,
 };
 
-/// A change of whitelists, or of what an environment lets through.
+/// A change of a whitelist or of an environment's access settings.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub enum Change {
-    /// One without rules: it admits nobody yet.
+    /// Creates an empty whitelist, which denies all clients.
     #[wire(1)]
     Create { name: Arc<str> },
     #[wire(2)]
@@ -36,7 +36,7 @@ pub enum Change {
         #[wire(2)]
         network: Network,
     },
-    /// Which one an environment has.
+    /// Assigns a whitelist to an environment.
     #[wire(5)]
     Choose {
         #[wire(1)]
@@ -44,7 +44,7 @@ pub enum Change {
         #[wire(2)]
         name: Arc<str>,
     },
-    /// What is asked of an environment at most.
+    /// Sets the request limits of an environment.
     #[wire(6)]
     Limit {
         #[wire(1)]
@@ -53,19 +53,19 @@ pub enum Change {
         all: LimitChange,
         #[wire(3, with = with::or_default)]
         address: LimitChange,
-        /// Bytes of a request's body. 0: without limit.
+        /// The maximum size of a request body in bytes; 0 removes the limit.
         #[wire(4)]
         body: Option<u64>,
     },
 }
 
-/// A change of a limit; what is absent stays.
+/// A change of a limit. Values that are `None` stay as they are.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Wire)]
 pub struct LimitChange {
-    /// 0: without limit.
+    /// 0 removes the limit.
     #[wire(1)]
     pub in_flight: Option<u32>,
-    /// None a second: without limit.
+    /// A rate of 0 removes the limit.
     #[wire(2)]
     pub rate: Option<Rate>,
 }
@@ -197,7 +197,7 @@ fn revoke(
     Ok(Detail::Done)
 }
 
-/// A whitelist that users may change.
+/// Returns a whitelist unless it is unknown or read-only.
 fn changeable<'a>(state: &'a mut State, name: &str) -> Result<&'a mut Whitelist, Rejection> {
     known(state, name)?;
     match state.whitelists.get_mut(name) {
@@ -222,7 +222,7 @@ fn known(state: &State, name: &str) -> Result<(), Rejection> {
     ))
 }
 
-/// Every ingress hears what a whitelist says now.
+/// Updates the routes of the environments that use a whitelist, and records the event.
 fn changed(state: &mut State, name: &str, sentence: String, actor: &Arc<str>) {
     let users: Vec<EnvironmentKey> = state.environments_with_whitelist(name).cloned().collect();
     for key in &users {

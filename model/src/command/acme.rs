@@ -1,5 +1,5 @@
-//! Certificates that an authority gives: operators wish for them, the planner begins orders and lets
-//! the authority look, the leader says what became of it.
+//! Changes ACME certificates. Operators request them, the planner begins orders and allows
+//! validation, and the leader reports the results.
 
 mod account;
 
@@ -20,27 +20,27 @@ use crate::{
     time::Millis,
 };
 
-/// A change of what is ordered from authorities.
+/// A change of an ACME certificate, account or order.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub enum Change {
-    /// A certificate shall come from an authority from now on.
+    /// Obtains a certificate through ACME from now on.
     #[wire(1)]
     Manage(NewManaged),
-    /// From the leader: an account was made.
+    /// From the leader: an account was registered.
     #[wire(2)]
     Register {
         #[wire(1)]
         directory: Arc<str>,
         #[wire(2)]
         sealed: Arc<[u8]>,
-        /// The revision of the account it was made for.
+        /// The account revision that the registration assumed.
         #[wire(3)]
         assumed: u64,
     },
     /// From the planner: an order is due.
     #[wire(3)]
     Begin { name: Arc<str> },
-    /// From the leader: the authority knows an order.
+    /// From the leader: the ACME server accepted an order.
     #[wire(4)]
     Place {
         #[wire(1)]
@@ -50,7 +50,7 @@ pub enum Change {
         #[wire(flatten)]
         placed: NewPlaced,
     },
-    /// From the planner: all ingresses have the answers, the authority may look.
+    /// From the planner: all ingresses have the challenge responses, so validation may begin.
     #[wire(5)]
     MarkReady {
         #[wire(1)]
@@ -58,7 +58,7 @@ pub enum Change {
         #[wire(2)]
         order: u64,
     },
-    /// From the leader: the authority gave the certificate.
+    /// From the leader: the ACME server issued the certificate.
     #[wire(6)]
     Issue {
         #[wire(1)]
@@ -68,7 +68,7 @@ pub enum Change {
         #[wire(3)]
         issued: Issued,
     },
-    /// From the leader or the planner: an order came to nothing.
+    /// From the leader or the planner: an order failed.
     #[wire(7)]
     Fail(Failed),
     /// From the leader: the ACME server suggests another renewal window. Needs format level 2.
@@ -76,7 +76,7 @@ pub enum Change {
     SetRenewalWindow {
         #[wire(1)]
         name: Arc<str>,
-        /// That of the certificate that was queried.
+        /// The route version of the certificate that was queried.
         #[wire(2)]
         route_version: u64,
         #[wire(3)]
@@ -87,30 +87,30 @@ pub enum Change {
     },
 }
 
-/// A certificate that an authority shall give.
+/// The settings of an ACME certificate.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct NewManaged {
     #[wire(1)]
     pub name: Arc<str>,
     #[wire(2)]
     pub directory: Arc<str>,
-    /// For the account; `None`: as it is.
+    /// The contact address of the account; `None` keeps it.
     #[wire(3)]
     pub email: Option<String>,
-    /// For the account; `None`: as it is.
+    /// The CA certificates of the account; `None` keeps them.
     #[wire(4, with = with::wrapped)]
     pub roots: Option<Vec<Arc<[u8]>>>,
-    /// None: the domains of the environments that have it.
+    /// If empty, the domains of the environments that use the certificate.
     #[wire(5)]
     pub domains: BTreeSet<String>,
     #[wire(6)]
     pub method: Method,
-    /// Of one that there is already; its content stays until the authority gives another.
+    /// Replaces an existing certificate, whose content is served until the new one is issued.
     #[wire(7)]
     pub replace: bool,
 }
 
-/// An order as the authority took it.
+/// An order as the ACME server accepted it.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct NewPlaced {
     #[wire(3)]
@@ -121,31 +121,31 @@ pub struct NewPlaced {
     pub challenges: Vec<ChallengeResponse>,
 }
 
-/// An order that came to nothing.
+/// A failed order.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct Failed {
     #[wire(1)]
     pub name: Arc<str>,
     #[wire(2)]
     pub order: u64,
-    /// In the words of whoever says so.
+    /// The error message.
     #[wire(3)]
     pub problem: String,
-    /// The authority wants to hear nothing before.
+    /// The `Retry-After` time of the ACME server.
     #[wire(4)]
     pub not_before: Option<Time>,
-    /// It does not know the account: another is made for the next order.
+    /// The server does not know the account, so the next order registers a new one.
     #[wire(5)]
     pub unknown_account: bool,
-    /// Hosts of the order that it does not believe to be ours.
+    /// The hosts that failed validation.
     #[wire(6)]
     pub refused: BTreeSet<String>,
 }
 
-/// Bytes of a problem that are kept: an authority may write as much as it likes.
+/// Error messages of an ACME server are truncated to this size.
 const LONGEST_PROBLEM: usize = 500;
 
-/// Bytes of a token with its proof, and of an address: several times what authorities use.
+/// The maximum size of a URL, or of a token with its key authorization. Real ones are much smaller.
 const LONGEST_WORD: usize = 1_000;
 
 pub(super) fn change(
@@ -233,7 +233,7 @@ fn manage(state: &mut State, new: NewManaged, actor: &Arc<str>) -> Result<Detail
     Ok(Detail::Done)
 }
 
-/// Whether ingresses answer for an order of it.
+/// Whether ingresses serve challenge responses for this certificate.
 fn is_answered(certificate: &Certificate) -> bool {
     let managed = certificate.managed.as_deref();
     let order = managed.and_then(|managed| managed.order.as_ref());
@@ -391,7 +391,7 @@ fn issue(state: &mut State, name: &Arc<str>, id: u64, issued: Issued) -> Result<
     let refused = &ended.refused & &wanted;
     let without = refused.iter().find(|host| !issued.covers(host));
     match without {
-        // All are asked for again, as rarely as if this order had failed too.
+        // Order all hosts again later, with the same backoff as after a failure.
         Some(_) => ended.not_before = Managed::retry_at(name, ended.failures, now),
         None => {
             ended.failures = 0;
@@ -488,7 +488,7 @@ fn set_renewal_window(
     Ok(Detail::Done)
 }
 
-/// Rests last from minutes to days.
+/// Formats a retry delay in minutes or hours.
 fn spoken(rest: Millis) -> String {
     match rest.0 / 60_000 {
         minutes @ 0..120 => format!("{minutes} min"),
@@ -503,8 +503,8 @@ fn shortened(problem: &str) -> String {
     kept.chars().map(printable).collect()
 }
 
-/// In a restored cluster, accounts are made and orders begun anew: their keys may be sealed by a
-/// cluster's key that nobody has any more.
+/// Resets accounts and orders after a restore, because their keys may be encrypted with a lost
+/// cluster key.
 pub(super) fn begin_anew(state: &mut State) {
     let directories: Vec<_> = state.accounts.keys().cloned().collect();
     for directory in directories {

@@ -1,8 +1,7 @@
-//! The log begins anew: from a backup, or from the one control node that is left.
+//! Starts a new log epoch: restores a backup, or recovers from the last control node.
 //!
-//! Both are the first command of their log and say so by a generation that grows. The nodes of
-//! before are no members any more: a log of another generation may have gone on elsewhere, and what
-//! it says must never be heard here.
+//! Either command is the first of its log. It removes the former control nodes, because they may
+//! have continued the old log, which must not mix with the new one.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -20,7 +19,7 @@ use crate::{
     trust::Trust,
 };
 
-/// A cluster made of a backup.
+/// A cluster restored from a backup.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct Restored {
     /// Id of the new cluster.
@@ -31,10 +30,10 @@ pub struct Restored {
     /// Time of the last command in the backup.
     #[wire(3)]
     pub taken: crate::Time,
-    /// The one node there is.
+    /// The only node of the new cluster.
     #[wire(4)]
     pub first_node: Registration,
-    /// Artefacts that came with the backup.
+    /// The artefacts included in the backup.
     #[wire(5, with = binary_digests)]
     pub artefacts: BTreeSet<Digest>,
 }
@@ -65,20 +64,21 @@ mod binary_digests {
     }
 }
 
-/// A cluster that goes on with one of its control nodes.
+/// A cluster recovered from one of its control nodes.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct Recovered {
     #[wire(1)]
     pub log_epoch: u64,
-    /// Whose log is the cluster's from now on.
+    /// The node whose log the cluster continues.
     #[wire(2)]
     pub survivor: NodeId,
 }
 
-/// What the nodes that were lost may have given out unheard, of each kind of number: log entries (of
-/// which ids of nodes, builds and releases are made), frontends, incarnations, generations of the route
-/// table, events. A worker that is still there must never meet one of them with another meaning, so a
-/// recovered cluster goes on far above: a hundred commands a second for nearly three hours.
+/// A recovery advances these counters by this amount: log indexes (the source of node, build and
+/// release ids), frontend ids, incarnations, route versions and event numbers.
+///
+/// The lost nodes may have assigned numbers that the survivor never received, and a worker must not
+/// see them reused. The gap covers almost three hours at 100 commands per second.
 pub const RECOVERY_ID_GAP: u64 = 1_000_000;
 
 pub(super) fn restore(state: &mut State, restored: Restored) -> Result<Detail, Rejection> {
@@ -108,10 +108,10 @@ pub(super) fn restore(state: &mut State, restored: Restored) -> Result<Detail, R
         ),
     );
     state.cluster.origin = Some(origin);
-    // The new cluster's authority comes with its first node; nobody of before is believed.
+    // The first node creates a new authority. The old certificates are not trusted.
     state.trust = Trust::default();
     certificate::begin_anew(state);
-    // Whoever kept them wrote to disks of another cluster.
+    // The listed backups are on the nodes of the old cluster.
     state.backups.last = None;
     state.backups.taken.clear();
     let everybody: BTreeSet<NodeId> = state.nodes.keys().copied().collect();
@@ -176,7 +176,7 @@ pub(super) fn recover(
     Ok(Detail::Node(survivor))
 }
 
-/// Log entries are skipped where the log begins.
+/// Advances the counters in the state. The log index is advanced when the new log is created.
 fn skip_numbers(state: &mut State) {
     state.route_version += RECOVERY_ID_GAP;
     state.next_frontend += RECOVERY_ID_GAP;
@@ -200,7 +200,7 @@ fn skip_numbers(state: &mut State) {
     }
 }
 
-/// A generation begins once: repeated after a crash, the command is refused.
+/// Rejects an epoch that has already begun, for example when the command is repeated after a crash.
 fn refuse_if_begun(state: &State, generation: u64) -> Result<(), Rejection> {
     if state.cluster.id.is_empty() {
         return Err(Rejection::new(
@@ -214,8 +214,7 @@ fn refuse_if_begun(state: &State, generation: u64) -> Result<(), Rejection> {
     Ok(())
 }
 
-/// Builds of whose artefact no copy is left are not AVAILABLE any more. An upload of the same
-/// content brings them back.
+/// Marks builds without a replica as failed. An upload of the same content restores them.
 fn lose_artefacts(state: &mut State) {
     let (now, index) = (state.now, state.index);
     let lost: Vec<_> = state

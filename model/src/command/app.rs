@@ -1,4 +1,4 @@
-//! Apps.
+//! Creates, locks and deletes apps.
 
 use std::sync::Arc;
 
@@ -135,7 +135,7 @@ pub(super) fn refuse_if_deleting(state: &State, app: &AppName) -> Result<(), Rej
     Err(Rejection::new(Code::Destroying, message).hint("try again when its frontends have stopped"))
 }
 
-/// Guards an app against deletion, or no longer.
+/// Sets or clears the protection of an app against deletion.
 pub(super) fn lock(
     state: &mut State,
     name: &AppName,

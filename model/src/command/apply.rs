@@ -1,4 +1,4 @@
-//! Applies commands: answers what was answered before, and hands the rest to its family.
+//! Applies commands: returns the cached response to a retry, or dispatches to the command's module.
 
 use super::{
     Command, Detail, Entry, Outcome, Rejection, access, anew, app, backup, build, certificate,
@@ -11,8 +11,8 @@ impl State {
     /// Applies one committed command.
     ///
     /// # Errors
-    /// A [`Rejection`] says why the command had no effect. It is as much an answer as an
-    /// [`Outcome`]: it is remembered for retries and the state moves on to `entry.index` with it.
+    /// A [`Rejection`] if the command had no effect. Like an [`Outcome`], it is cached for retries,
+    /// and the state advances to `entry.index`.
     pub fn apply(&mut self, entry: Entry) -> Result<Outcome, Rejection> {
         self.apply_request(entry, None)
     }
@@ -20,7 +20,7 @@ impl State {
     /// [`Self::apply`] for an entry that carries the fingerprint of its API request.
     ///
     /// # Errors
-    /// Also if the request id is known with another fingerprint. The first answer stays stored.
+    /// Also if the request id is known with another fingerprint. The first response stays cached.
     pub fn apply_request(
         &mut self,
         entry: Entry,

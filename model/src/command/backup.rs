@@ -1,4 +1,4 @@
-//! The schedule of backups, and what became of those that were due.
+//! Sets the backup schedule and records the results of backups.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use crate::{
     ids::NodeId,
 };
 
-/// What became of a backup that was due.
+/// The result of a scheduled backup.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub enum BackupResult {
     /// Written and durable.
@@ -32,7 +32,7 @@ pub enum BackupResult {
     Failed { reason: String },
 }
 
-/// Longest name of a directory, in bytes: that of Linux.
+/// `PATH_MAX` on Linux.
 const LONGEST_PATH: usize = 4_096;
 
 pub(super) fn schedule(
@@ -51,7 +51,7 @@ pub(super) fn schedule(
         None => "backups are no longer taken by schedule".to_owned(),
     };
     state.backups.schedule = schedule;
-    // Due at once: whoever sets a schedule sees whether it works.
+    // The first backup runs immediately, so that the operator sees whether it works.
     state.backups.last = None;
     trim(state);
     state.record(Kind::Cluster, actor, None, "backup", sentence);
@@ -79,7 +79,7 @@ fn check(schedule: &Schedule) -> Result<(), Rejection> {
     Ok(())
 }
 
-/// From the leader, `at` the time by which the backup was due for it.
+/// Records a result from the leader. `at` is the time at which it found the backup due.
 pub(super) fn record(
     state: &mut State,
     node: NodeId,
@@ -131,7 +131,7 @@ pub(super) fn record(
     Ok(Detail::Done)
 }
 
-/// What is kept is listed: of each node as many as it keeps.
+/// Removes the entries of files that their node has deleted by now.
 fn trim(state: &mut State) {
     let keep = state
         .backups

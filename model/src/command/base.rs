@@ -92,7 +92,7 @@ pub(super) fn discard(state: &mut State, id: &ReleaseId, outcome: Outcome) {
     let Some(bad) = state.releases.get(id).filter(|_| state.is_v2()).cloned() else {
         return;
     };
-    // Cancelling the return to a good release says nothing against it.
+    // A cancelled return to a good release does not mark that release as bad.
     if outcome == Outcome::Failed || bad.served.is_none() || bad.deactivated == Some(state.now) {
         set_outcome(state, id, outcome);
     }

@@ -1,4 +1,4 @@
-//! Builds: the release library.
+//! Creates and destroys builds, and records their replicas.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -90,8 +90,8 @@ pub(super) fn create(
     })
 }
 
-/// The layers of `images` with their holders: `new` ones are on `holder`, the others must belong to
-/// an existing build.
+/// Returns the layers of `images` with their replicas. The `new` ones are on `replica`; the others
+/// must belong to an existing build.
 pub(super) fn layers_of(
     state: &State,
     images: &[BuildImage],
@@ -126,12 +126,12 @@ pub(super) fn layers_of(
     Ok(layers.into_values().collect())
 }
 
-/// `build 0a1b2c3d4e my commit message` (surface.md B.2).
+/// Returns a description such as `build 0a1b2c3d4e my commit message`.
 pub(super) fn describe(name: &str, message: &str) -> String {
     format!("build {name} {message}").trim_end().to_owned()
 }
 
-/// With fewer control nodes fewer copies are enough: builds that waited for more are AVAILABLE now.
+/// Completes the builds that have enough replicas after control nodes were removed.
 pub(super) fn complete_all(state: &mut State) {
     let running: Vec<_> = state
         .builds
@@ -144,7 +144,7 @@ pub(super) fn complete_all(state: &mut State) {
     }
 }
 
-/// Marks a build AVAILABLE once its artefact is made and enough control nodes hold it.
+/// Marks a build AVAILABLE once its step has ended and it has enough replicas.
 pub(super) fn complete(state: &mut State, id: &BuildId) {
     let wanted = copies::wanted(state);
     let (now, index) = (state.now, state.index);
@@ -166,7 +166,7 @@ pub(super) fn complete(state: &mut State, id: &BuildId) {
     }
 }
 
-/// Builds that had lost their artefact wait for copies again, now that there is one.
+/// Restores the builds that had lost this blob. They then wait for more replicas.
 fn revive(state: &mut State, digest: &Digest, holder: NodeId) {
     let lost = |build: &&Build| {
         build.content().any(|(part, ..)| part == digest)
@@ -205,7 +205,7 @@ pub(super) fn record_copy(
     })
 }
 
-/// Records a copy in every build that keeps the object, and returns how many do.
+/// Records a replica in every build that has the blob, and returns the number of these builds.
 pub(super) fn add_copy(state: &mut State, digest: &Digest, node: NodeId) -> u32 {
     let ids: Vec<_> = state
         .builds
@@ -249,8 +249,8 @@ pub(super) fn destroy(
         super::base::remove_build(state, key, &build.id);
     }
     state.builds.remove(&build.id);
-    // Releases made of it can never be loaded again; the newest of an environment stays, because
-    // the next change of variables forks it.
+    // Its releases can never be loaded again. The newest one of each environment stays, because it
+    // is the base for the next change of variables.
     let kept: Vec<_> = state
         .environments_of(app)
         .filter_map(|e| e.newest.clone())
@@ -306,8 +306,7 @@ fn refuse_if_loaded(state: &State, build: &Build) -> Result<(), Rejection> {
     Err(Rejection::new(Code::InUse, message).hint(hint))
 }
 
-/// A manifest that pins its counts says them as a range that holds its count, and one that a
-/// planner can walk.
+/// Checks that the count of each service is within its bounds and the cluster's limit.
 fn check_counts(manifest: &Manifest) -> Result<(), Rejection> {
     for (name, service) in &manifest.services {
         let Some(Scale { count, min, max }) = service.scale else {

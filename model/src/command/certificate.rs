@@ -1,4 +1,4 @@
-//! Certificates come, are replaced and go; environments choose among them.
+//! Adds, replaces and removes certificates, and assigns them to environments.
 
 use std::sync::Arc;
 
@@ -16,14 +16,14 @@ use crate::{
     reference,
 };
 
-/// A change of the certificates of a cluster, or of what an environment does with them.
+/// A change of a certificate or of an environment's TLS settings.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub enum Change {
     #[wire(1)]
     Add(NewCertificate),
     #[wire(2)]
     Remove { name: Arc<str> },
-    /// Which one an environment shows.
+    /// Assigns a certificate to an environment.
     #[wire(6)]
     Choose {
         #[wire(1)]
@@ -31,7 +31,7 @@ pub enum Change {
         #[wire(2)]
         name: Arc<str>,
     },
-    /// Whether plain HTTP is sent to HTTPS, once there is a certificate that clients believe.
+    /// Sets whether HTTP is redirected to HTTPS, unless the certificate is self-signed.
     #[wire(7)]
     Redirect {
         #[wire(1)]
@@ -39,53 +39,52 @@ pub enum Change {
         #[wire(2)]
         on: bool,
     },
-    /// From the leader: the cluster's own, for `domain`.
+    /// From the leader: a new self-signed certificate for `domain`.
     #[wire(3)]
     SelfSigned {
         #[wire(1)]
         domain: String,
         #[wire(2)]
         issued: Issued,
-        /// The generation of the one it replaces.
+        /// The route version of the certificate that it replaces.
         #[wire(3)]
         assumed: u64,
     },
-    /// From the leader: the next key of tickets.
+    /// From the leader: the next session ticket key.
     #[wire(4)]
     Ticket {
         #[wire(1)]
         sealed: Arc<[u8]>,
-        /// The id of the newest there is; 0 when there is none.
+        /// The id of the newest key, or 0 if there is none.
         #[wire(2)]
         assumed: u64,
     },
-    /// From the planner: a certificate ends soon.
+    /// From the planner: a certificate expires soon.
     #[wire(5)]
     Warn {
         #[wire(1)]
         name: Arc<str>,
         #[wire(2)]
         days: u32,
-        /// The generation of the content that it is said of.
+        /// The route version of the certificate that the plan assumed.
         #[wire(3)]
         assumed: u64,
     },
-    /// What is ordered from authorities.
     #[wire(420)]
     Acme(AcmeChange),
 }
 
-/// A certificate to be.
+/// An uploaded certificate.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct NewCertificate {
     #[wire(1)]
     pub name: Arc<str>,
     #[wire(2)]
     pub issued: Issued,
-    /// Takes the place of the one of that name.
+    /// Replaces a certificate with the same name.
     #[wire(3)]
     pub replace: bool,
-    /// Although it is not valid now.
+    /// Accepts a certificate that is expired or not yet valid.
     #[wire(4)]
     pub force: bool,
 }
@@ -138,7 +137,7 @@ fn add(state: &mut State, new: NewCertificate, actor: &Arc<str>) -> Result<Detai
     Ok(Detail::Done)
 }
 
-/// Whether there is room for a certificate, and for this one in the place of another.
+/// Checks the limit on certificates, and that an existing one is overwritten only with `replace`.
 pub(super) fn check_place(
     state: &State,
     name: &str,
@@ -165,13 +164,14 @@ pub(super) fn check_place(
     Ok(())
 }
 
-/// Whether an authority has yet to give a certificate that there is.
+/// Whether a certificate exists but has not been issued yet.
 pub(super) fn has_no_content(state: &State, name: &str) -> bool {
     let there = state.certificates.get(name);
     there.is_some_and(|certificate| certificate.issued.is_none())
 }
 
-/// Environments that had to be shown the cluster's own until now.
+/// Updates the routes of the environments that used the self-signed certificate until this one was
+/// issued.
 pub(super) fn shown_at_last(state: &mut State, name: &str) {
     let users: Vec<_> = state.served_by(name).map(|e| e.key.clone()).collect();
     for key in users {
@@ -179,7 +179,7 @@ pub(super) fn shown_at_last(state: &mut State, name: &str) {
     }
 }
 
-/// A name stands in commands and tables, and in no host.
+/// Checks the name of a certificate or whitelist. It need not be a DNS label.
 pub(super) fn check_name(kind: &str, name: &str) -> Result<(), Rejection> {
     let tail =
         |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || matches!(c, '-' | '.' | '_');
@@ -262,7 +262,7 @@ pub(super) fn lasting(days: i64) -> String {
     }
 }
 
-/// Gives a certificate its content; every ingress is sent it. It comes from whoever brought it.
+/// Stores the content of a certificate, clears its ACME state, and publishes it to the ingresses.
 pub(super) fn put(state: &mut State, name: &Arc<str>, issued: Issued) {
     let created = state.certificates.get(name).map(|before| before.created);
     let certificate = Certificate {
@@ -277,7 +277,7 @@ pub(super) fn put(state: &mut State, name: &Arc<str>, issued: Issued) {
     state.certificates.insert(name.clone(), certificate);
 }
 
-/// A new generation of the route table, for what ingresses need for TLS.
+/// Starts a new route version for a TLS change, and returns it.
 pub(super) fn changed(state: &mut State) -> u64 {
     state.route_version += 1;
     state.tls.route_version = state.route_version;
@@ -378,8 +378,8 @@ fn warn(state: &mut State, name: &str, days: u32, assumed: u64) -> Result<Detail
     Ok(Detail::Done)
 }
 
-/// In a restored cluster what the cluster made for itself is made again: its key may be sealed by a
-/// cluster's key that nobody has any more. Certificates that were uploaded stay.
+/// Resets the generated keys after a restore, because they may be encrypted with a lost cluster
+/// key. Uploaded certificates stay.
 pub(super) fn begin_anew(state: &mut State) {
     acme::begin_anew(state);
     state.tls.tickets.keys.clear();

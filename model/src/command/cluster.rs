@@ -1,4 +1,4 @@
-//! Making the cluster.
+//! Initialises the cluster and changes its global settings.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -67,7 +67,7 @@ pub(super) fn raise_format_level(
     Ok(Detail::Done)
 }
 
-/// More moves a minute than this are a typo.
+/// The maximum rebalancing rate per minute. A larger value is probably a typo.
 const MOST_MOVES: u32 = 600;
 
 pub(super) fn set_moves(

@@ -1,4 +1,4 @@
-//! Host names of a service's own: no two environments answer at the same.
+//! Ensures that each custom domain belongs to only one environment.
 
 use super::{Code, Rejection};
 use crate::{
@@ -7,11 +7,10 @@ use crate::{
     manifest::Manifest,
 };
 
-/// Refuses a manifest whose services cannot all answer at their domains in this environment.
+/// Rejects a manifest whose domains are not available in this environment.
 ///
-/// A domain belongs to an environment while a release there answers at it, or is about to, or may
-/// still be returned to. A name that is longer than another's wildcard is no conflict: the longer
-/// one answers.
+/// A domain belongs to an environment if its active release or a release in its rollout has it. A
+/// name below another environment's wildcard is no conflict: the more specific name wins.
 pub(super) fn refuse_if_taken(
     state: &State,
     key: &EnvironmentKey,
@@ -58,7 +57,7 @@ fn taken(domain: &str, service: &ServiceName, holder: &EnvironmentKey) -> Reject
     ))
 }
 
-/// The other environment that answers at a domain.
+/// Returns the other environment that owns a domain.
 fn holder<'a>(state: &'a State, key: &EnvironmentKey, domain: &str) -> Option<&'a EnvironmentKey> {
     let others = state
         .environments
@@ -92,7 +91,8 @@ fn domains(manifest: &Manifest) -> impl Iterator<Item = (&ServiceName, &String)>
 }
 
 impl State {
-    /// Whether a host is the cluster's domain or below it, where fleet gives the names.
+    /// Whether a host is the cluster's domain or one of its subdomains, which are reserved for
+    /// generated names.
     #[must_use]
     pub fn is_under_cluster_domain(&self, domain: &str) -> bool {
         let name = domain.strip_prefix("*.").unwrap_or(domain);

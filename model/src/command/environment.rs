@@ -1,4 +1,4 @@
-//! Environments come and go.
+//! Creates and destroys environments.
 
 use std::sync::Arc;
 
@@ -17,7 +17,7 @@ use crate::{
     rollout::Phase,
 };
 
-/// How an environment shall be from its first moment on. Empty names leave what is usual.
+/// The initial settings of an environment. Empty names select the defaults.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Wire)]
 pub struct EnvironmentOptions {
     #[wire(3)]
@@ -88,7 +88,7 @@ pub(super) fn new_environment(state: &mut State, key: EnvironmentKey) {
     state.reroute(&key);
 }
 
-/// Begins the end: everything loaded is unloaded, then the planner removes the environment.
+/// Unloads all releases. The planner removes the environment once it is empty.
 pub(super) fn destroy(
     state: &mut State,
     key: &EnvironmentKey,
@@ -137,7 +137,7 @@ pub(super) fn unload_all(state: &mut State, key: &EnvironmentKey, actor: &Arc<st
     super::job::stop_all(state, key, "its environment is being destroyed");
 }
 
-/// From the planner: nothing is left in it.
+/// From the planner: removes a destroyed environment that is now empty.
 pub(super) fn remove(
     state: &mut State,
     key: &EnvironmentKey,
@@ -161,7 +161,7 @@ pub(super) fn remove(
     Ok(Detail::Done)
 }
 
-/// Takes an environment and all that belonged to it alone out of the state.
+/// Removes an environment and everything that belongs only to it.
 pub(super) fn forget(state: &mut State, key: &EnvironmentKey) {
     super::git::forget_environment(state, key);
     let releases: Vec<_> = state
@@ -207,7 +207,7 @@ pub(super) fn refuse_if_destroying(environment: &Environment) -> Result<(), Reje
     ))
 }
 
-/// One rollout per environment: whoever comes second is told who was first and how far it is.
+/// An environment has one rollout at a time. The rejection names the current one and its phase.
 pub(super) fn refuse_if_rolling(state: &State, key: &EnvironmentKey) -> Result<(), Rejection> {
     let Some(rollout) = state
         .rollouts

@@ -1,4 +1,4 @@
-//! Frontends are placed, withdrawn, stopped and forgotten by the planner, and reported by workers.
+//! Applies the planner's placements and steps, and the reports of workers.
 
 use std::collections::BTreeSet;
 
@@ -16,7 +16,7 @@ use crate::{
     rollout,
 };
 
-/// A frontend to be: which slot, on which node.
+/// The slot and node of a new frontend.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct Placement {
     #[wire(1)]
@@ -27,17 +27,17 @@ pub struct Placement {
     pub slot: u32,
     #[wire(4)]
     pub node: NodeId,
-    /// Revision of the loaded release this was planned for.
+    /// The revision of the loaded release that the plan assumed.
     #[wire(5)]
     pub assumed: u64,
 }
 
-/// One step of one frontend towards its end.
+/// One step in the shutdown of a frontend.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct Step {
     #[wire(1)]
     pub frontend: FrontendId,
-    /// Revision of the frontend this was planned for.
+    /// The revision of the frontend that the plan assumed.
     #[wire(2)]
     pub assumed: u64,
     #[wire(flatten)]
@@ -46,18 +46,18 @@ pub struct Step {
 
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub enum Action {
-    /// Out of the route table; it runs on until no ingress can send to it any more.
+    /// Removes it from the route table. It runs until no ingress can send to it.
     #[wire(3)]
     Withdraw { why: String },
-    /// SIGTERM, grace, SIGKILL.
+    /// Sends SIGTERM, and SIGKILL after the grace period.
     #[wire(4)]
     Stop { why: String },
-    /// It is over: forget it, and let its worker clean up.
+    /// Removes an ended frontend from the state, which lets its worker clean up.
     #[wire(5)]
     Forget,
 }
 
-/// What a worker saw of one of its frontends.
+/// A worker's report about one of its frontends or jobs.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct Report {
     #[wire(1)]
@@ -75,8 +75,7 @@ pub struct Report {
 }
 
 impl Report {
-    /// Whether applying it to `state` would change anything; a report that would not need not be
-    /// committed.
+    /// Whether the report would change `state`. Other reports need not be committed.
     #[must_use]
     pub fn changes_state(&self, state: &State, node: NodeId) -> bool {
         let frontend = state.frontends.get(&self.frontend);
@@ -124,7 +123,7 @@ pub(super) fn place(state: &mut State, placements: Vec<Placement>) -> Result<Det
     Ok(Detail::Placed(placed))
 }
 
-/// The frontend of a placement, unless what it assumed has changed.
+/// Returns the frontend for a placement, or `None` if the placement is stale.
 fn fits(state: &State, placement: &Placement) -> Option<Frontend> {
     let loaded: &Loaded = state.loaded.get(&placement.loaded)?;
     let wanted = loaded.desired.get(&placement.service).copied().unwrap_or(0);
@@ -137,7 +136,8 @@ fn fits(state: &State, placement: &Placement) -> Option<Frontend> {
             || state.is_moving(frontend)
             || restarted.is_some_and(|since| frontend.placed < *since)
     };
-    // A node that fell silent since would never be declared lost again, and the slot wait for ever.
+    // The node may have been lost since the plan. It would not be marked as lost again, so the slot
+    // would be blocked permanently.
     let admits = placement::admits(state, &placement.loaded, &placement.service, placement.node);
     let held = state
         .group(&placement.loaded, &placement.service)
@@ -168,7 +168,7 @@ fn fits(state: &State, placement: &Placement) -> Option<Frontend> {
     })
 }
 
-/// From the planner: a frontend shall be replaced where it spreads better.
+/// From the planner: starts to move a frontend for rebalancing.
 pub(super) fn relocate(
     state: &mut State,
     id: FrontendId,
@@ -199,7 +199,7 @@ pub(super) fn relocate(
 
 pub(super) fn step(state: &mut State, steps: Vec<Step>) -> Result<Detail, Rejection> {
     let (mut applied, mut stale) = (0, 0);
-    // One generation for the whole batch: withdrawing ten costs one new route table.
+    // The whole batch shares one route version per environment.
     let mut rerouted: Vec<EnvironmentKey> = Vec::new();
     let mut withdrawn: Vec<FrontendId> = Vec::new();
     for Step {
@@ -306,8 +306,8 @@ fn say(state: &mut State, frontend: &Frontend, sentence: String) {
     );
 }
 
-/// What workers saw. A report about a frontend that is not (or no longer) this node's is ignored:
-/// the session answers it with the list of those that are.
+/// Applies a worker's reports. Reports about frontends that are not assigned to the node are
+/// ignored; the session sends the worker its current assignments.
 pub(super) fn observe(
     state: &mut State,
     node: NodeId,
@@ -354,12 +354,13 @@ pub(super) fn observe(
     Ok(Detail::Batch { applied, stale })
 }
 
-/// The frontend as a report describes it, if that is news the transition table allows. Workers
-/// repeat themselves with every new session; a repetition must not make planned steps stale.
+/// Returns the updated frontend, or `None` if the report changes nothing or its transition is
+/// invalid. Workers repeat their reports in each new session, which must not make planned steps
+/// stale.
 fn observed(state: &State, current: &Frontend, report: Report) -> Option<Frontend> {
     let before = &current.observed;
     let same_phase = report.phase == before.phase;
-    // Lost is what the cluster says of a worker it cannot hear, not what a worker says.
+    // Only the planner marks a frontend as lost.
     if report.phase == Phase::Lost || !same_phase && !before.phase.may_become(report.phase) {
         return None;
     }
@@ -372,7 +373,7 @@ fn observed(state: &State, current: &Frontend, report: Report) -> Option<Fronten
         exit: report.exit.or_else(|| before.exit.clone()),
         served: match report.phase {
             Phase::Healthy => true,
-            // Started again in its place: an ingress that has not heard of it still sends there.
+            // Restarted in place: an ingress with an older table still sends requests to it.
             Phase::Starting => before.served || before.phase > Phase::Starting,
             _ => false,
         },
@@ -384,7 +385,7 @@ fn observed(state: &State, current: &Frontend, report: Report) -> Option<Fronten
     })
 }
 
-/// Writes history, and the failure into the memory of the slot.
+/// Records a phase change as an event, and a failure in the frontend's slot.
 fn tell(state: &mut State, before: &Frontend, after: &Frontend) {
     if before.observed.phase == after.observed.phase {
         return;
@@ -401,7 +402,7 @@ fn tell(state: &mut State, before: &Frontend, after: &Frontend) {
         }
         (Phase::Failed, Desired::Stop) => format!("{name} ended while being stopped"),
         (Phase::Failed, _) => format!("{name} failed: {reason}"),
-        // As its worker does with a singleton that nobody confirms any more.
+        // For example, a singleton whose lease was not confirmed.
         (Phase::Stopped, Desired::Run) if !reason.is_empty() => {
             format!("{name} was stopped by its worker: {reason}")
         }
@@ -412,15 +413,14 @@ fn tell(state: &mut State, before: &Frontend, after: &Frontend) {
     if after.desired != Desired::Run {
         return;
     }
-    // While a release has to prove itself, a frontend that was healthy and no longer is speaks
-    // against it as much as one that ended.
+    // During a promotion, a new frontend that becomes unhealthy counts as a failure.
     let relapsed = after.observed.phase == Phase::Unhealthy && on_trial(state, after);
     if after.observed.phase == Phase::Failed || relapsed {
         remember_failure(state, before, after);
     }
 }
 
-/// Whether the frontend is of a release that is being promoted.
+/// Whether the frontend belongs to a release that is being promoted.
 fn on_trial(state: &State, frontend: &Frontend) -> bool {
     let rollout = state.rollouts.get(&frontend.loaded.environment);
     rollout.is_some_and(|rollout| {
@@ -461,11 +461,11 @@ fn remember_failure(state: &mut State, before: &Frontend, after: &Frontend) {
     });
 }
 
-/// The node of a frontend is lost. One that served stays in the route table: nobody knows that it
-/// is gone, the ingress will notice by itself, and a replacement takes its place once healthy.
+/// Marks a frontend of a lost node. If it was healthy, it stays in the route table until its
+/// replacement is healthy: it may still be running, and the ingress detects whether it responds.
 ///
-/// Not so a singleton: by now its worker has ended it (docs/survival.md), and it is never to run
-/// again, for the replacement may start from this entry of the log on.
+/// A singleton is also set to stop. Its worker has killed it by now, and it must never run again,
+/// because its replacement may start after this log entry.
 pub(super) fn lose(state: &mut State, id: FrontendId, node: &str) {
     let (now, index) = (state.now, state.index);
     let Some(frontend) = state
@@ -484,7 +484,7 @@ pub(super) fn lose(state: &mut State, id: FrontendId, node: &str) {
     };
     let served = match frontend.observed.phase {
         Phase::Healthy => true,
-        // Lost again before its worker spoke of it.
+        // The node was lost again before its worker reported the frontend.
         Phase::Lost => frontend.observed.served,
         _ => false,
     };

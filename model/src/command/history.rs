@@ -1,4 +1,4 @@
-//! What a command leaves behind beside its effect: its answer, lines of history, news of routes.
+//! The bookkeeping of commands: cached responses, events and route versions.
 
 use std::sync::Arc;
 
@@ -13,7 +13,8 @@ use crate::{
 };
 
 impl CachedResponse {
-    /// The answer to a later request with the same id. Without both fingerprints, it counts as a retry.
+    /// Returns the response to a later request with the same id. Without both fingerprints, it
+    /// counts as a retry.
     pub(super) fn repeat(
         &self,
         fingerprint: Option<RequestFingerprint>,
@@ -55,7 +56,7 @@ impl State {
         }
     }
 
-    /// Writes a line of history.
+    /// Records an event.
     pub(crate) fn record(
         &mut self,
         kind: Kind,
@@ -79,7 +80,7 @@ impl State {
         self.next_event += 1;
     }
 
-    /// Writes a line of history about an app, outside any environment.
+    /// Records an event about an app, outside any environment.
     pub(crate) fn record_for_app(
         &mut self,
         kind: Kind,
@@ -117,7 +118,7 @@ impl State {
         }
     }
 
-    /// Notes that the routes of an environment changed: a new generation of the route table.
+    /// Starts a new route version for a change in an environment, and returns it.
     pub(crate) fn reroute(&mut self, environment: &EnvironmentKey) -> u64 {
         self.route_version += 1;
         self.route_changes

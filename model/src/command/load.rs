@@ -1,4 +1,4 @@
-//! Loading releases into environments, and taking them out again.
+//! Loads and unloads releases.
 
 use std::sync::Arc;
 
@@ -69,8 +69,8 @@ pub(super) fn load(
     Ok(Detail::Loaded { release, name })
 }
 
-/// The release of this build with the environment's current variables: the one there is, or a new
-/// one. Equal content is equal behaviour, so nothing is made twice.
+/// Returns the release with this build and the environment's current variables. It is created only
+/// if no such release exists.
 pub(super) fn release_of(
     state: &mut State,
     environment: &Environment,
@@ -101,7 +101,7 @@ pub(super) fn release_of(
     )
 }
 
-/// A release as it is loaded for the first time; its counts are yet to be set.
+/// Returns the entry for a release that is not loaded yet, without counts.
 pub(super) fn first_time(
     state: &State,
     environment: &Environment,
@@ -147,7 +147,7 @@ pub(super) fn first_time(
     })
 }
 
-/// The manifest of a build as a release runs it; refused before anything starts.
+/// Returns the interpolated manifest of a release, or rejects a release that cannot run.
 fn manifest_of(
     build: &Build,
     release: &Release,
@@ -236,8 +236,8 @@ fn free_name(state: &State, key: &EnvironmentKey, build: &str) -> String {
         .unwrap_or_else(|| build.to_owned())
 }
 
-/// Slots start anew, but their incarnations go on: a frontend of the attempt before may still be on
-/// its way out.
+/// Clears the failures of slots. Incarnations are kept, because a frontend of the previous attempt
+/// may still be stopping.
 pub(super) fn forgiven(slots: &Slots) -> Slots {
     let forget_failures = |slot: &Slot| Slot {
         incarnation: slot.incarnation,
@@ -249,7 +249,7 @@ pub(super) fn forgiven(slots: &Slots) -> Slots {
         .collect()
 }
 
-/// The counts of a release that is loaded for the first time.
+/// Returns the initial counts of a release.
 pub(super) fn first_counts(
     state: &State,
     loaded: &Loaded,
@@ -270,7 +270,7 @@ pub(super) fn first_counts(
         .collect()
 }
 
-/// From the planner: the count of an agent service follows the nodes.
+/// From the planner: sets the count of an agent service to the number of its nodes.
 pub(super) fn recount(
     state: &mut State,
     key: &LoadedKey,
@@ -356,7 +356,7 @@ pub(super) fn unload(
     })
 }
 
-/// From the planner: loading or unloading came to its end.
+/// From the planner: loading or unloading has ended.
 pub(super) fn settle(
     state: &mut State,
     key: &LoadedKey,
@@ -413,7 +413,7 @@ pub(super) fn settle(
     Ok(Detail::Done)
 }
 
-/// Changes a status if the transition table has it.
+/// Changes the status if the transition is valid.
 pub(super) fn change_status(
     state: &mut State,
     key: &LoadedKey,

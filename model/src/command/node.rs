@@ -1,4 +1,5 @@
-//! Nodes join and are heard or not. What is asked of them stands in [`change`](self::change()).
+//! Registers nodes and updates their leases. [`change`](self::change()) applies the other node
+//! commands.
 
 mod change;
 mod forget;
@@ -44,9 +45,9 @@ pub(super) fn register(
         )
         .hint("remove it first if its disk is gone: fleet node remove NAME"));
     }
-    // Only the node that makes the cluster chooses: its raft identity is older than the log.
+    // Only the first node chooses its id, because its Raft identity exists before the log.
     let id = match asked.id {
-        // And only an id that the log will not give again.
+        // The id must not be a future log index, which another node could get.
         Some(id) if state.nodes.is_empty() && id.0 <= state.index => id,
         Some(_) => return Err(Rejection::stale("the cluster")),
         None => NodeId(state.index),
@@ -83,7 +84,7 @@ pub(super) fn register(
     Ok(Detail::Node(id))
 }
 
-/// Nodes are named in sentences and called at their addresses.
+/// Checks that the name and address are printable and have no spaces.
 fn refuse_if_nameless(asked: &Registration) -> Result<(), Rejection> {
     let fits = |text: &str| plain(text, 253);
     let (what, text, flag) = match (fits(&asked.name), fits(&asked.address)) {
@@ -98,10 +99,10 @@ fn refuse_if_nameless(asked: &Registration) -> Result<(), Rejection> {
     .hint(format!("start it with one: fleetd {flag}")))
 }
 
-/// A worker's lease changed. When it is lost, so are its frontends, as far as anybody can see.
+/// Changes a worker's lease. The frontends of a lost worker are marked as lost.
 ///
-/// The revision is what keeps a late verdict out: a worker that was found ready since may have been
-/// told that its singletons can go on.
+/// The revision check rejects a delayed command: a worker that became ready since may have had its
+/// singleton lease confirmed.
 pub(super) fn mark(
     state: &mut State,
     id: NodeId,
@@ -157,7 +158,7 @@ pub(super) fn mark(
     Ok(Detail::Done)
 }
 
-/// A node that is lost and comes back is counted until it has been steady for long enough.
+/// Counts the returns of a lost node, and resets the count after a stable period.
 fn count_relapse(node: &mut Node, from: Lease, now: Time) {
     match (from, node.lease) {
         (Lease::Lost, Lease::Ready) => {
@@ -188,7 +189,7 @@ pub(super) fn record_facts(
     Ok(Detail::Done)
 }
 
-/// Something that can be printed and typed as one word.
+/// Whether `text` is one word of printable ASCII.
 fn plain(text: &str, longest: usize) -> bool {
     (1..=longest).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_graphic())
 }

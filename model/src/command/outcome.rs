@@ -1,4 +1,4 @@
-//! What a command answers.
+//! The results of commands.
 
 use std::fmt;
 
@@ -9,17 +9,17 @@ use crate::{
     reference::nearest,
 };
 
-/// A command took effect.
+/// The result of a successful command.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct Outcome {
-    /// Log index at which it did.
+    /// The log index of the command.
     #[wire(1)]
     pub index: u64,
     #[wire(flatten)]
     pub detail: Detail,
 }
 
-/// What there is to say beside "done".
+/// The command-specific part of an [`Outcome`].
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub enum Detail {
     #[wire(2)]
@@ -32,11 +32,11 @@ pub enum Detail {
         id: BuildId,
         #[wire(2)]
         name: String,
-        /// The release made of it, where one was asked for.
+        /// The release created from it, if one was requested.
         #[wire(3)]
         release: Option<ReleaseId>,
     },
-    /// A release was made; nothing runs it yet.
+    /// A release was created, but not loaded.
     #[wire(10)]
     Release {
         #[wire(1)]
@@ -54,7 +54,7 @@ pub enum Detail {
         #[wire(3)]
         rollout: RolloutId,
     },
-    /// A loaded release and what it is called in its environment.
+    /// A loaded release and its name in the environment.
     #[wire(5)]
     Loaded {
         #[wire(1)]
@@ -62,7 +62,7 @@ pub enum Detail {
         #[wire(2)]
         name: String,
     },
-    /// A rollout began, and with `complete` already ended (nothing had to be switched).
+    /// A rollout began, or the request joined one in progress.
     #[wire(6)]
     Rollout {
         #[wire(1)]
@@ -87,7 +87,7 @@ pub enum Detail {
     /// The frontend or job of a session.
     #[wire(1060)]
     Session(FrontendId),
-    /// Of a batch, how many items still fitted the state and how many had become stale.
+    /// The numbers of applied and stale items in a batch.
     #[wire(9)]
     Batch {
         #[wire(1)]
@@ -97,19 +97,19 @@ pub enum Detail {
     },
 }
 
-/// A command that had no effect, and why.
+/// The reason why a command had no effect.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, Wire)]
 #[error("{message}")]
 pub struct Rejection {
     #[wire(1)]
     pub code: Code,
-    /// What is wrong and where, one sentence without a full stop.
+    /// One sentence without a full stop.
     #[wire(2)]
     pub message: String,
-    /// What to do about it: usually a command to type.
+    /// The remedy, usually a command to type.
     #[wire(3)]
     pub hint: Option<String>,
-    /// Nearest names, or all objects an ambiguous reference could mean.
+    /// Similar names, or all matches of an ambiguous reference.
     #[wire(4)]
     pub candidates: Vec<String>,
 }
@@ -137,8 +137,8 @@ impl Rejection {
         self
     }
 
-    /// "There is no such thing", with the nearest names that exist. A `kind` like `release of shop`
-    /// reads `there is no release "8ef9d2f" of shop`.
+    /// Rejects an unknown name and suggests similar ones. The `kind` `release of shop` gives `there
+    /// is no release "8ef9d2f" of shop`.
     pub fn unknown<'a>(
         code: Code,
         kind: &str,
@@ -158,7 +158,8 @@ impl Rejection {
         .candidates(candidates)
     }
 
-    /// A planned command whose assumption no longer holds; the next plan sees why.
+    /// Rejects a planned command whose assumptions no longer hold. The next plan uses the new
+    /// state.
     #[must_use]
     pub fn stale(what: impl fmt::Display) -> Self {
         Self::new(
@@ -247,13 +248,13 @@ pub enum Code {
     Stale,
 }
 
-/// What kind of "no" it is; the API and the CLI's exit codes follow from it.
+/// The category of a rejection. It determines the API status and the CLI's exit code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Class {
-    /// The request makes no sense whatever the state.
+    /// The request is invalid in any state.
     Invalid,
     NotFound,
-    /// A rule forbids it as things stand.
+    /// The current state does not allow the request.
     Refused,
 }
 
@@ -279,7 +280,7 @@ impl Code {
         }
     }
 
-    /// As the API spells it.
+    /// Returns the name in the API.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {

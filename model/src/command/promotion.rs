@@ -1,4 +1,4 @@
-//! Promotion: frontends of one release give way to those of another, and back if that fails.
+//! Promotions: rolling updates from the active release to another, with automatic rollback.
 
 mod reverse;
 mod steps;
@@ -55,8 +55,8 @@ pub(super) fn promote(
     start(state, &environment, &release, actor)
 }
 
-/// What `promote` is given: a release by id, the newest build by git name, nothing for the pending
-/// changes.
+/// Resolves the argument of `promote`: a release by id, the newest build with a git name, or `None`
+/// for the pending changes.
 fn wanted(
     state: &mut State,
     environment: &Environment,
@@ -85,7 +85,7 @@ fn wanted(
     }
 }
 
-/// The release with all pending changes. After a failure, what is left of them may not have one yet.
+/// Returns the release with all pending changes. After a failure, it may have to be created.
 fn pending(state: &mut State, environment: &Environment, actor: &Arc<str>) -> Option<ReleaseId> {
     if let Some(release) = state.next_release(environment) {
         return Some(release.id.clone());
@@ -101,7 +101,7 @@ fn pending(state: &mut State, environment: &Environment, actor: &Arc<str>) -> Op
     Some(release::make(state, key, build, after, description, actor))
 }
 
-/// Asked again for what is being promoted already: whoever lost sight of it finds it again.
+/// Returns the promotion in progress if it is for the same release, so that a client can reattach.
 fn under_way(state: &State, environment: &Environment, release: &ReleaseId) -> Option<Detail> {
     let rollout = state.rollouts.get(&environment.key)?;
     let ahead = matches!(rollout.phase, Phase::Rolling | Phase::Guarding { .. });
@@ -239,8 +239,8 @@ fn is_proven(state: &State, release: &ReleaseId) -> bool {
     source.is_some_and(|source| source.served.is_some() && source.outcome.is_none())
 }
 
-/// When counts last changed is of the service, whichever release it is of: a promotion is no way
-/// around the grace period.
+/// Copies the times of the last scaling changes from the outgoing release, so that a promotion does
+/// not reset the grace period.
 fn carried(loaded: &Loaded, outgoing: Option<&Loaded>) -> OrdMap<ServiceName, ScalingHistory> {
     let mut scaling = loaded.scaling.clone();
     for (service, past) in outgoing.into_iter().flat_map(|outgoing| &outgoing.scaling) {
@@ -265,7 +265,7 @@ fn not_now(name: &str, status: &LoadedStatus, key: &EnvironmentKey) -> Rejection
     ))
 }
 
-/// At least one step must be possible; if none is, the arithmetic says why.
+/// Rejects `deployment` bounds that allow no frontend to be replaced.
 fn refuse_if_stuck(
     incoming: &Loaded,
     targets: &OrdMap<ServiceName, u32>,
@@ -299,9 +299,9 @@ fn refuse_if_stuck(
     Ok(())
 }
 
-/// How long frontends of the `ending` release may take to make room for others, where these have to wait
-/// for it: that is nobody's fault, and does not count towards the deadline. Percentages are those of the
-/// incoming release, on the way back too.
+/// Returns the longest time that replacements may wait for frontends of the `ending` release to
+/// stop. It is added to the deadline. The percentages are those of the incoming release, also in a
+/// rollback.
 fn longest_end(
     incoming: &Loaded,
     targets: &OrdMap<ServiceName, u32>,
@@ -319,7 +319,7 @@ fn longest_end(
     targets.iter().filter_map(of).max().unwrap_or_default()
 }
 
-/// Failures of the outgoing release within the time a guard lasts.
+/// Returns the number of slots that failed within the last guard period.
 fn recent_failures(state: &State, loaded: &Loaded, environment: &Environment) -> u32 {
     let recent = |slot: &&crate::environment::Slot| {
         slot.last_failure
@@ -329,7 +329,7 @@ fn recent_failures(state: &State, loaded: &Loaded, environment: &Environment) ->
     u32::try_from(loaded.slots.values().filter(recent).count()).unwrap_or(u32::MAX)
 }
 
-/// The line Convox prints of an app's status (surface.md B.2).
+/// Records a status change of the app in Convox's format.
 fn status(state: &mut State, key: &EnvironmentKey, from: &str, to: &str) {
     let sentence = format!("Status: {from} => {to}");
     state.record(Kind::Rollout, &system_actor(), Some(key), "app", sentence);

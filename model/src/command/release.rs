@@ -1,4 +1,4 @@
-//! Releases: what is made when variables change, when something is built, and by copying.
+//! Creates, copies and deletes releases.
 
 use std::sync::Arc;
 
@@ -12,8 +12,8 @@ use crate::{
     release::{Release, Variables},
 };
 
-/// Releases kept per environment of those that were ever active, and as many of those that never
-/// were. Loaded ones, and those anything refers to, are kept beside them.
+/// The number of releases kept per environment, separately for those that have served and those
+/// that have not. Releases in use are kept in addition.
 pub const KEPT_RELEASES: usize = 20;
 
 /// Creates a release and makes it the base of the next one.
@@ -69,7 +69,7 @@ fn set_base(state: &mut State, key: &EnvironmentKey, id: &ReleaseId) {
     }
 }
 
-/// A release with the build of one and the variables of another.
+/// Creates a release with the build of one release and the variables of another.
 pub(super) fn create_from(
     state: &mut State,
     key: &EnvironmentKey,
@@ -135,7 +135,7 @@ fn found(state: &State, id: &ReleaseId) -> Result<Release, Rejection> {
     release.ok_or_else(|| Rejection::new(Code::UnknownRelease, format!("there is no release {id}")))
 }
 
-/// Notes that a release took over and stayed healthy: a rollback may return to it.
+/// Records that a release became active and stayed healthy, which makes it a rollback target.
 pub(super) fn served(state: &mut State, release: Option<&ReleaseId>) {
     let now = state.now;
     if let Some(release) = release.and_then(|id| state.releases.get_mut(id)) {
@@ -143,8 +143,8 @@ pub(super) fn served(state: &mut State, release: Option<&ReleaseId>) {
     }
 }
 
-/// Forgets the oldest releases of an environment. What is loaded, active, newest, previous, being
-/// rolled out or used by a job is never forgotten.
+/// Deletes the oldest releases of an environment, except those that are loaded, active, newest,
+/// previous, in a rollout or used by a job.
 pub(super) fn collect(state: &mut State, key: &EnvironmentKey) {
     let (mut served, mut never) = (Vec::new(), Vec::new());
     for release in state.releases.values().filter(|r| r.environment == *key) {

@@ -1,4 +1,4 @@
-//! Activation and deactivation: one committed pointer moves.
+//! Activation and deactivation: one log entry changes the active release.
 
 use std::sync::Arc;
 
@@ -58,8 +58,8 @@ pub(super) fn activate(
     let label = state.stored_label(&incoming.release, &name);
     let sentence = format!("release {label} is being activated in {}", key.name);
     state.record(Kind::Rollout, actor, Some(key), name.clone(), sentence);
-    // A warm release needs nothing but the pointer: the switch is this very entry. One that is loading
-    // continues in `loading_ended`.
+    // A warm release is switched to in this log entry. One that is loading continues in
+    // `loading_ended`.
     if !loading && (now || warm_up::of(state, &incoming).is_warm()) {
         switch(state, key)?;
     } else if !loading {
@@ -72,8 +72,9 @@ pub(super) fn activate(
     })
 }
 
-/// Handles an activation that is still in progress. The same release joins it, and its outgoing
-/// release replaces it, so that the way back is never refused. Returns the answer if nothing is left to do.
+/// Handles an activation that is still in progress. A request for the same release joins it. A
+/// request for its outgoing release replaces it, so that switching back is never refused. Returns
+/// the result if nothing is left to do.
 fn join_or_replace(
     state: &mut State,
     incoming: &LoadedKey,
@@ -249,7 +250,7 @@ pub(super) fn deactivate(
     })
 }
 
-/// The one moment at which traffic changes sides.
+/// Switches traffic to the incoming release.
 fn switch(state: &mut State, key: &EnvironmentKey) -> Result<(), Rejection> {
     let Some(rollout) = state.rollouts.get(key).cloned() else {
         return Err(Rejection::stale("the rollout"));
@@ -278,7 +279,7 @@ fn switch(state: &mut State, key: &EnvironmentKey) -> Result<(), Rejection> {
     Ok(())
 }
 
-/// The incoming release is the active one, the outgoing the previous.
+/// Makes the incoming release the active one, and the outgoing release the previous one.
 pub(super) fn move_pointer(
     state: &mut State,
     key: &EnvironmentKey,
@@ -298,7 +299,7 @@ pub(super) fn move_pointer(
         environment.previous = match (&rollout.outgoing, &environment.previous) {
             (Some(outgoing), _) => Previous::Release(outgoing.clone()),
             (None, Previous::Never) => Previous::None,
-            // Deactivated and activated again: nothing else was active before it.
+            // The release was deactivated and is activated again, so it has no predecessor.
             (None, Previous::Release(before)) if rollout.incoming.as_ref() == Some(before) => {
                 Previous::None
             }
@@ -385,7 +386,7 @@ fn complete(state: &mut State, key: &EnvironmentKey, rollout: &Rollout) {
     );
 }
 
-/// Before the switch nothing was taken from anybody: the incoming release is as it was.
+/// Fails an activation before the switch, and restores the counts of the incoming release.
 pub(super) fn fail(
     state: &mut State,
     key: &EnvironmentKey,

@@ -1,4 +1,4 @@
-//! Counts and sizes of services by hand, and restarts.
+//! Manual scaling and restarts.
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ use crate::{
     reference,
 };
 
-/// What `scale` is asked for; what is absent stays as it is.
+/// The arguments of `scale`. Values that are `None` stay as they are.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct Scale {
     #[wire(1)]
@@ -29,15 +29,15 @@ pub struct Scale {
     pub min: Option<u32>,
     #[wire(5)]
     pub max: Option<u32>,
-    /// In thousandths of a core, of each frontend.
+    /// Per frontend.
     #[wire(6)]
     pub cpu_millicores: Option<u32>,
-    /// In bytes, of each frontend.
+    /// Per frontend.
     #[wire(7)]
     pub memory_bytes: Option<u64>,
 }
 
-/// Least memory a frontend may be given; below it no process starts.
+/// The minimum memory of a frontend. No process starts with less.
 pub(super) const LEAST_MEMORY: u64 = 4 << 20;
 
 pub(super) fn scale(
@@ -84,7 +84,7 @@ pub(super) fn scale(
                 loaded.scaling.entry(service.clone()).or_default().set = Some(now);
             }
         }
-        // A running process keeps the size it was started with.
+        // New resource limits take effect only in new processes.
         if resized && loaded.desired.contains_key(&service) {
             loaded.restarts.insert(service.clone(), now);
         }
@@ -118,7 +118,7 @@ fn refuse_if_agent_is_counted(
     )))
 }
 
-/// The new bounds and sizes, if they make sense together.
+/// Validates and returns the new bounds and resources.
 fn wish(scale: &Scale, before: Scaling, bounds: Limits) -> Result<Scaling, Rejection> {
     let mut wish = Scaling {
         min: scale.min.or(before.min),
@@ -132,7 +132,7 @@ fn wish(scale: &Scale, before: Scaling, bounds: Limits) -> Result<Scaling, Rejec
     if let (Some(count), None, None, true) =
         (scale.count, scale.min, scale.max, bounds.min == bounds.max)
     {
-        // A pinned service is pinned to the new count.
+        // With equal bounds, a new count moves both bounds.
         (wish.min, wish.max) = (Some(count), Some(count));
     }
     let limits = Limits {
@@ -197,7 +197,7 @@ fn sentence(service: &ServiceName, scale: &Scale) -> String {
     sentence
 }
 
-/// Every frontend placed before now is to be replaced, one at a time.
+/// Replaces all frontends placed before now, one at a time.
 pub(super) fn restart(
     state: &mut State,
     key: &EnvironmentKey,

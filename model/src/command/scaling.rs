@@ -1,4 +1,4 @@
-//! Autoscaling: its settings, and the counts it decides on.
+//! Changes autoscaling settings and applies scaling decisions.
 
 use std::sync::Arc;
 
@@ -15,10 +15,10 @@ use crate::{
     time::Millis,
 };
 
-/// A change of how the counts of an environment follow the load.
+/// A change of an environment's autoscaling settings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Wire)]
 pub enum AutoscalingChange {
-    /// CPU below which there shall be fewer, and above which more.
+    /// The CPU thresholds for scaling down and up.
     #[wire(2)]
     Thresholds {
         #[wire(1)]
@@ -26,7 +26,7 @@ pub enum AutoscalingChange {
         #[wire(2)]
         up_percent: u32,
     },
-    /// How many are removed at once, and how many are added, in percent of the count.
+    /// The number of frontends removed per step, and the percentage added.
     #[wire(3)]
     Rates {
         #[wire(1)]
@@ -44,7 +44,7 @@ pub enum AutoscalingChange {
     Cooldown(Millis),
 }
 
-/// New targets. An absent one stays as it is; `Some(None)` takes it away.
+/// New targets. `None` keeps a target, and `Some(None)` removes it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Wire)]
 pub struct TargetsChange {
     #[wire(1, with = with::wrapped)]
@@ -57,8 +57,7 @@ pub struct TargetsChange {
     pub concurrency: Option<Option<u32>>,
 }
 
-/// A decision about the count of a service of a loaded release. Stale when the count is not the one
-/// it was decided from.
+/// A scaling decision for a service. It is stale if the count is no longer `decision.from`.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct Rescale {
     #[wire(1)]
@@ -87,8 +86,8 @@ pub(super) fn set(
     Ok(Detail::Done)
 }
 
-/// The rule that a change is about: whoever sets a number wants it to count, and those who come from
-/// a system with one rule have no word for the other.
+/// Returns the policy that a setting belongs to. Changing the setting also selects that policy,
+/// because it would otherwise have no effect and users may not know that there are two.
 fn rule_of(asked: AutoscalingChange) -> PolicyKind {
     match asked {
         AutoscalingChange::Thresholds { .. }
@@ -103,7 +102,7 @@ fn current<'a>(state: &'a State, key: &EnvironmentKey) -> Result<&'a Settings, R
     crate::reference::environment(state, key).map(|environment| &environment.settings)
 }
 
-/// Makes the change if it makes sense, and says it in a sentence.
+/// Validates and applies a change, and returns the event message.
 fn apply(
     next: &mut Autoscaling,
     asked: AutoscalingChange,
@@ -191,9 +190,9 @@ fn apply(
     })
 }
 
-/// More than ten times what a frontend requests is a typo.
+/// More than ten times the request is probably a typo.
 const MOST_PERCENT: u32 = 1000;
-/// Of one frontend: more requests a second, or in flight, are a typo.
+/// A higher request rate or concurrency per frontend is probably a typo.
 const MOST_REQUESTS: u32 = 1_000_000;
 
 fn retarget(
@@ -259,7 +258,7 @@ fn retarget(
     })
 }
 
-/// From the planner: what the load asks for.
+/// From the planner: applies scaling decisions.
 pub(super) fn rescale(state: &mut State, items: Vec<Rescale>) -> Result<Detail, Rejection> {
     let (mut applied, mut stale) = (0, 0);
     for item in items {
@@ -318,14 +317,14 @@ fn rescale_one(state: &mut State, item: Rescale) -> Option<()> {
     Some(())
 }
 
-/// A promotion under way goes on to more than it began with, and so does its reversal. What it
-/// promised to keep healthy, and waits for, stays what it began with ([`crate::rollout::Grown`]).
+/// Raises the target counts of a promotion and of its rollback. The counts that it keeps healthy
+/// and waits for do not change ([`crate::rollout::AutoscaledCounts`]).
 fn grow_promotion(state: &mut State, key: &LoadedKey, service: &ServiceName, more: u32) {
     let index = state.index;
     let Some(rollout) = state.rollouts.get(&key.environment) else {
         return;
     };
-    // Each release has bounds of its own.
+    // Each release has its own bounds.
     let most = |key: Option<LoadedKey>| most_of(state, &key?, service);
     let incoming = most(rollout.incoming_key()).unwrap_or(0);
     let outgoing = most(rollout.outgoing_key()).unwrap_or(0);
@@ -351,7 +350,7 @@ fn grow_promotion(state: &mut State, key: &LoadedKey, service: &ServiceName, mor
     }
     let aim = roll.targets.get(service).copied();
     rollout.revision = index;
-    // Nothing rolls any more while the new release is watched: its count is what it aims at.
+    // The guard period has no rolling steps, so set the count directly.
     if guarding
         && let Some(loaded) = state.loaded.get_mut(key)
         && let (Some(count), Some(aim)) = (loaded.desired.get_mut(service), aim)
@@ -366,7 +365,8 @@ fn most_of(state: &State, key: &LoadedKey, service: &ServiceName) -> Option<u32>
     Some(state.loaded.get(key)?.bounds(service, settings).max)
 }
 
-/// What is about to take over from a release that grows must carry as much.
+/// Scales the incoming release of an activation up with the outgoing one, whose load it will take
+/// over.
 fn grow_warming(state: &mut State, key: &LoadedKey, service: &ServiceName, to: u32) {
     let index = state.index;
     let incoming = state

@@ -1,4 +1,4 @@
-//! Settings of environments. All take effect at once.
+//! Changes the settings of environments. All changes take effect immediately.
 
 use std::sync::Arc;
 
@@ -56,7 +56,7 @@ pub(super) fn limits(
     Ok(Detail::Done)
 }
 
-/// The running count changes only if it is now outside (surface.md A.3).
+/// Moves the counts of a release into the new bounds. Counts within the bounds do not change.
 fn clamp_desired(state: &mut State, key: &LoadedKey) {
     let index = state.index;
     let rollout = state.rollouts.get(&key.environment);
@@ -73,7 +73,7 @@ fn clamp_desired(state: &mut State, key: &LoadedKey) {
     loaded.revision = index;
 }
 
-/// A promotion under way has counts of its own; what it aims at follows the limits.
+/// Applies the new bounds to the counts of a promotion in progress.
 fn clamp_targets(state: &mut State, key: &EnvironmentKey) {
     let Some(settings) = state.environments.get(key).map(|e| e.settings.clone()) else {
         return;
@@ -110,7 +110,7 @@ fn clamp_targets(state: &mut State, key: &EnvironmentKey) {
     }
 }
 
-/// What is left of growth when counts are brought within limits: it is the first to go.
+/// Returns the autoscaled part of counts after clamping. That part is removed first.
 fn rest_of(
     grown: &OrdMap<ServiceName, u32>,
     before: &OrdMap<ServiceName, u32>,
@@ -173,7 +173,7 @@ pub(super) fn desired(
         .desired
         .keys()
         .filter(|s| loaded.scaled_by_environment(s))
-        // There are as many as nodes.
+        // The number of nodes determines the count of an agent.
         .filter(|s| !loaded.manifest.services.get(*s).is_some_and(|s| s.agent))
         .cloned()
         .collect();
@@ -198,7 +198,7 @@ pub(super) fn desired(
     })
 }
 
-/// The counts of a promotion under way are its own.
+/// A promotion in progress controls the counts of its releases.
 fn refuse_if_promoting(state: &State, key: &EnvironmentKey) -> Result<(), Rejection> {
     match state.rollouts.get(key) {
         Some(rollout) if rollout.phase.shares_traffic() => refuse_if_rolling(state, key),
@@ -206,7 +206,7 @@ fn refuse_if_promoting(state: &State, key: &EnvironmentKey) -> Result<(), Reject
     }
 }
 
-/// How long a promoted release is watched after it took over.
+/// Sets the guard period.
 pub(super) fn guard(
     state: &mut State,
     key: &EnvironmentKey,
@@ -225,7 +225,7 @@ pub(super) fn guard(
     Ok(Detail::Done)
 }
 
-/// A rollout holds back every other one, and a guard is part of it.
+/// The guard period is limited because it blocks other rollouts.
 const LONGEST_GUARD: Millis = Millis::seconds(3600);
 
 pub(super) fn protected(
@@ -271,7 +271,7 @@ pub(super) fn switched(
     Ok(Detail::Done)
 }
 
-/// Notes that an environment uses something else that goes by a name.
+/// Assigns a named object, such as a whitelist or certificate, to an environment.
 pub(super) fn choose(
     state: &mut State,
     key: &EnvironmentKey,
@@ -285,13 +285,13 @@ pub(super) fn choose(
     Ok(Detail::Done)
 }
 
-/// Says among the events what became of an environment.
+/// Records an event about an environment.
 pub(super) fn record(state: &mut State, key: &EnvironmentKey, sentence: String, actor: &Arc<str>) {
     let about = key.name.as_str();
     state.record(Kind::Environment, actor, Some(key), about, sentence);
 }
 
-/// Changes settings and answers what they were.
+/// Changes the settings and returns the previous ones.
 pub(super) fn change(
     state: &mut State,
     key: &EnvironmentKey,

@@ -1,4 +1,4 @@
-//! Build steps: given to workers, reported by them, given up.
+//! Assigns build steps to workers and records their results.
 
 use fleet_wire::Wire;
 
@@ -12,20 +12,20 @@ use crate::{
     node::{Lease, Role},
 };
 
-/// What a worker says of a build step that has ended.
+/// A worker's report of a build step that has ended.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct BuildReport {
     #[wire(1)]
     pub build: BuildId,
-    /// Who ran it, and in which attempt; a report of any other is stale.
+    /// The report is stale unless `node` and `attempt` match the current assignment.
     #[wire(2)]
     pub node: NodeId,
     #[wire(3)]
     pub attempt: u32,
-    /// The control node that holds what is named here.
+    /// The control node that stores the blobs in this report.
     #[wire(4)]
     pub replica: NodeId,
-    /// Digest and bytes of what the step said; `None` if that is lost.
+    /// The digest and size of the step's output; `None` if that is lost.
     #[wire(5)]
     pub log: Option<(Digest, u64)>,
     #[wire(flatten)]
@@ -33,7 +33,7 @@ pub struct BuildReport {
     /// One for each of [`Build::pending_images`], unless the step failed.
     #[wire(9)]
     pub images: Vec<Image>,
-    /// Digest and size of the layers that were sent to `holder`. Other builds provide the rest.
+    /// Digest and size of the layers that were sent to `replica`. Other builds provide the rest.
     #[wire(10)]
     pub layers: Vec<(Digest, u64)>,
 }
@@ -41,7 +41,7 @@ pub struct BuildReport {
 /// How a build step ended.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub enum Built {
-    /// With an artefact, of so many bytes.
+    /// It produced a new archive.
     #[wire(6)]
     Artefact {
         #[wire(1)]
@@ -56,7 +56,7 @@ pub enum Built {
     Failed {
         #[wire(1)]
         reason: String,
-        /// Its last lines, oldest first.
+        /// The last lines of its output, oldest first.
         #[wire(2)]
         output: Vec<String>,
     },
@@ -214,7 +214,7 @@ fn give_up(build: &mut Build, reason: &str) {
     };
 }
 
-/// As the failure of a release is told.
+/// Appends the output in the same format as for a failed release.
 fn with_output(mut reason: String, output: &[String]) -> String {
     if !output.is_empty() {
         reason.push_str("; last output:");

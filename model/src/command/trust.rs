@@ -1,4 +1,4 @@
-//! Who is let in, and what certificates were given.
+//! Changes authorities, join tokens and node certificates.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -18,10 +18,10 @@ use crate::{
     },
 };
 
-/// A change of whom the cluster trusts.
+/// A change of the cluster's PKI.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub enum Change {
-    /// Once, by the node that makes the cluster.
+    /// Creates the first authority, when the cluster is initialised.
     #[wire(1)]
     Init {
         #[wire(1)]
@@ -37,14 +37,15 @@ pub enum Change {
         #[wire(1)]
         id: Arc<str>,
     },
-    /// A machine becomes a node, if its token lets it in.
+    /// Registers a node if its token is valid.
     #[wire(4)]
     Join {
         #[wire(1)]
         registration: Registration,
         #[wire(flatten)]
         token: PresentedToken,
-        /// Of the key it wants a certificate for. A repeated request gets one for this key only.
+        /// The digest of the node's public key. A repeated request gets a certificate only for this
+        /// key.
         #[wire(4)]
         key: Digest,
         #[wire(5)]
@@ -60,7 +61,7 @@ pub enum Change {
         #[wire(3)]
         expires: Time,
     },
-    /// What a node shows and believes by now.
+    /// Records the issuer of a node's current certificate and the authorities that it trusts.
     #[wire(6)]
     Confirm {
         #[wire(1)]
@@ -76,12 +77,12 @@ pub enum Change {
         #[wire(1)]
         authority: NewAuthority,
     },
-    /// From the planner: every live node has gone along with this stage.
+    /// From the planner: every live node has confirmed this stage.
     #[wire(8)]
     Advance { from: Stage },
 }
 
-/// An authority to be.
+/// A new certificate authority.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct NewAuthority {
     #[wire(1)]
@@ -90,7 +91,7 @@ pub struct NewAuthority {
     pub sealed_key: Arc<[u8]>,
 }
 
-/// A token to be.
+/// A new join token.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct NewToken {
     #[wire(1)]
@@ -105,18 +106,19 @@ pub struct NewToken {
     pub ttl: Millis,
 }
 
-/// A token as somebody showed it.
+/// A join token as a client presented it.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct PresentedToken {
     #[wire(2)]
     pub id: Arc<str>,
-    /// Of the secret that came with it.
+    /// The digest of the presented secret.
     #[wire(3)]
     pub digest: Digest,
 }
 
 impl PresentedToken {
-    /// One answer for wrong, unknown, expired and used up: it tells nobody which tokens there are.
+    /// Returns the same rejection for wrong, unknown, expired and used tokens, so that it reveals
+    /// no token ids.
     #[must_use]
     pub fn refused() -> Rejection {
         Rejection::new(
@@ -128,7 +130,7 @@ impl PresentedToken {
 }
 
 impl Token {
-    /// Whether this is what was shown. Compares all digits, wherever the first difference is.
+    /// Compares the digests in constant time.
     #[must_use]
     pub fn matches(&self, presented: &PresentedToken) -> bool {
         let (ours, theirs) = (self.digest.as_str(), presented.digest.as_str());
@@ -271,7 +273,8 @@ fn join(
     expires: Time,
     actor: &Arc<str>,
 ) -> Result<Detail, Rejection> {
-    // Before anything else is said: to somebody without a token the cluster has no names.
+    // Check the token first, so that other errors reveal no node names to an unauthenticated
+    // client.
     spend(state, presented, &registration.roles)?;
     let registration = Registration {
         id: None,
@@ -385,7 +388,7 @@ fn rotate(
 
 fn advance(state: &mut State, from: Stage) -> Result<Detail, Rejection> {
     let stage = state.trust.rotation.as_ref().map(|rotation| rotation.stage);
-    // A node that has come since, or has gone back, is waited for.
+    // A node may have joined or returned since the plan.
     if stage != Some(from) || !state.rotation_awaits().is_empty() {
         return Err(Rejection::stale("the rotation of the authority"));
     }

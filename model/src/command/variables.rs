@@ -1,4 +1,4 @@
-//! Variables of environments. Every change makes a release (surface.md B.5).
+//! Changes the variables of environments. Every change creates a release.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -11,15 +11,15 @@ use crate::{
     release::Variables,
 };
 
-/// surface.md B.3: at most 500 keys.
+/// The maximum number of variables in a release.
 pub const MAX_VARIABLES: usize = 500;
-/// A value larger than this belongs into a file of the artefact; the kernel refuses 128 KiB.
+/// The maximum size of one value. The kernel's limit is 128 KiB; larger data belongs in a file.
 pub const MAX_VALUE_BYTES: usize = 64 * 1024;
 /// Names and values of one release together. They fit into one log entry (512 KiB), so one call can
 /// copy them, and are far below the limits of `execve` (2 MiB) and of gRPC clients (4 MiB).
 const MAX_TOTAL_BYTES: usize = 500 * 1024;
 
-/// surface.md B.3: at most 500 masked names.
+/// The maximum number of masked names.
 const MOST_MASKED: usize = 500;
 
 pub(super) fn set(
@@ -106,7 +106,7 @@ impl Fork {
             before.clone()
         };
         for name in unset {
-            // One that is not set is as it shall be: scripts take away what may be there.
+            // Removing an unset variable is not an error, so that scripts are idempotent.
             after.remove(name);
         }
         after.extend(
@@ -191,7 +191,7 @@ pub(super) fn mask(
     Ok(Detail::Done)
 }
 
-/// `env add:A change:B remove:C`, groups in that order, names sorted (surface.md B.2).
+/// Returns a description such as `env add:A change:B remove:C`, with sorted names in each group.
 pub(super) fn describe(before: &Variables, after: &Variables) -> String {
     let added = after.keys().filter(|name| !before.contains_key(*name));
     let changed = after
@@ -270,7 +270,7 @@ fn name_problem(name: &str) -> Option<&'static str> {
     } else if name.len() > 255 {
         Some("is too long")
     } else if name.starts_with("LD_") {
-        // The loader obeys these before the app has a say.
+        // The dynamic loader evaluates these before the app starts.
         Some("belongs to the dynamic loader")
     } else if SYSTEM_VARIABLES.contains(&name) {
         Some("is given by fleet itself")
@@ -279,7 +279,7 @@ fn name_problem(name: &str) -> Option<&'static str> {
     }
 }
 
-/// surface.md B.5, the system variables.
+/// The variables that fleet sets for every frontend.
 pub const SYSTEM_VARIABLES: [&str; 7] = [
     "APP",
     "BUILD",

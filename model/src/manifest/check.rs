@@ -1,16 +1,15 @@
-//! What texts of a manifest must look like, so that nothing they are handed to reads them as
-//! something else. Each answer is the end of a sentence: "must …".
+//! Validates paths, host names and networks in a manifest, so that no consumer misinterprets them.
 
 use crate::network::{Network, NetworkError};
 
-/// Where a text is of no use; `must begin with one /`, ready to stand behind its name.
+/// The rule that a value violates, such as `must begin with one /`. It follows the key in a
+/// message.
 pub type Requirement = &'static str;
 
-/// A path on the frontend itself: nothing that a client could read as another host, and nothing
-/// that ends the request line.
+/// Checks that a path cannot refer to another host or end the request line.
 ///
 /// # Errors
-/// What it must be instead.
+/// The violated rule.
 pub fn health_path(path: &str) -> Result<(), Requirement> {
     let plain = path
         .bytes()
@@ -21,13 +20,13 @@ pub fn health_path(path: &str) -> Result<(), Requirement> {
     Ok(())
 }
 
-/// A host name of at least two labels, the first of which may be `*`. One that ends in a number is read as an
-/// address by browsers and by the ingress, which takes no wildcard below one.
+/// Checks a host name of at least two labels, the first of which may be `*`. The last label must
+/// not be numeric: browsers and the ingress would treat the name as an IP address.
 ///
 /// # Errors
-/// What it must be instead.
+/// The violated rule.
 pub fn domain(name: &str) -> Result<(), Requirement> {
-    // RFC 1035, section 2.3.4: 253 characters as written, 63 of a label.
+    // RFC 1035, section 2.3.4: at most 253 characters per name and 63 per label.
     let label = |label: &str| {
         (1..=63).contains(&label.len())
             && label
@@ -45,11 +44,11 @@ pub fn domain(name: &str) -> Result<(), Requirement> {
     Ok(())
 }
 
-/// The domain of a cluster, as ingresses compare it: it cannot be changed later, and names of apps are put
-/// in front of it. One label is enough, capitals and a dot at its end are nothing.
+/// Validates the domain of a cluster and converts it to lower case without a trailing dot. One
+/// label is enough, because app names are prepended. The domain cannot be changed later.
 ///
 /// # Errors
-/// What it must be instead.
+/// The violated rule.
 pub fn cluster_domain(typed: &str) -> Result<String, Requirement> {
     let domain = typed.strip_suffix('.').unwrap_or(typed);
     let domain = domain.to_ascii_lowercase();
@@ -59,10 +58,10 @@ pub fn cluster_domain(typed: &str) -> Result<String, Requirement> {
     }
 }
 
-/// An address, or a network as `10.0.0.0/8`.
+/// Checks an IP address or a network such as `10.0.0.0/8`.
 ///
 /// # Errors
-/// What it must be instead.
+/// The violated rule.
 pub fn network(text: &str) -> Result<(), Requirement> {
     match text.parse::<Network>() {
         Ok(_) => Ok(()),

@@ -1,20 +1,19 @@
-//! `${NAME}`: what of a manifest depends on the variables of a release.
+//! Substitutes the variables of a release for `${NAME}` in a manifest.
 //!
-//! Commands are left as written. A value in them would show in every list of processes, and inside
-//! a shell's line it would be code; the frontend's own environment has the same values, where the
-//! shell finds them for a line and the worker for a list of words. That is why a variable named in
-//! a command reaches the service as if it were declared.
+//! Commands are not changed here: the values would be visible in process lists, and a shell would
+//! execute them as code. Instead, a variable that a command refers to is passed to the service as
+//! if it were declared. The shell expands it in a command line, and the worker in an argument list.
 
 use super::{Declared, Lifecycle, Manifest, Requirement, Run, Service, check};
 use crate::{release::Variables, timer::Schedule};
 
 impl Manifest {
-    /// The manifest as it is for a release with these variables; a variable that is not set stands
-    /// for nothing. The text stays as written.
+    /// Returns the manifest for a release with these variables. Unset variables expand to the empty
+    /// string, and `text` is unchanged.
     ///
     /// # Errors
-    /// A sentence naming the first text that is of no use with these variables. It does not quote
-    /// their values, which may be secrets.
+    /// A message that names the first invalid value. It does not quote variable values, which may
+    /// be secrets.
     pub fn interpolate(&self, variables: &Variables) -> Result<Self, String> {
         let mut manifest = self.clone();
         defaults(&mut manifest.environment, variables);
@@ -37,8 +36,8 @@ impl Manifest {
     }
 }
 
-/// `text` with each `${NAME}` replaced by what `value` knows of it, or by nothing. What is not the
-/// name of a variable, as in `${A:-b}`, stays.
+/// Replaces each `${NAME}` in `text` with the result of `value`, or with the empty string. Other
+/// forms, such as `${A:-b}`, are not changed.
 pub fn interpolated<'a>(text: &str, value: impl Fn(&str) -> Option<&'a str>) -> String {
     let mut result = String::with_capacity(text.len());
     let mut rest = text;
@@ -51,7 +50,7 @@ pub fn interpolated<'a>(text: &str, value: impl Fn(&str) -> Option<&'a str>) -> 
     result
 }
 
-/// The names in `${NAME}` of a text, in its order.
+/// Returns the name of each `${NAME}` in `text`, in order.
 pub fn names_in(text: &str) -> impl Iterator<Item = &str> {
     let mut rest = text;
     std::iter::from_fn(move || {
@@ -61,7 +60,7 @@ pub fn names_in(text: &str) -> impl Iterator<Item = &str> {
     })
 }
 
-/// What is before the next `${NAME}`, the name, and what is behind it.
+/// Splits `text` at the next `${NAME}` into the prefix, the name and the suffix.
 fn next(text: &str) -> Option<(&str, &str, &str)> {
     let mut from = 0;
     loop {
@@ -82,7 +81,7 @@ fn is_name(name: &str) -> bool {
 }
 
 impl Service {
-    /// What it starts, in any of its ways.
+    /// Returns all its commands, including the init step and lifecycle hooks.
     pub(super) fn runs(&self) -> impl Iterator<Item = &Run> {
         let Lifecycle {
             pre_stop,
@@ -95,7 +94,7 @@ impl Service {
 }
 
 impl Run {
-    /// Names of the variables it mentions as `${NAME}`.
+    /// Returns the variables that it refers to as `${NAME}`.
     pub fn names(&self) -> impl Iterator<Item = &str> {
         let texts = match self {
             Self::Shell(line) => std::slice::from_ref(line),
@@ -124,7 +123,7 @@ fn interpolate(service: &mut Service, variables: &Variables) -> Result<(), Strin
         variables,
         check::network,
     )?;
-    // Without any it would be open to everybody.
+    // An empty whitelist would allow all clients.
     if closed && service.whitelist.is_empty() {
         return Err(format!(
             "whitelist {written:?} names no network with the variables of this release"
@@ -169,7 +168,7 @@ fn path(key: &str, path: Option<&mut String>, variables: &Variables) -> Result<(
     Ok(())
 }
 
-/// A variable may stand for several items, parted by commas, and for none.
+/// A variable may expand to a comma-separated list of items, which may be empty.
 fn list(
     key: &str,
     items: &mut Vec<String>,
@@ -215,7 +214,7 @@ mod tests {
             ("plain $A $ { ${", "plain $A $ { ${"),
             ("${A}", "1"),
             ("a${A}b${A}", "a1b1"),
-            // A value is not looked into again.
+            // Substitution is not recursive.
             ("${B_2}", "${A}"),
             ("<${empty}|${none}>", "<|>"),
             (
@@ -286,7 +285,7 @@ mod tests {
                 ("NETWORK", "secret"),
                 r#"whitelist "${NETWORK}" is of no use: it must be an address"#,
             ),
-            // It would be open to everybody.
+            // An empty whitelist would allow all clients.
             (
                 ("NETWORK", ""),
                 r#"whitelist "${NETWORK}" names no network with the variables of this release"#,

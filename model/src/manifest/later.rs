@@ -1,18 +1,17 @@
-//! What a manifest may ask for and this version does not do.
+//! Manifest features that this version parses but does not support.
 
 use super::{Manifest, Port, Scale, Scheme, Service};
 use crate::ids::ServiceName;
 
 impl Manifest {
-    /// The first thing the manifest asks for that does not exist yet, as a sentence that names it.
-    /// A release with such a manifest is refused before anything starts.
-    /// `None`: everything can be done.
+    /// Returns a message for the first unsupported feature, if any. A release with such a manifest
+    /// is rejected before anything starts.
     #[must_use]
     pub fn unsupported(&self) -> Option<String> {
         self.all_unsupported().into_iter().next()
     }
 
-    /// Everything that the manifest asks for and that does not exist yet.
+    /// Returns a message for each unsupported feature.
     #[must_use]
     pub fn all_unsupported(&self) -> Vec<String> {
         let services = self.services.iter();
@@ -60,7 +59,7 @@ fn unsupported(name: &ServiceName, service: &Service) -> Vec<String> {
              until a frontend runs: its scale.min must be at least 1"
         ));
     }
-    // Spoken to without TLS, it would never be healthy, and nobody could see why.
+    // The ingress and the checks do not use TLS, so the service would never become healthy.
     if let Some(Port { scheme, .. }) = &service.port
         && matches!(scheme, Scheme::Https | Scheme::SecureGrpc)
     {

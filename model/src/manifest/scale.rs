@@ -1,10 +1,10 @@
-//! How many frontends a service has, and how much each may take.
+//! The count, resources and autoscaling targets of a service.
 
 use fleet_wire::Wire;
 
 use crate::time::Millis;
 
-/// Counts a service brings along; equal bounds pin it.
+/// The initial count and its bounds. Equal bounds disable autoscaling.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Wire)]
 pub struct Scale {
     #[wire(1)]
@@ -15,7 +15,7 @@ pub struct Scale {
     pub max: u32,
 }
 
-/// Of one frontend. `None`: nothing is said, hence nothing is bounded.
+/// The resources of one frontend. `None` means unspecified.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Wire)]
 pub struct Resources {
     /// Thousandths of a core.
@@ -25,30 +25,29 @@ pub struct Resources {
     pub memory_bytes: Option<u64>,
 }
 
-/// What each frontend of the service should have to do (`scale.targets`, `scale.autoscale`). With
-/// any target it is scaled by these alone, whatever its environment has set.
+/// The autoscaling targets per frontend (`scale.targets`, `scale.autoscale`). If any is set, they
+/// replace the environment's policy.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Wire)]
 pub struct Targets {
-    /// Percent of the CPU it asks for.
+    /// Percent of the requested CPU.
     #[wire(1)]
     pub cpu_percent: Option<u32>,
-    /// Percent of the memory it asks for.
+    /// Percent of the requested memory.
     #[wire(2)]
     pub memory_percent: Option<u32>,
-    /// Requests a second.
+    /// Requests per second.
     #[wire(300)]
     pub rps: Option<u32>,
     /// Requests in flight.
     #[wire(301)]
     pub concurrency: Option<u32>,
-    /// How long the most that was wanted is remembered when the count shrinks. `None`: as long as
-    /// the environment says.
+    /// The stabilization window for scaling down. `None` uses the environment's.
     #[wire(302)]
     pub cooldown: Option<Millis>,
 }
 
 impl Targets {
-    /// Whether there is anything to aim at.
+    /// Whether at least one target is set.
     #[must_use]
     pub fn any(&self) -> bool {
         let Self {

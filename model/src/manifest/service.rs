@@ -12,20 +12,19 @@ use super::{
 };
 use crate::{ids::ServiceName, time::Millis};
 
-/// An entry of `services`. Defaults are those of surface.md B.4.
+/// An entry of `services`.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct Service {
-    /// How its frontends are started; without one, its image or Dockerfile says how.
+    /// The command of its frontends. `None` uses that of the image.
     #[wire(flatten, with = inline_command)]
     pub command: Option<Run>,
-    /// An image to run instead of what was built.
+    /// An image to run instead of the built artefact.
     #[wire(9)]
     pub image: Option<String>,
-    /// How the artefact is made of the source; `None` only beside an image or where nothing is said.
+    /// How the source is built; `None` if the service has an image or no `build` key.
     #[wire(10)]
     pub build: Option<Build>,
-    /// A service without one has no endpoint, is not probed over the network and is healthy while
-    /// it runs.
+    /// A service without a port has no endpoint or network checks, and is healthy while it runs.
     #[wire(4)]
     pub port: Option<Port>,
     /// Not reachable from outside.
@@ -36,22 +35,22 @@ pub struct Service {
     /// Frontends that fail it are replaced.
     #[wire(11)]
     pub liveness: Option<Liveness>,
-    /// Asked until it passes; nothing else is asked before.
+    /// Runs until it passes, before any other check.
     #[wire(12)]
     pub startup: Option<Startup>,
-    /// `None`: the environment's autoscaling bounds scale it. `Some`: the manifest does.
+    /// `None`: the environment's autoscaling bounds apply.
     #[wire(7)]
     pub scale: Option<Scale>,
-    /// What a frontend is reckoned to need: a share, not a bound.
+    /// The resources reserved for each frontend. They are not a limit.
     #[wire(13, with = with::omit_default)]
     pub requests: Resources,
-    /// What a frontend cannot exceed.
+    /// The resource limits of each frontend.
     #[wire(14, with = with::omit_default)]
     pub limits: Resources,
-    /// What the count follows, of the requests.
+    /// The autoscaling targets. Percentages refer to `requests`.
     #[wire(15, with = with::omit_default)]
     pub targets: Targets,
-    /// How many frontends there are while a release is rolled out.
+    /// The bounds of a rolling update.
     #[wire(16, with = with::omit_default)]
     pub deployment: Deployment,
     /// The old frontend stops before the new one starts.
@@ -60,32 +59,32 @@ pub struct Service {
     /// One frontend on each node.
     #[wire(18)]
     pub agent: bool,
-    /// A client keeps its frontend.
+    /// Session affinity: the requests of a client go to the same frontend.
     #[wire(19)]
     pub sticky: bool,
-    /// A reaper of orphans runs as the first process.
+    /// An init process reaps orphaned children.
     #[wire(20, with = with::negated)]
     pub init: bool,
-    /// Runs to its end, in the place of the frontend, before the command starts.
+    /// Runs to completion in the frontend's environment before the command starts.
     #[wire(21)]
     pub init_step: Option<Run>,
     #[wire(flatten)]
     pub lifecycle: Lifecycle,
     #[wire(33, with = with::omit_default)]
     pub runtime: RuntimeOptions,
-    /// From SIGTERM to SIGKILL.
+    /// The time from SIGTERM to SIGKILL.
     #[wire(8)]
     pub termination_grace: Millis,
-    /// From withdrawal to SIGTERM, for requests under way.
+    /// The maximum time from withdrawal to SIGTERM, for requests in flight.
     #[wire(24)]
     pub drain: Option<Millis>,
-    /// How long the ingress waits for an answer.
+    /// How long the ingress waits for a response.
     #[wire(25)]
     pub timeout: Option<Millis>,
-    /// Host names of its own, as `shop.example.org` or `*.example.org`.
+    /// Custom domains, such as `shop.example.org` or `*.example.org`.
     #[wire(26)]
     pub domains: Vec<String>,
-    /// Networks of the clients that are let in, as `10.0.0.0/8`; empty: everybody is.
+    /// The allowed client networks, such as `10.0.0.0/8`. If empty, all clients are allowed.
     #[wire(27)]
     pub whitelist: Vec<String>,
     /// Variables declared for this service alone.
@@ -94,13 +93,13 @@ pub struct Service {
     /// Names of the resources it is linked to.
     #[wire(29)]
     pub resources: Vec<String>,
-    /// Labels a node must carry.
+    /// The labels that a node must have.
     #[wire(30)]
     pub node_selector: BTreeMap<String, String>,
-    /// Labels a node should carry.
+    /// The labels of preferred nodes.
     #[wire(31)]
     pub node_affinity: Vec<Affinity>,
-    /// Keys that ask for what does not exist yet, as `volumes`; see
+    /// The keys that this version does not support, such as `volumes`; see
     /// [`super::Manifest::unsupported`].
     #[wire(32)]
     pub unsupported_keys: BTreeSet<String>,
@@ -149,19 +148,19 @@ pub struct RuntimeOptions {
     pub streams_requests: bool,
 }
 
-/// How something is started.
+/// A command to run.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub enum Run {
-    /// One string, as Convox writes it: handed to `/bin/sh -c`.
+    /// A command line for `/bin/sh -c`, as in Convox.
     #[wire(1)]
     Shell(String),
-    /// A list: executed as it is, no shell involved.
+    /// An argument list, executed without a shell.
     #[wire(2)]
     Argv(#[wire(1)] Vec<String>),
 }
 
 impl fmt::Display for Run {
-    /// For people: as written, words parted by blanks.
+    /// For display only: arguments are joined with spaces and not quoted.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Shell(line) => f.write_str(line),
@@ -170,16 +169,16 @@ impl fmt::Display for Run {
     }
 }
 
-/// How source becomes an artefact.
+/// The `build` section of a service.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct Build {
-    /// Directory of the source, seen from the manifest.
+    /// The source directory, relative to the manifest.
     #[wire(1)]
     pub path: String,
-    /// The Dockerfile, seen from `path`.
+    /// The Dockerfile, relative to `path`.
     #[wire(2)]
     pub manifest: String,
-    /// Arguments of the Dockerfile and of the step, by name, with defaults as given.
+    /// The build arguments for the Dockerfile or the command.
     #[wire(3)]
     pub args: BTreeMap<String, String>,
     /// Variables that the Dockerfile can mount as secrets.
@@ -188,7 +187,7 @@ pub struct Build {
     /// The stage of the Dockerfile to build.
     #[wire(6)]
     pub target: Option<String>,
-    /// A step to run on the source before it becomes the artefact. `None`: it is one as it is.
+    /// The build step. `None` uses the source as the artefact.
     #[wire(4)]
     pub command: Option<Run>,
 }
@@ -206,7 +205,7 @@ impl Default for Build {
     }
 }
 
-/// A step to run on the source, and the service whose it is.
+/// A build step and its service.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SourceStep<'a> {
     pub service: &'a ServiceName,
@@ -215,8 +214,8 @@ pub struct SourceStep<'a> {
 }
 
 impl Manifest {
-    /// What is to be run on the source, in the order of the services' names. Services that ask for
-    /// the same share one step, told under the first of their names.
+    /// Returns the build steps, ordered by service name. Services with the same `build` section
+    /// share one step, which has the name of the first.
     #[must_use]
     pub fn source_steps(&self) -> Vec<SourceStep<'_>> {
         let mut steps: Vec<SourceStep<'_>> = Vec::new();
@@ -237,8 +236,8 @@ impl Manifest {
     }
 }
 
-/// Port and scheme a service speaks; the number is what the app would choose by itself, the worker
-/// hands the real one over in `PORT`.
+/// The port and protocol of a service. `number` is the app's default; the worker passes the actual
+/// port in `PORT`.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct Port {
     #[wire(1)]
@@ -278,16 +277,16 @@ impl fmt::Display for Scheme {
 /// Bounds of a rolling update, in percent of the count.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Wire)]
 pub struct Deployment {
-    /// Healthy frontends are never fewer; 0 to 100.
+    /// The minimum of healthy frontends; 0 to 100.
     #[wire(1)]
     pub minimum: u32,
-    /// Frontends of old and new together are never more; 100 to 200.
+    /// The maximum of old and new frontends together; 100 to 200.
     #[wire(2)]
     pub maximum: u32,
 }
 
 impl Deployment {
-    /// For agents and singletons: two of them at once are what they must not be.
+    /// For agents and singletons, which must never overlap with their replacement.
     pub const ONE_AT_A_TIME: Self = Self {
         minimum: 0,
         maximum: 100,
@@ -303,21 +302,21 @@ impl Default for Deployment {
     }
 }
 
-/// What runs beside the command, in the place of the frontend.
+/// Lifecycle hooks, which run in the frontend's environment.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Wire)]
 pub struct Lifecycle {
-    /// Before SIGTERM, within the termination grace.
+    /// Runs before SIGTERM, within the termination grace period.
     #[wire(22)]
     pub pre_stop: Option<Run>,
-    /// As soon as the command runs.
+    /// Runs as soon as the command has started.
     #[wire(23)]
     pub post_start: Option<Run>,
 }
 
-/// A label that draws frontends to a node.
+/// A node label that placement prefers.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct Affinity {
-    /// 1 to 100; those of all matching labels are summed.
+    /// 1 to 100. The weights of all matching labels are summed.
     #[wire(1)]
     pub weight: u32,
     #[wire(2)]
@@ -326,11 +325,11 @@ pub struct Affinity {
     pub value: String,
 }
 
-/// SIGTERM to SIGKILL where the manifest says nothing (surface.md B.4, `termination.grace`).
+/// The default of `termination.grace`.
 pub const DEFAULT_TERMINATION_GRACE: Millis = Millis::seconds(30);
 
 impl Service {
-    /// A service that says nothing but how it is started.
+    /// Returns a service with this command and default settings.
     #[must_use]
     pub fn new(command: Run) -> Self {
         Self {
@@ -339,14 +338,14 @@ impl Service {
         }
     }
 
-    /// Whether a node with these labels may have its frontends.
+    /// Whether its node selector matches these labels.
     #[must_use]
     pub fn selects(&self, labels: &BTreeMap<String, String>) -> bool {
         let mut wanted = self.node_selector.iter();
         wanted.all(|(label, value)| labels.get(label) == Some(value))
     }
 
-    /// Whether its frontends are spoken to in HTTP/2 from the first byte.
+    /// Whether its frontends use HTTP/2 with prior knowledge.
     #[must_use]
     pub fn uses_http2(&self) -> bool {
         let scheme = self.port.as_ref().map(|port| port.scheme);
@@ -379,7 +378,6 @@ impl Default for Service {
             singleton: false,
             agent: false,
             sticky: false,
-            // surface.md B.4, `init`.
             init: true,
             init_step: None,
             lifecycle: Lifecycle::default(),

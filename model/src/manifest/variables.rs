@@ -1,9 +1,8 @@
-//! Which variables a service is given.
+//! Selects the variables that a service receives.
 //!
-//! As with Convox, only what is declared reaches a service: at the top of the manifest for all of
-//! them, in a service for that one, or everything with `"*"`. A manifest without any declaration
-//! is fleet's own rule: every variable of the environment reaches every service, so that an app
-//! that never wrote `environment` need not begin.
+//! As in Convox, a service receives only the variables declared at the top of the manifest or in
+//! its own entry; `"*"` declares all. Unlike in Convox, if the manifest declares none at all, every
+//! service receives every variable.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,10 +14,10 @@ use crate::{command::SYSTEM_VARIABLES, ids::ServiceName, release::Variables};
 /// An `environment` section.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Wire)]
 pub struct Declared {
-    /// `"*"`: every variable there is.
+    /// `"*"`: all variables.
     #[wire(1)]
     pub everything: bool,
-    /// In the order of the text; of two of the same name the later counts.
+    /// In manifest order. A later declaration of a name overrides an earlier one.
     #[wire(2)]
     pub variables: Vec<Variable>,
 }
@@ -28,7 +27,7 @@ pub struct Declared {
 pub struct Variable {
     #[wire(1)]
     pub name: String,
-    /// `None`: it must be set before a release can run. An empty text is a default like any other.
+    /// `None` makes the variable required. An empty string is a valid default.
     #[wire(2)]
     pub default: Option<String>,
 }
@@ -42,8 +41,7 @@ impl Declared {
 }
 
 impl Manifest {
-    /// Names that some service declares without a default and that are not set, sorted. While there
-    /// are any, the release cannot run.
+    /// Returns the required variables that are not set, sorted. A release cannot run without them.
     #[must_use]
     pub fn missing<'a>(&'a self, variables: &Variables) -> Vec<&'a str> {
         let required = self.services.values().flat_map(|service| {
@@ -58,9 +56,9 @@ impl Manifest {
         missing.into_iter().collect()
     }
 
-    /// What a service is given of the variables of a release: what is declared, defaults included,
-    /// and what its commands name as `${NAME}`. Without the system variables, which the worker adds.
-    /// A service that is not there is given nothing.
+    /// Returns the variables of a service: the declared ones with their defaults, and those that
+    /// its commands refer to as `${NAME}`. The worker adds the system variables. An unknown service
+    /// gets none.
     #[must_use]
     pub fn variables_of(
         &self,
@@ -87,7 +85,7 @@ impl Manifest {
         given
     }
 
-    /// Names with their defaults; what the service says comes after what the manifest says.
+    /// Returns the declared names with their defaults. The service's override the top-level ones.
     fn declared_for<'a>(&'a self, service: &'a Service) -> BTreeMap<&'a str, Option<&'a str>> {
         self.environment
             .variables
@@ -156,7 +154,7 @@ mod tests {
     #[test]
     fn only_what_is_declared_reaches_a_service() {
         let set = [("A", "1"), ("B", "2"), ("C", "3")];
-        /// Declared at the top, for web and for job, with what web and what job are given.
+        /// The declarations (top level, web, job), and the expected variables (web, job).
         type Case = ([&'static [&'static str]; 3], [&'static str; 2]);
         let cases: [Case; 8] = [
             ([&[], &[], &[]], ["A=1 B=2 C=3", "A=1 B=2 C=3"]),
@@ -181,7 +179,7 @@ mod tests {
     #[test]
     fn what_is_neither_set_nor_defaulted_is_missing() {
         let manifest = manifest(&["A", "B=1", "PORT"], &["B", "*"], &["C", "A=2"]);
-        // B has a default for job, not for web, which says so itself.
+        // B has a default for job, but web declares it again without one.
         assert_eq!(manifest.missing(&variables(&[])), ["A", "B", "C"]);
         assert_eq!(manifest.missing(&variables(&[("B", ""), ("C", "")])), ["A"]);
         let all = [("A", ""), ("B", ""), ("C", "")];

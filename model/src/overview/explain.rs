@@ -26,7 +26,7 @@ pub struct Explanation {
     pub at: Time,
     pub environment: Option<EnvironmentKey>,
     pub text: String,
-    /// Who caused a past event. `None` for a condition that still holds.
+    /// The actor of a past event. `None` for a condition that still holds.
     pub actor: Option<Arc<str>>,
 }
 

@@ -1,7 +1,7 @@
-//! Which certificates are ordered now, when an authority may look, and which orders are given up.
+//! Begins ACME orders, allows their validation, and enforces their timeout.
 //!
-//! What was ordered is in the state, so a new leader finds everything under way and orders nothing
-//! twice. Of many that are due at once those that have waited longest come first.
+//! Orders are in the state, so a new leader continues them and orders nothing twice. The
+//! certificates that have been due longest come first.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -42,13 +42,13 @@ pub(super) fn plan(state: &State, ingresses: &Ingresses<'_>, draft: &mut Draft) 
             name: certificate.name.clone(),
         })
     }));
-    // Those for which there is no room are looked at when an order ends, which is news.
+    // Orders over the concurrency limit need no timer: the end of another order triggers a plan.
     if let Some((at, _)) = due.iter().find(|(at, _)| *at > now) {
         draft.wake(*at);
     }
 }
 
-/// Environments by the certificate they have: looked through once, however many are ordered.
+/// Groups the environments by certificate in one pass.
 fn served(state: &State) -> BTreeMap<&str, Vec<&Environment>> {
     let mut served = BTreeMap::<_, Vec<_>>::new();
     for environment in state.environments.values() {

@@ -1,6 +1,7 @@
-//! Frontends move to nodes that joined or came back, one after the other: the replacement starts
-//! first, as when a node is drained (`slots`), and only where that spreads strictly better, so that
-//! moves come to an end.
+//! Rebalancing: moves frontends to nodes that joined or returned, one at a time.
+//!
+//! The replacement starts first, as in a drain. A frontend moves only to a strictly better node, so
+//! rebalancing terminates.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,7 +16,7 @@ use crate::{
     time::Millis,
 };
 
-/// A move that has not come to an end after this long is given up.
+/// The next move may begin if the current one has not finished after this time.
 const PATIENCE: Millis = Millis::seconds(300);
 
 pub(super) fn plan(state: &State, draft: &mut Draft) {
@@ -23,7 +24,7 @@ pub(super) fn plan(state: &State, draft: &mut Draft) {
     if balance.interval().is_none() || state.nodes.len() < 2 {
         return;
     }
-    // Looking for a better place costs a walk over everything, and a rollout must not pay for it.
+    // The search scans all frontends, which would slow down the plans of a rollout.
     if state
         .rollouts
         .values()
@@ -55,7 +56,7 @@ pub(super) fn plan(state: &State, draft: &mut Draft) {
     }
 }
 
-/// The frontend that should move next, whenever that may be.
+/// Returns the frontend to move next, regardless of the rate limit.
 #[must_use]
 pub fn next(state: &State) -> Option<&Frontend> {
     let spread = Spread::of(state);
@@ -71,7 +72,7 @@ pub fn next(state: &State) -> Option<&Frontend> {
     })
 }
 
-/// Whether all frontends of a service are there and healthy: others have other worries.
+/// Whether a service has exactly its desired count of healthy frontends.
 fn settled(state: &State, key: &LoadedKey, service: &ServiceName) -> bool {
     let wanted = state
         .loaded
@@ -84,13 +85,13 @@ fn settled(state: &State, key: &LoadedKey, service: &ServiceName) -> bool {
     })
 }
 
-/// What every node carries.
+/// The number of frontends on each node.
 struct Spread<'a> {
     state: &'a State,
     total: BTreeMap<NodeId, u32>,
 }
 
-/// How well a frontend sits somewhere, best first; the order is that of placing.
+/// The score of a node for a frontend; lower is better. The criteria are those of placement.
 type Seat = (std::cmp::Reverse<u32>, u32, u32, u32);
 
 impl<'a> Spread<'a> {
@@ -103,7 +104,7 @@ impl<'a> Spread<'a> {
         Self { state, total }
     }
 
-    /// A frontend of a service that would sit strictly better elsewhere.
+    /// Returns a frontend of the service for which another node is strictly better.
     fn better(
         &self,
         key: &LoadedKey,
@@ -121,7 +122,7 @@ impl<'a> Spread<'a> {
             *on.entry(node.id).or_default() += 1;
             *zones.entry(node.zone().unwrap_or_default()).or_default() += 1;
         }
-        // As if the frontend, which sits on `from`, were not there.
+        // Scores `node` without counting the frontend itself, which is on `from`.
         let seat = |node: &Node, from: &Node| -> Seat {
             let same = u32::from(node.id == from.id);
             let at = on.get(&node.id).copied().unwrap_or(0) - same;

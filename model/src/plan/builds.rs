@@ -1,4 +1,4 @@
-//! Build steps: which worker runs which, and which will not end any more.
+//! Assigns build steps to workers and enforces their limits.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,7 +19,7 @@ pub(super) fn plan(state: &State, full_disks: &BTreeSet<NodeId>, draft: &mut Dra
         .values()
         .filter_map(|build| Some((build, build.pending_step()?)))
         .collect();
-    // Whoever came first is first.
+    // Oldest first.
     due.sort_by_key(|(build, _)| (build.created, &build.id));
     let mut running: BTreeMap<NodeId, usize> = BTreeMap::new();
     for node in due.iter().filter_map(|(_, step)| step.node) {
@@ -56,7 +56,7 @@ pub(super) fn plan(state: &State, full_disks: &BTreeSet<NodeId>, draft: &mut Dra
     }
 }
 
-/// The worker a step runs on, unless it is lost. One that is silent may be back in a second.
+/// Returns the worker unless it is lost. A suspect worker may return at any moment.
 fn alive(state: &State, node: NodeId) -> Option<&Node> {
     state
         .nodes
@@ -73,7 +73,7 @@ struct Score {
     node: NodeId,
 }
 
-/// The best worker that can take one more, or why none can.
+/// Returns the best worker for a step, or the reasons why none is eligible.
 fn choose(
     state: &State,
     build: &Build,

@@ -1,5 +1,4 @@
-//! Which certificates end soon, and whether that was said. The cluster's own is made anew in time and
-//! worth no word.
+//! Warns about certificates that expire soon. The self-signed certificate is renewed automatically.
 
 use super::Draft;
 use crate::{
@@ -30,7 +29,7 @@ pub(super) fn plan(state: &State, draft: &mut Draft) {
     }
 }
 
-/// Whether it is worth no word: it renews itself, has not failed to, and there is something to order.
+/// Whether ACME will renew the certificate and has not failed, so that no warning is needed.
 fn renews(state: &State, certificate: &Certificate) -> bool {
     let managed = certificate.managed.as_deref();
     managed.is_some_and(|managed| {

@@ -1,4 +1,4 @@
-//! Copies of artefacts: which control nodes should hold one.
+//! Blob replication: which control nodes should store a copy.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,8 +14,8 @@ use crate::{
     time::Millis,
 };
 
-/// How long those next in line may take to fetch a copy before all others do, too: a disk may be full,
-/// and a control process may hang without anybody knowing.
+/// The time that the preferred nodes have to fetch a copy before all nodes do. A preferred node may
+/// have a full disk or hang undetected.
 pub const FETCH_TIMEOUT: Millis = Millis::seconds(30);
 
 pub(super) fn plan(state: &State, draft: &mut Draft) {
@@ -36,15 +36,14 @@ pub(super) fn plan(state: &State, draft: &mut Draft) {
     }
 }
 
-/// How many control nodes must hold an artefact now.
+/// Returns the number of replicas that a blob currently needs.
 #[must_use]
 pub fn wanted(state: &State) -> usize {
     COPIES.min(state.nodes_with(Role::Control).count()).max(1)
 }
 
-/// What `node` should fetch: archives and logs of builds with too few copies for which it is among
-/// the next in line. Every control node answers for itself and they agree, because the line is the
-/// order of ids after the digest's own place in it.
+/// Returns the under-replicated blobs for which `node` is a preferred replica. All control nodes
+/// compute the same order: by node id, starting at an offset derived from the digest.
 #[must_use]
 pub fn to_fetch(state: &State, node: NodeId) -> BTreeSet<Digest> {
     let wanted = wanted(state);
@@ -57,13 +56,13 @@ pub fn to_fetch(state: &State, node: NodeId) -> BTreeSet<Digest> {
     due.map(|(digest, _)| digest.clone()).collect()
 }
 
-/// What a control node could fetch because there are too few copies, and since when it knows that.
+/// The under-replicated blobs that a control node lacks, with the time at which it noticed each.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MissingCopies(BTreeMap<Digest, Time>);
 
 impl MissingCopies {
-    /// What `node` should fetch at `now`: [`to_fetch`], and what others have had their [`FETCH_TIMEOUT`] for.
-    /// Nodes with full disks get no turn.
+    /// Returns the blobs that `node` should fetch at `now`: [`to_fetch`], those that have been
+    /// missing for [`FETCH_TIMEOUT`], and those whose preferred node has a full disk.
     pub fn due(
         &mut self,
         state: &State,
@@ -87,21 +86,21 @@ impl MissingCopies {
         due
     }
 
-    /// Whether nothing is waited for.
+    /// Whether no blob is missing.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 }
 
-/// What `node` holds, as far as the state knows: a disk may have lost it since.
+/// Returns the blobs that the state lists for `node`. Its disk may have lost some.
 #[must_use]
 pub fn stored_on(state: &State, node: NodeId) -> BTreeSet<Digest> {
     let held = of_use(state).filter(|(_, holders)| holders.contains(&node));
     held.map(|(digest, _)| digest.clone()).collect()
 }
 
-/// Builds of whose artefact or log `node` has the only copy.
+/// Returns the builds with a blob whose only replica is `node`.
 pub fn only_on(state: &State, node: NodeId) -> impl Iterator<Item = &Build> {
     let failed = |build: &Build| matches!(build.status, BuildStatus::Failed { .. });
     let only = OrdSet::unit(node);
@@ -109,17 +108,17 @@ pub fn only_on(state: &State, node: NodeId) -> impl Iterator<Item = &Build> {
     builds.filter(move |build| build.blobs().any(|(.., holders)| *holders == only))
 }
 
-/// What has too few copies, and none on `node`, with who holds it.
+/// Returns the under-replicated blobs that `node` lacks, with their replicas.
 fn lacking(state: &State, node: NodeId) -> impl Iterator<Item = (&Digest, &OrdSet<NodeId>)> {
     let wanted = wanted(state);
     of_use(state).filter(move |(_, holders)| holders.len() < wanted && !holders.contains(&node))
 }
 
-/// What builds keep and somebody may still ask for, with who holds it.
+/// Returns the blobs that are still needed, with their replicas.
 fn of_use(state: &State) -> impl Iterator<Item = (&Digest, &OrdSet<NodeId>)> {
     state.builds.values().flat_map(|build| {
         let failed = matches!(build.status, BuildStatus::Failed { .. });
-        // Of a build that failed, what its step said.
+        // A failed build needs only its log.
         let kept = build
             .blobs()
             .skip(if failed { build.content().count() } else { 0 });
@@ -127,7 +126,7 @@ fn of_use(state: &State) -> impl Iterator<Item = (&Digest, &OrdSet<NodeId>)> {
     })
 }
 
-/// How large a kept object is and who holds it, if any build keeps it.
+/// Returns the size and replicas of a blob, if a build refers to it.
 #[must_use]
 pub fn known<'a>(state: &'a State, digest: &Digest) -> Option<(u64, &'a OrdSet<NodeId>)> {
     let kept = state.builds.values().flat_map(Build::blobs);
@@ -163,7 +162,7 @@ pub fn available_layers(
     available.map(|(digest, _)| digest).collect()
 }
 
-/// Every object that a build refers to.
+/// Returns every blob that a build refers to.
 #[must_use]
 pub fn referenced(state: &State) -> BTreeSet<Digest> {
     let kept = state.builds.values().flat_map(Build::blobs);
@@ -179,7 +178,7 @@ fn next_in_line<'a>(
     let start = place_of(digest) % nodes.len().max(1);
     let (before, after) = nodes.split_at(start);
     let mut line: Vec<&Node> = after.iter().chain(before).copied().collect();
-    // Whoever is gone, or about to go, comes last.
+    // Nodes that are leaving, unreachable or lost come last.
     line.sort_by_key(|node| {
         node.leaving || node.unreachable_since.is_some() || node.lease == Lease::Lost
     });
@@ -187,7 +186,7 @@ fn next_in_line<'a>(
     line.filter(|node| !holders.contains(node))
 }
 
-/// Spreads artefacts over nodes: the first bytes of a sha256 are as good as random.
+/// Spreads blobs over nodes. The first bytes of a sha256 are uniformly distributed.
 fn place_of(digest: &Digest) -> usize {
     usize::from_str_radix(&digest.as_str()[..7], 16).unwrap_or(0)
 }

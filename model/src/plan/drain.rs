@@ -1,8 +1,7 @@
-//! What is left on a node that is drained, and what each frontend waits for.
+//! Lists the frontends and jobs that remain on a draining node, with the reason for each.
 //!
-//! Said of the committed state alone, so that `node drain --wait`, `node describe` and a leave that
-//! cannot go on say the same sentences. What *happens* to the frontends is decided where all slots
-//! are looked after, in [`super::slots`].
+//! The list depends only on the committed state, so `node drain --wait`, `node describe` and `node
+//! leave` show the same text. [`super::slots`] moves the frontends.
 
 use std::fmt;
 
@@ -16,28 +15,28 @@ use crate::{
     report::{Refusal, refused},
 };
 
-/// A frontend or job that is still there.
+/// A frontend or job that remains on the node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Remaining {
     pub frontend: FrontendId,
-    /// As `ps` names it.
+    /// Its name in `ps`.
     pub name: String,
     pub environment: EnvironmentKey,
     pub reason: WaitReason,
 }
 
-/// Why it is still there.
+/// Why it remains.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum WaitReason {
-    /// Out of routing, or never in it; its requests and then its process end.
+    /// It is out of the route table and is draining or stopping.
     Ending,
-    /// Its worker is not heard: nobody knows whether it runs, and nobody waits for it.
+    /// Its node is lost, so the drain does not wait for it.
     Lost,
-    /// Another is on its way into its slot.
+    /// Its replacement is starting.
     Replacing { by: String, on: String },
-    /// Its slot will be filled elsewhere: after a rest, or when a rollout leaves room for it.
+    /// Its replacement waits for a backoff or for capacity in a rollout.
     Waiting,
-    /// It stops when nothing else is left on the node: an agent belongs to its node.
+    /// An agent stops after all other frontends and jobs on its node.
     Agent,
     /// A job cannot move.
     Job,
@@ -49,7 +48,7 @@ pub enum WaitReason {
     },
 }
 
-/// Frontends and jobs on a node, oldest first, each with what it waits for.
+/// Returns the frontends and jobs on a node, oldest first.
 #[must_use]
 pub fn remaining(state: &State, node: NodeId) -> Vec<Remaining> {
     let there = state
@@ -72,7 +71,7 @@ pub fn remaining(state: &State, node: NodeId) -> Vec<Remaining> {
         .collect()
 }
 
-/// What one frontend of a node that is drained waits for.
+/// Describes one frontend of a draining node.
 pub(super) fn of(state: &State, frontend: &Frontend) -> Remaining {
     Remaining {
         frontend: frontend.id,
@@ -122,7 +121,7 @@ fn service<'a>(state: &'a State, frontend: &Frontend) -> Option<&'a Service> {
     loaded.manifest.services.get(&frontend.service)
 }
 
-/// What an operator could do so that the frontend can move.
+/// Returns a hint that tells the operator how to unblock the move.
 fn unblock(state: &State, frontend: &Frontend, service: Option<&Service>) -> String {
     let pinned = service.map(|service| &service.node_selector);
     let elsewhere = |selector: &std::collections::BTreeMap<String, String>| {

@@ -30,7 +30,7 @@ const WINDOW_TOLERANCE: u64 = 25;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ResponseCounts {
     pub all: u64,
-    /// Of these, with a status from 500 to 599, or cut off before there was one.
+    /// Those with a status from 500 to 599, or aborted before the status.
     pub failed: u64,
 }
 

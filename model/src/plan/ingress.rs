@@ -1,7 +1,8 @@
-//! Which ingresses are waited for, and what they have confirmed.
+//! Tracks which route version each ingress has confirmed.
 //!
-//! A live ingress is waited for. A silent one keeps serving its last table, so it cannot confirm
-//! anything: a switch does not wait for it, but frontends it may still send to stay up for a while.
+//! The planner waits for live ingresses. An ingress without a report for [`LOST_AFTER`] is
+//! "silent". A switch does not wait for it, but it may still use its last table, so the frontends
+//! in that table keep running for a limited time.
 
 use super::{IngressObservation, Observations};
 use crate::{
@@ -26,7 +27,7 @@ struct Ingress<'a> {
     id: NodeId,
     name: &'a str,
     facts: Option<&'a IngressObservation>,
-    /// When it was last heard, or could first have been.
+    /// The time of its last report, or of the leader's election.
     heard: Time,
 }
 
@@ -35,7 +36,7 @@ impl<'a> Ingresses<'a> {
     pub fn of(state: &'a State, load: &'a Observations, now: Time) -> Self {
         let (mut live, mut silent) = (Vec::new(), Vec::new());
         for node in state.nodes_with(Role::Ingress) {
-            // A process nobody has heard of yet is one that confirmed nothing.
+            // A node without a report counts as one process that has confirmed nothing.
             let heard_of = load.ingresses.get(&node.id).into_iter().flatten();
             let mut processes: Vec<_> = heard_of.map(|(_, facts)| Some(facts)).collect();
             if processes.is_empty() {
@@ -65,7 +66,7 @@ impl<'a> Ingresses<'a> {
         }
     }
 
-    /// Live ingresses that have not confirmed `generation`.
+    /// Returns the live ingresses that have not confirmed `route_version`.
     #[must_use]
     pub fn unconfirmed(&self, generation: u64) -> Vec<NodeName> {
         names(
@@ -75,8 +76,8 @@ impl<'a> Ingresses<'a> {
         )
     }
 
-    /// Whether an ingress had requests in flight on a frontend when it was last heard. One that has
-    /// fallen silent since may still have them; the drain time bounds how long that counts.
+    /// Whether the last report of any ingress had requests in flight to a frontend. Silent
+    /// ingresses count too, until the drain time ends.
     #[must_use]
     pub fn busy(&self, frontend: FrontendId) -> bool {
         let busy = |ingress: &Ingress| {
@@ -87,16 +88,16 @@ impl<'a> Ingresses<'a> {
         self.live.iter().chain(&self.silent).any(busy)
     }
 
-    /// From when on whoever was not heard is not there. While an ingress is replaced a node has two
-    /// processes, and a new leader that hears the one cannot know of the other: until then that nobody
-    /// is [`busy`](Self::busy) says nothing.
+    /// Returns the time by which every live ingress process has reported to this leader. A node has
+    /// two processes while its ingress is replaced, so before this time [`busy`](Self::busy) may
+    /// miss requests.
     #[must_use]
     pub fn all_known_at(&self) -> Time {
         self.since.plus(LOST_AFTER)
     }
 
     /// Whether a live ingress has requests of `environment` in flight that were routed before
-    /// `generation`.
+    /// `route_version`.
     #[must_use]
     pub fn in_flight_before(&self, environment: &EnvironmentKey, generation: u64) -> bool {
         let oldest = |ingress: &Ingress| {
@@ -111,7 +112,8 @@ impl<'a> Ingresses<'a> {
             .any(|oldest| oldest < generation)
     }
 
-    /// Silent ingresses that have not confirmed `generation` and may still serve an older table.
+    /// Returns the silent ingresses that have not confirmed `route_version` and may still use an
+    /// older table.
     #[must_use]
     pub fn silent_unconfirmed(&self, generation: u64) -> Vec<NodeName> {
         let holds = |ingress: &&Ingress| {
@@ -120,15 +122,16 @@ impl<'a> Ingresses<'a> {
         names(self.silent.iter().filter(holds))
     }
 
-    /// Nodes whose ingresses may send requests, as far as anybody knows: silent ones that are not
-    /// yet given up included.
+    /// Returns the nodes whose ingress may send requests: live ones, and silent ones within
+    /// [`SILENT_INGRESS_HOLD`].
     pub fn expected(&self) -> impl Iterator<Item = NodeId> {
         let held = |ingress: &&Ingress<'_>| self.now.since(ingress.heard) < SILENT_INGRESS_HOLD;
         let silent = self.silent.iter().filter(held);
         self.live.iter().chain(silent).map(|ingress| ingress.id)
     }
 
-    /// When the next live ingress would be called silent, or a silent one be given up.
+    /// Returns the next time at which a live ingress becomes silent or a silent one is assumed to
+    /// be down.
     #[must_use]
     pub fn next_change(&self) -> Option<Time> {
         let to_silence = self

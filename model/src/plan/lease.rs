@@ -1,4 +1,4 @@
-//! Workers' leases: who is ready, silent, lost.
+//! Updates the leases of workers from their heartbeats.
 
 use super::{Draft, Observations};
 use crate::{
@@ -11,7 +11,7 @@ use crate::{
 pub(super) fn plan(state: &State, load: &Observations, draft: &mut Draft) {
     for node in state.nodes_with(Role::Worker) {
         let heard = load.workers.get(&node.id).copied();
-        // A new leader gives everybody the whole lease again before it calls anybody lost.
+        // A new leader grants every worker a full lease period.
         let silence = draft.now.since(heard.unwrap_or(load.since).max(load.since));
         if let Some(to) = verdict(node.lease, heard.is_some(), silence) {
             draft.commands.push(Command::MarkNode {
@@ -30,10 +30,10 @@ pub(super) fn plan(state: &State, load: &Observations, draft: &mut Draft) {
     }
 }
 
-/// How long a silence has to last for the lease to be looked at again.
+/// Returns the time without heartbeats after which the lease must be checked again.
 fn next_verdict(lease: Lease, silence: Millis) -> Option<Millis> {
     match lease {
-        // Silence takes nothing from those that have nothing to lose.
+        // Missing heartbeats do not change these states.
         Lease::New | Lease::Lost => None,
         Lease::Ready | Lease::Suspect => [SUSPECT_AFTER, LOST_AFTER]
             .into_iter()
@@ -41,7 +41,7 @@ fn next_verdict(lease: Lease, silence: Millis) -> Option<Millis> {
     }
 }
 
-/// What a lease should become, if anything else than it is.
+/// Returns the new state of a lease, if it must change.
 fn verdict(lease: Lease, heard: bool, silence: Millis) -> Option<Lease> {
     let should = if silence >= LOST_AFTER {
         Lease::Lost
@@ -53,12 +53,12 @@ fn verdict(lease: Lease, heard: bool, silence: Millis) -> Option<Lease> {
         Lease::Ready
     };
     let news = match (lease, should) {
-        // A node that never spoke has nothing to lose.
+        // A node that has never connected has no frontends to lose.
         (Lease::New, Lease::Suspect | Lease::Lost) => false,
-        // Silence does not make a lost worker merely suspect.
+        // Only a fresh heartbeat changes a lost lease.
         (Lease::Lost, Lease::Suspect) => false,
-        // However late we look. While it is ready in the log, its singletons may be confirmed; a
-        // verdict that it is lost must find a worker that already was not.
+        // Never skip Suspect, however late the plan runs. While a worker is Ready in the log, its
+        // singleton lease can be confirmed, so it must not become Lost directly.
         (Lease::Ready, Lease::Lost) => return Some(Lease::Suspect),
         (from, to) => from != to,
     };

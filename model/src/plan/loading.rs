@@ -1,4 +1,4 @@
-//! Which releases finished loading, failed to, or are unloaded.
+//! Detects releases that have finished loading, failed to load, or finished unloading.
 
 use super::{Draft, warm_up};
 use crate::{
@@ -62,7 +62,7 @@ fn loading(
     None
 }
 
-/// The slot that failed too often in a row, if there is one.
+/// Returns a slot that has used up its start attempts, if any.
 fn given_up(loaded: &Loaded) -> Option<(&ServiceName, &Slot)> {
     if loaded.failures < START_ATTEMPTS {
         return None;
@@ -74,7 +74,7 @@ fn given_up(loaded: &Loaded) -> Option<(&ServiceName, &Slot)> {
         .map(|((service, _), slot)| (service, slot))
 }
 
-/// What a person needs to see: which service, how it ended, what it last said.
+/// Describes a failure: the service, its exit status and its last output.
 pub(super) fn failure(service: &ServiceName, slot: &Slot) -> String {
     with_cause(format!("{service} failed {}", Times(slot.failures)), slot)
 }

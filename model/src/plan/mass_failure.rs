@@ -1,8 +1,7 @@
-//! Many workers vanish at once: more likely a switch or a power line than the machines themselves.
+//! Throttles replacements when many workers are lost at once.
 //!
-//! What is left could not carry everything in a second without falling over too, and what vanished
-//! together often comes back together. So replacements are made a few at a time until the lost ones
-//! are back, or have been away for so long that nobody expects them any more.
+//! The cause is probably a network or power failure, and the workers often return together.
+//! Starting all replacements at once could overload the remaining nodes.
 
 use std::fmt;
 
@@ -14,17 +13,17 @@ use crate::{
     time::Millis,
 };
 
-/// Workers lost within this span are lost together.
+/// Workers lost within this time count as one failure.
 pub const DETECTION_WINDOW: Millis = Millis::seconds(60);
 
-/// For how long after the last of them replacements are limited.
+/// How long replacements are throttled after the last loss.
 pub const THROTTLE_DURATION: Millis = Millis::seconds(600);
 
-/// So many frontends are placed in each [`PLACEMENT_INTERVAL`] meanwhile.
+/// The number of frontends placed per [`PLACEMENT_INTERVAL`] while throttled.
 pub const PLACEMENTS_PER_INTERVAL: u32 = 10;
 pub const PLACEMENT_INTERVAL: Millis = Millis::seconds(10);
 
-/// More than a third of the workers were lost together, and are lost still.
+/// More than a third of the workers were lost together and have not returned.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MassFailure {
     pub lost: u32,
@@ -49,25 +48,25 @@ impl MassFailure {
                 workers: known as u32,
                 until: last.plus(THROTTLE_DURATION),
             };
-            // One of two is more than a third, and no more than one.
+            // A single lost worker is not a mass failure, even in a cluster of two.
             (count > 1 && 3 * count > known && now < storm.until).then_some(storm)
         };
         moments.iter().filter_map(together).max_by_key(|s| s.until)
     }
 
-    /// When the last of them was lost.
+    /// Returns the time of the last loss.
     fn since(&self) -> Time {
         Time(self.until.0.saturating_sub(THROTTLE_DURATION.0))
     }
 
-    /// How many frontends may be placed now.
+    /// Returns how many frontends may be placed now.
     #[must_use]
     pub fn placement_budget(state: &State, now: Time) -> u32 {
         PLACEMENTS_PER_INTERVAL.saturating_sub(recent(state, now).count() as u32)
     }
 }
 
-/// When frontends were placed of late.
+/// Returns the placement times within the last [`PLACEMENT_INTERVAL`].
 fn recent(state: &State, now: Time) -> impl Iterator<Item = Time> {
     let placed = state.frontends.values().map(|frontend| frontend.placed);
     placed.filter(move |placed| now.since(*placed) < PLACEMENT_INTERVAL)
@@ -84,12 +83,12 @@ impl fmt::Display for MassFailure {
     }
 }
 
-/// What a storm holds back of a plan.
+/// Limits the placements of one plan during a mass failure.
 #[derive(Debug)]
 pub(super) struct Restraint {
     storm: MassFailure,
     room: u32,
-    /// When there is more room; `None`: that does not depend on the time.
+    /// When the budget increases; `None` if it does not depend on the time.
     next: Option<Time>,
     held_back: u32,
 }
@@ -106,7 +105,7 @@ impl Restraint {
         })
     }
 
-    /// Leaves as many of the missing as there is room for.
+    /// Truncates `missing` to the remaining budget.
     pub(super) fn hold(&mut self, missing: &mut Vec<u32>) {
         let held = missing.split_off(missing.len().min(self.room as usize));
         self.room -= missing.len() as u32;

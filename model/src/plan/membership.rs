@@ -1,9 +1,9 @@
-//! Who votes: one, three or five of the control nodes, spread over the zones; the others learn and
-//! wait.
+//! Plans the Raft membership: one, three or five voters, spread over the zones. The other control
+//! nodes are learners.
 //!
-//! An even number of voters survives no more failures than the odd one below it, and more than five
-//! make every commit slower. [`next`] names one change at a time and never one that is half of a
-//! better one: it shrinks the number of voters only when nobody is catching up to take a place.
+//! An even number of voters tolerates no more failures than the odd number below it, and more than
+//! five slow down every commit. [`next`] returns one change at a time. It does not reduce the
+//! number of voters while a learner is catching up to replace one.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,38 +18,37 @@ use crate::{
 /// The raft membership as the leader sees it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Membership {
-    /// Who looks at it: `None` where nobody leads.
+    /// `None` if there is no leader.
     pub leader: Option<NodeId>,
     pub voters: BTreeSet<NodeId>,
     pub learners: BTreeSet<NodeId>,
     /// How many log entries each member is behind.
     pub behind: BTreeMap<NodeId, u64>,
-    /// For how long each other member has not answered the leader; a new leader counts from its
-    /// own beginning.
+    /// The time since each other member last responded, at most since this leader's election.
     pub silent: BTreeMap<NodeId, Millis>,
-    /// A change is half done and must be finished before another begins.
+    /// The cluster is in joint consensus, which must end before another change begins.
     pub joint: bool,
 }
 
-/// One change of the membership. One at a time: the next is planned when this one is done.
+/// One membership change. The next is planned when this one is done.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Change {
     AddLearner {
         node: NodeId,
         address: String,
     },
-    /// Also finishes a change that was left half done.
+    /// Also ends joint consensus.
     SetVoters(BTreeSet<NodeId>),
-    /// The leader is to leave, or to be emptied: another leads first.
+    /// Transfers leadership before the leader is drained, removed or demoted.
     TransferLeadership(NodeId),
-    /// Of a node that left the cluster.
+    /// Removes a node that left the cluster.
     Remove(NodeId),
 }
 
-/// A learner this close to the leader votes without slowing anybody down.
+/// A learner at most this many entries behind can vote without delaying commits.
 pub const CAUGHT_UP: u64 = 100;
 
-/// A member that did not answer for this long is not chosen for anything new.
+/// A member that has not responded for this time does not become a voter or the leader.
 pub const RESPONSE_TIMEOUT: Millis = Millis::seconds(5);
 
 /// The next change, if one is due.
@@ -59,7 +58,7 @@ pub fn next(state: &State, membership: &Membership) -> Option<Change> {
         .nodes_with(Role::Control)
         .any(|node| membership.voters.contains(&node.id));
     if !known {
-        // Nobody registered yet: the first node votes before it is in the state.
+        // The first node votes before it is registered in the state.
         return None;
     }
     let mut wanted = voters(state, membership);
@@ -68,8 +67,8 @@ pub fn next(state: &State, membership: &Membership) -> Option<Change> {
     }
     let leader = membership.leader.as_ref();
     if leader.is_some_and(|id| membership.voters.contains(id) && !wanted.contains(id)) {
-        // It is to go and nobody can lead instead yet: only a voter can. So whoever is to vote begins,
-        // and nobody ends before another leads.
+        // The leader must stop voting, but no successor is ready. Only a voter can lead, so add the
+        // new voters now and remove none until leadership has moved.
         wanted.extend(&membership.voters);
     }
     if membership.joint {
@@ -94,8 +93,8 @@ pub fn next(state: &State, membership: &Membership) -> Option<Change> {
         .map(|id| Change::Remove(*id))
 }
 
-/// Commands that commit what the leader has found out of the control processes: that one has been
-/// silent for [`UNREACHABLE_AFTER`], or is heard again.
+/// Returns the commands that mark control processes as unreachable after [`UNREACHABLE_AFTER`], or
+/// as reachable again.
 #[must_use]
 pub fn reachability_changes(state: &State, membership: &Membership) -> Vec<Command> {
     let verdict = |node: &Node| {
@@ -132,7 +131,7 @@ pub fn address_change(
     })
 }
 
-/// Control nodes that are to be members.
+/// Returns the control nodes that should be members.
 fn members(state: &State) -> impl Iterator<Item = &Node> {
     state.nodes_with(Role::Control).filter(|node| !node.leaving)
 }
@@ -153,7 +152,7 @@ impl Membership {
     }
 }
 
-/// Who should vote now.
+/// Returns the nodes that should vote now.
 #[must_use]
 pub fn voters(state: &State, membership: &Membership) -> BTreeSet<NodeId> {
     let votes = |node: &&Node| membership.voters.contains(&node.id);
@@ -163,7 +162,7 @@ pub fn voters(state: &State, membership: &Membership) -> BTreeSet<NodeId> {
     let promoted = candidates.iter().filter(|n| n.vote == Vote::Always).count();
     let target = target(candidates.len()).max(promoted);
     let chosen = choose(&candidates, target, membership);
-    // Somebody is about to take the place of whoever would go without a successor.
+    // Keep the current voters while a learner is catching up to replace one.
     let coming = willing().any(|node| {
         membership.learners.contains(&node.id)
             && membership.heard(node.id)
@@ -176,7 +175,7 @@ pub fn voters(state: &State, membership: &Membership) -> BTreeSet<NodeId> {
     chosen
 }
 
-/// How many of so many control nodes vote.
+/// Returns the number of voters for this number of control nodes.
 #[must_use]
 pub fn target(control: usize) -> usize {
     match control {
@@ -186,8 +185,8 @@ pub fn target(control: usize) -> usize {
     }
 }
 
-/// The best so many: promoted ones first, then those that are heard, then one of each zone, then
-/// those that vote already, so that nothing changes without a reason.
+/// Chooses `count` voters. In order of priority: promoted, reachable, in a zone with few voters,
+/// and already voting, which avoids needless changes.
 fn choose(candidates: &[&Node], count: usize, membership: &Membership) -> BTreeSet<NodeId> {
     let mut left: Vec<&Node> = candidates.to_vec();
     let mut chosen: Vec<&Node> = Vec::new();
@@ -210,7 +209,7 @@ fn choose(candidates: &[&Node], count: usize, membership: &Membership) -> BTreeS
     chosen.iter().map(|node| node.id).collect()
 }
 
-/// Who leads instead of a leader that is drained, leaves, or shall not vote any more.
+/// Returns the successor of a leader that is draining, leaving or no longer a wanted voter.
 fn successor(state: &State, membership: &Membership, wanted: &BTreeSet<NodeId>) -> Option<NodeId> {
     let leader = membership.leader?;
     let node = state.nodes.get(&leader);
@@ -221,7 +220,8 @@ fn successor(state: &State, membership: &Membership, wanted: &BTreeSet<NodeId>) 
     best_successor(state, membership, |id| wanted.contains(&id))
 }
 
-/// Who would lead best instead of the leader: a voter that has everything, is heard and stays.
+/// Returns the best new leader: a reachable voter that has caught up and is not draining or
+/// leaving.
 #[must_use]
 pub fn best_successor(
     state: &State,

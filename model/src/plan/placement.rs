@@ -1,5 +1,5 @@
-//! Where a frontend goes: small named filters, each of which explains its refusals by count, then
-//! an ordered score.
+//! Chooses the node for a frontend: filters exclude nodes and count their rejections, then a score
+//! ranks the rest.
 
 pub mod capacity;
 pub(crate) mod jobs;
@@ -22,14 +22,14 @@ use crate::{
     report::Refusal,
 };
 
-/// What is on the nodes, counting what this plan already put there, so that choices compose.
+/// The frontends and jobs on each node, including the placements of the current plan.
 #[derive(Debug)]
 pub struct Tally<'a> {
     state: &'a State,
     now: Time,
-    /// Made when a service first requests something.
+    /// Computed when the first service with resource requests is placed.
     requested: OnceCell<BTreeMap<NodeId, Requested>>,
-    /// Where the artefacts are of the releases that were placed so far.
+    /// For each release placed so far: the nodes that have its artefact.
     holding: BTreeMap<LoadedKey, BTreeSet<NodeId>>,
     nodes: Vec<&'a Node>,
     full_disks: BTreeSet<NodeId>,
@@ -37,35 +37,34 @@ pub struct Tally<'a> {
     of_service: BTreeMap<(LoadedKey, ServiceName), BTreeMap<NodeId, u32>>,
 }
 
-/// Best first when sorted: the order of the fields is the policy.
+/// Lower is better. The fields are in order of priority.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Score {
     /// Not a filter: the frontend can still start there if its artefact is cached.
     disk_full: bool,
-    /// Weights of the labels the service is drawn to and the node carries: most first.
+    /// The sum of the weights of the matching affinity labels.
     affinity: Reverse<u32>,
-    /// Frontends of the same service of the same release in the same zone: fewest first.
+    /// The frontends of the same service and release in the node's zone.
     in_zone: u32,
-    /// And on the node itself.
+    /// The frontends of the same service and release on the node.
     on_node: u32,
     /// Frontends and jobs on the node.
     total: u32,
-    /// Where its artefact is already, there is nothing to fetch.
+    /// The node would have to download the artefact.
     fetches: bool,
-    /// The last tie is broken by the id, so that every leader chooses alike.
+    /// The id breaks ties, so that every leader makes the same choice.
     node: NodeId,
 }
 
-/// A node for one more frontend of a service.
+/// A possible node for a new frontend.
 struct Candidate<'a> {
     node: &'a Node,
     now: Time,
     service: Option<&'a Service>,
     images: &'a [&'a Image],
-    /// Whether it has the CPU, and the memory, that the service requests.
+    /// Whether it has the requested CPU and memory.
     room: (bool, bool),
-    /// Whether a frontend of the service and the release is there and has not ended; only agents
-    /// ask.
+    /// Whether the service is an agent and already has a frontend of this release on the node.
     there: bool,
 }
 
@@ -119,14 +118,14 @@ const FILTERS: [Filter; 12] = [
     (|c| !c.there, "run their agent already"),
 ];
 
-/// An agent service runs once on every worker that it may run on. One that is silent counts: its agent
-/// may run on there, and is not to make others leave when it is back.
+/// Returns the count of an agent service: one per eligible worker. Lost workers count, because
+/// their agent may still run and must not displace another one when the node returns.
 pub(crate) fn agents(state: &State, loaded: &Loaded, service: &ServiceName) -> u32 {
     u32::try_from(homes(state, loaded, service).count()).unwrap_or(u32::MAX)
 }
 
-/// How many healthy frontends are waited for where `wanted` are wanted. Agents belong to their nodes:
-/// those of nodes that take none just now come later, and hold nobody up.
+/// Returns how many of `wanted` frontends a rollout waits for. It does not wait for agents on nodes
+/// that currently accept no frontends.
 pub(crate) fn awaited(state: &State, loaded: &Loaded, service: &ServiceName, wanted: u32) -> u32 {
     if !loaded
         .manifest
@@ -145,7 +144,7 @@ pub(crate) fn awaited(state: &State, loaded: &Loaded, service: &ServiceName, wan
     wanted.min(u32::try_from(there.count()).unwrap_or(u32::MAX))
 }
 
-/// The nodes that agents of a service belong to.
+/// Returns the nodes that should run an agent service.
 fn homes<'a>(
     state: &'a State,
     loaded: &'a Loaded,
@@ -160,13 +159,13 @@ fn homes<'a>(
     })
 }
 
-/// Whether a frontend of a service starts only when the one before it has ended.
+/// Whether a frontend of this service must stop before its replacement starts.
 pub(super) fn stops_first(state: &State, loaded: &LoadedKey, service: &ServiceName) -> bool {
     entry(state, loaded, service).is_some_and(|service| service.singleton || service.agent)
 }
 
-/// Whether a node takes one more frontend of a service now; the same filters when a placement is
-/// planned and when it is applied.
+/// Whether a node accepts another frontend of a service. `apply` uses this to repeat the planner's
+/// filters.
 #[must_use]
 pub fn admits(state: &State, loaded: &LoadedKey, service: &ServiceName, node: NodeId) -> bool {
     let Some(node) = state.nodes.get(&node) else {
@@ -189,8 +188,8 @@ pub fn admits(state: &State, loaded: &LoadedKey, service: &ServiceName, node: No
     FILTERS.iter().all(|(admits, _)| admits(&candidate))
 }
 
-/// Whether a slot of a singleton still has a frontend that runs or may run, whatever is wanted of
-/// it: the next one is placed only after it. Always false of other services.
+/// Whether a slot of a singleton has a live frontend, which must end before the next one is placed.
+/// Always false for other services.
 #[must_use]
 pub fn singleton_is_live(
     state: &State,
@@ -204,8 +203,7 @@ pub fn singleton_is_live(
             .any(|f| f.service == *service && f.slot == slot && f.is_live())
 }
 
-/// How many nodes each filter would turn one more frontend of a service away from; empty when one
-/// takes it.
+/// Returns how many nodes each filter rejects for another frontend; empty if a node accepts it.
 #[must_use]
 pub fn refusals(state: &State, loaded: &LoadedKey, service: &ServiceName) -> Vec<Refusal> {
     let refused = Tally::of(state, state.now).place(loaded, service);
@@ -264,10 +262,10 @@ impl<'a> Tally<'a> {
         self
     }
 
-    /// Chooses a node for one more frontend and counts it there.
+    /// Chooses a node for another frontend and counts it there.
     ///
     /// # Errors
-    /// How many nodes each filter turned away, when none is left.
+    /// How many nodes each filter rejected, if none is left.
     pub fn place(
         &mut self,
         loaded: &LoadedKey,
@@ -326,8 +324,8 @@ impl<'a> Tally<'a> {
         requested.leaves_room(node, request)
     }
 
-    /// Nodes with a frontend of an agent service, those on their way out included: two agents would
-    /// meet at what only one of them can have. Of other services nobody needs to know.
+    /// Returns the nodes with a frontend of an agent service; empty for other services. Stopping
+    /// frontends count, because two agents on one node would compete for exclusive resources.
     fn there(
         &self,
         entry: Option<&Service>,
@@ -391,8 +389,8 @@ impl<'a> Tally<'a> {
     }
 }
 
-/// Nodes that the artefact of a release is on, as far as the log knows: control nodes keep copies, and
-/// frontends of the release run from one.
+/// Returns the nodes that have the artefact of a release: its replicas, and the nodes that run its
+/// frontends.
 fn holders(state: &State, key: &LoadedKey) -> BTreeSet<NodeId> {
     let loaded = state.loaded.get(key);
     let build = loaded.and_then(|loaded| state.builds.get(&loaded.build));
@@ -401,7 +399,7 @@ fn holders(state: &State, key: &LoadedKey) -> BTreeSet<NodeId> {
     copies.chain(running).collect()
 }
 
-/// Weights of the labels a service is drawn to and a node carries, most first.
+/// Returns the sum of the weights of the matching affinity labels. Higher sums sort first.
 pub(super) fn affinity(service: Option<&Service>, node: &Node) -> Reverse<u32> {
     let drawn = service.into_iter().flat_map(|s| &s.node_affinity);
     Reverse(

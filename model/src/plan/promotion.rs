@@ -1,4 +1,4 @@
-//! How far promotions are: roll, watch, and go back when the incoming release fails.
+//! Plans the steps of promotions, including the rollback of a release that fails.
 
 use super::{
     Draft, Observations, guard,
@@ -39,9 +39,8 @@ pub(super) fn next(
     }
 }
 
-/// Whether the one release has taken the other's place, as far as that can be waited for: live
-/// ingresses confirmed and requests ended. Frontends that stay up for an ingress that has fallen
-/// silent leave in their own time.
+/// Whether the replacement is complete: live ingresses have confirmed it and requests have drained.
+/// Frontends that keep running for a silent ingress are not waited for.
 fn done(state: &State, rollout: &Rollout, ingresses: &Ingresses<'_>) -> bool {
     let held = |frontend: &Frontend| match frontend.desired {
         Desired::Run => true,
@@ -96,8 +95,7 @@ fn rolling(
         return Some(Advance::Settle);
     }
     if rollout.deadline <= draft.now {
-        // Old frontends may take longer to end than a promotion may, and nothing is gained by going
-        // back to them.
+        // Old frontends that are slow to stop are no reason for a rollback.
         if rolling::replaced(state, rollout) {
             return Some(Advance::Settle);
         }
@@ -113,9 +111,8 @@ fn revert(reason: String) -> Option<Advance> {
     Some(Advance::Revert { reason })
 }
 
-/// The slot to blame once frontends of the release failed as often as one may while it loads: one
-/// failure could be the machine's fault, several on the same code are the code's, whether they are
-/// of one slot or of several.
+/// Returns the slot with the latest failure once the release has [`START_ATTEMPTS`] failures in all
+/// slots together. A single failure may be caused by the machine.
 fn given_up(loaded: &Loaded) -> Option<(&ServiceName, &Slot)> {
     if loaded.failures < START_ATTEMPTS {
         return None;
@@ -143,8 +140,8 @@ fn overdue(state: &State, rollout: &Rollout, loaded: &Loaded, draft: &Draft) -> 
     reason
 }
 
-/// Every live ingress has to confirm the takeover, however short the guard is: until then one may
-/// not know a host that only the incoming release has.
+/// Every live ingress must confirm the switch, even without a guard period. Until then, it may not
+/// know a host that only the incoming release has.
 fn guarding(
     state: &State,
     load: &Observations,
@@ -163,7 +160,7 @@ fn guarding(
         draft.wake(until);
         let rest = until.since(draft.now);
         wait(rollout, Reason::Guarding { remaining: rest }, draft);
-        // Frontends on standby give way when the new release grows.
+        // Frontends on standby must stop when the new release scales up.
         let standby = rollout.roll().is_some_and(|roll| !roll.standby.is_empty());
         return (standby && !rolling::step(state, rollout).is_empty()).then_some(Advance::Roll);
     }
@@ -177,7 +174,7 @@ fn reverting(
     ingresses: &Ingresses<'_>,
     draft: &mut Draft,
 ) -> Option<Advance> {
-    // What was there before may be broken by itself; a reversal ends all the same.
+    // The outgoing release may be broken too, so the rollback ends at its deadline.
     if done(state, rollout, ingresses) || rollout.deadline <= draft.now {
         return Some(Advance::Reverted);
     }

@@ -1,14 +1,17 @@
-//! The rolling update: frontends of one release give way to those of another, a few at a time.
+//! The rolling update: replaces the frontends of one release with those of another, a few at a
+//! time.
 //!
-//! Of each service `count` frontends are wanted. Between the first step and the last
-//! - healthy ones, of both releases together, are never fewer than `minimum` % of that, rounded up,
-//! - all there are, starting and stopping ones included, never more than `maximum` %, rounded down,
+//! For a service with `count` frontends, every step keeps these [`bounds`] over both releases:
+//! - At least `minimum` percent of `count`, rounded up, are healthy.
+//! - At most `maximum` percent of `count`, rounded down, exist, including those that are starting
+//!   or stopping.
 //!
-//! by any step of the controller's own ([`bounds`]). [`step`] says what may be done next; it is
-//! asked again after every change. New frontends start as long as there is room for them; old ones
-//! leave as new ones become healthy, and below `count` only where there is no room to begin with
-//! ("break one, make one"); those that fit stay on [`standby`]. What autoscaling adds meanwhile is room for more and nothing to wait for
-//! ([`crate::rollout::Grown`]): `minimum` is of the count without it, `maximum` of the count with it. A reversal is the same with the releases changed about.
+//! [`step`] returns the next changes and runs again after each one. New frontends start while the
+//! maximum allows it. Old ones stop as new ones become healthy, except those that fit on
+//! [`standby`]. The healthy count falls below `count` only if the maximum allows no surge.
+//!
+//! Frontends that autoscaling adds ([`crate::rollout::AutoscaledCounts`]) raise the maximum but not
+//! the minimum, and the update does not wait for them. A rollback swaps the two releases.
 
 use std::collections::BTreeSet;
 
@@ -27,11 +30,11 @@ use crate::{
 /// Bounds of the frontends of one service during a rollout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Bounds {
-    /// What is wanted in the end.
+    /// The final count.
     pub count: u32,
-    /// Fewest healthy ones.
+    /// The minimum of healthy frontends.
     pub minimum: u32,
-    /// Most of all.
+    /// The maximum of all frontends.
     pub maximum: u32,
 }
 
@@ -49,27 +52,27 @@ pub fn bounds(deployment: Deployment, count: u32) -> Bounds {
 }
 
 impl Bounds {
-    /// Whether one frontend can be replaced at all: there is room for a new one, or an old one may
-    /// be missing.
+    /// Whether a frontend can be replaced at all: a new one may be added first, or an old one
+    /// stopped first.
     #[must_use]
     pub fn allow_replacement(self) -> bool {
         self.count == 0 || self.maximum > self.count || self.minimum < self.count
     }
 
-    /// How often old frontends have to end before there is room for the last new one.
+    /// Returns how many rounds of old frontends must stop before the last new one can start.
     #[must_use]
     pub fn stop_rounds(self) -> u32 {
         let beyond = self.maximum - self.count;
         match (beyond, self.count - self.minimum) {
-            // Refused on the way there; on the way back there may be one more.
+            // A promotion with these bounds is rejected. A rollback may use one extra frontend.
             (0, 0) => self.count.saturating_sub(1),
             (0, missing) => self.count.div_ceil(missing),
-            // The first new ones need nobody's room.
+            // The first round uses the surge capacity.
             _ => self.count.div_ceil(beyond).saturating_sub(1),
         }
     }
 
-    /// How many must be healthy before another old one may leave.
+    /// Returns how many frontends must be healthy before another old one may stop.
     fn floor(self) -> u32 {
         if self.maximum > self.count {
             self.count
@@ -87,7 +90,7 @@ pub struct Change {
     pub count: u32,
 }
 
-/// What may be done next; empty while something has to happen first.
+/// Returns the count changes that are possible now.
 #[must_use]
 pub fn step(state: &State, rollout: &Rollout) -> Vec<Change> {
     let Some(course) = Course::of(state, rollout) else {
@@ -109,11 +112,11 @@ pub fn step(state: &State, rollout: &Rollout) -> Vec<Change> {
         let target = course.to.aim(&service);
         let mut rest = course.from.aim(&service);
         if displaced > 0 {
-            // Those that are stopping count, so that no more give way than needed.
+            // Stopping frontends count, so that no more are stopped than needed.
             rest = rest.min(from.there.saturating_sub(displaced));
         }
         if target > 0 {
-            // What stays of the release that gives way must fit beside the other one.
+            // The remaining old frontends must fit within the maximum.
             rest = rest.min(maximum.saturating_sub(target));
         }
         let room = maximum.saturating_sub(from.claimed() + to.claimed());
@@ -122,7 +125,8 @@ pub fn step(state: &State, rollout: &Rollout) -> Vec<Change> {
             changes.extend(course.to.change(&service, count));
         }
         let kept = if target == 0 {
-            // Only the release that gives way has it: it goes when everything else is there.
+            // The service exists only in the old release. It stops once the new release is
+            // complete.
             if arrived { 0 } else { from.desired }
         } else {
             bounds.floor().saturating_sub(to.healthy)
@@ -135,8 +139,8 @@ pub fn step(state: &State, rollout: &Rollout) -> Vec<Change> {
     changes
 }
 
-/// Whether everything is as it shall be in the end: the one release complete and healthy, and nothing
-/// of the other wanted but what stays on standby. What of it is still on its way out is the planner's to wait for.
+/// Whether the new release is complete and healthy, and the old one has only its standby frontends.
+/// Old frontends may still be stopping.
 #[must_use]
 pub fn replaced(state: &State, rollout: &Rollout) -> bool {
     let Some(course) = Course::of(state, rollout) else {
@@ -150,8 +154,9 @@ pub fn replaced(state: &State, rollout: &Rollout) -> bool {
     course.arrived(state) && course.services().iter().all(left)
 }
 
-/// How many more frontends of a service there may be just now, those of both releases counted.
-/// Beyond what [`step`] allowed, lost ones come back and failed ones are made up for.
+/// Returns how many more frontends of a service the maximum allows, over both releases. Placement
+/// must check it in addition to [`step`], because lost frontends can return and failed ones are
+/// replaced.
 #[must_use]
 pub fn capacity(state: &State, rollout: &Rollout, service: &ServiceName) -> u32 {
     let Some(course) = Course::of(state, rollout) else {
@@ -159,14 +164,14 @@ pub fn capacity(state: &State, rollout: &Rollout, service: &ServiceName) -> u32 
     };
     let there = |side: &Side<'_>| side.tally(state, service).there;
     let most = match course.to.aim(service) {
-        // Only the release that gives way has it, and is as it was until it goes.
+        // The service exists only in the old release, so no maximum applies.
         0 => return u32::MAX,
         _ => course.maximum(service),
     };
     most.saturating_sub(there(&course.from) + there(&course.to))
 }
 
-/// Healthy and wanted frontends of the release that takes over.
+/// Returns the healthy and desired counts of the release that is taking over.
 #[must_use]
 pub fn progress(state: &State, rollout: &Rollout) -> (u32, u32) {
     let Some(course) = Course::of(state, rollout) else {
@@ -181,7 +186,7 @@ pub fn progress(state: &State, rollout: &Rollout) -> (u32, u32) {
         .fold((0, 0), |(a, b), (healthy, aim)| (a + healthy, b + aim))
 }
 
-/// From where to where a promotion is going just now.
+/// The current direction of a promotion, which a rollback reverses.
 struct Course<'a> {
     from: Side<'a>,
     to: Side<'a>,
@@ -194,7 +199,7 @@ impl<'a> Course<'a> {
         let roll = rollout.roll()?;
         let incoming = rollout.incoming_key();
         let outgoing = rollout.outgoing_key();
-        // Percentages are those of the release that is rolled out, on the way back too.
+        // The percentages are those of the incoming release, also in a rollback.
         let rolled_out = incoming.as_ref().and_then(|key| state.loaded.get(key));
         let nothing = OrdMap::new;
         let back = matches!(rollout.phase, Phase::Reverting { .. });
@@ -236,12 +241,12 @@ impl<'a> Course<'a> {
         of(&self.from).into_iter().chain(of(&self.to)).collect()
     }
 
-    /// Without what autoscaling added: a cluster that is full must not have to take that first.
+    /// Excludes what autoscaling added, so that a full cluster does not block the update.
     fn bounds(&self, service: &ServiceName) -> Bounds {
         self.bounds_of(service, self.to.base(service))
     }
 
-    /// Most of all, with what autoscaling added.
+    /// Includes what autoscaling added.
     fn maximum(&self, service: &ServiceName) -> u32 {
         self.bounds_of(service, self.to.aim(service)).maximum
     }
@@ -257,8 +262,8 @@ impl<'a> Course<'a> {
             .or_else(|| self.from.loaded.and_then(described))
             .unwrap_or_default();
         let bounds = bounds(deployment, count);
-        // That there is room was asked for the count on the way there. The one to return to may be
-        // smaller, and round to none; what cannot go back would end with nothing.
+        // The bounds were validated only for the promotion's count. With a smaller count they can
+        // round to no surge, which would block the rollback.
         if self.back && !bounds.allow_replacement() {
             return Bounds {
                 maximum: count + 1,
@@ -276,13 +281,13 @@ impl<'a> Course<'a> {
     }
 }
 
-/// One of the two releases, and the counts it is going to.
+/// One of the two releases, with its target counts.
 struct Side<'a> {
     key: Option<LoadedKey>,
     loaded: Option<&'a Loaded>,
     aims: OrdMap<ServiceName, u32>,
-    /// What it has to come to, and what is kept meanwhile: without what autoscaling added, and
-    /// without agents whose nodes are gone.
+    /// The counts that the update waits for and keeps healthy: without what autoscaling added, and
+    /// without agents on unavailable nodes.
     bases: OrdMap<ServiceName, u32>,
 }
 
@@ -340,22 +345,22 @@ impl<'a> Side<'a> {
 #[derive(Clone, Copy, Debug, Default)]
 struct Tally {
     desired: u32,
-    /// Neither over nor lost.
+    /// Not ended and not lost.
     there: u32,
-    /// Of these, wanted.
+    /// Live and not withdrawn or stopping.
     kept: u32,
     healthy: u32,
 }
 
 impl Tally {
-    /// Frontends there are or are about to be.
+    /// Returns the number of frontends that are live or about to be placed.
     fn claimed(self) -> u32 {
         self.there + self.desired.saturating_sub(self.kept)
     }
 }
 
-/// Counts a promotion of `incoming` aims at: what the outgoing release has now, within bounds, so
-/// that a deploy keeps what autoscaling found; its own first counts where there is nothing to keep.
+/// Returns the target counts of a promotion. Each service keeps the count of the outgoing release,
+/// within its new bounds, so that a deploy does not undo autoscaling. New services use `first`.
 #[must_use]
 pub fn targets(
     incoming: &Loaded,

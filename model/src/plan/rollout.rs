@@ -1,4 +1,4 @@
-//! How far activations are: warm up, switch, wait for confirmation, let requests end.
+//! Plans the steps of activations: warm up, switch, wait for confirmation, and drain.
 
 use super::{Draft, Observations, ingress::Ingresses, promotion, warm_up};
 use crate::{
@@ -120,7 +120,8 @@ fn draining(
 ) -> Option<Advance> {
     let drain = state.environments.get(&rollout.environment)?.settings.drain;
     let until = rollout.since.plus(drain);
-    // All had confirmed when the drain began: who has not now is one a new leader must hear first.
+    // All live ingresses had confirmed when the drain began. Unconfirmed ones have not yet reported
+    // to a new leader.
     let unheard = ingresses.unconfirmed(generation);
     let in_flight = ingresses.in_flight_before(&rollout.environment, generation);
     if until <= draft.now || unheard.is_empty() && !in_flight {
@@ -139,7 +140,7 @@ fn draining(
     None
 }
 
-/// Whether every live ingress has confirmed `generation`; says which have not.
+/// Whether every live ingress has confirmed `route_version`. If not, reports the missing ones.
 pub(super) fn confirmed(
     rollout: &Rollout,
     generation: u64,

@@ -1,7 +1,7 @@
-//! How many frontends the load asks for.
+//! Plans autoscaling.
 //!
-//! Only services that there is news of are looked at ([`crate::scaling::Signals::snapshot`]). A decision
-//! that changes nothing is committed only when its reason is news ([`Past::should_record`]).
+//! Only the services that are due are evaluated ([`crate::scaling::Signals::snapshot`]). A decision
+//! without a change is committed only if its reason is new ([`ScalingHistory::should_record`]).
 
 use std::collections::BTreeSet;
 
@@ -42,7 +42,7 @@ pub(super) fn plan(
             .chunks(BATCH)
             .map(|chunk| Command::Rescale(chunk.to_vec())),
     );
-    // Silence is news that nobody brings.
+    // Missing reports trigger no plan, so check again periodically.
     draft.wake(draft.now.plus(SWEEP_INTERVAL));
 }
 
@@ -55,8 +55,8 @@ fn told(subject: Subject<'_>, service: &ServiceName) -> Option<Rescale> {
     })
 }
 
-/// The release whose count changes when the load of `loaded` does: while a promotion takes its
-/// frontends away, the one they give way to.
+/// Returns the release to scale for the load of `loaded`. If a promotion is scaling `loaded` down,
+/// this is the other release.
 fn counted(state: &State, loaded: &LoadedKey) -> LoadedKey {
     let promotion = state
         .rollouts

@@ -1,5 +1,5 @@
-//! Which frontends there should be: every slot from 1 to the wanted count holds one that serves or
-//! may come to serve, and no slot beyond it holds any.
+//! Reconciles frontends with the desired counts. Each slot from 1 to the count has a healthy or
+//! starting frontend, and higher slots are empty.
 
 mod departure;
 mod restart;
@@ -25,7 +25,7 @@ use crate::{
 };
 
 pub(super) fn plan(state: &State, full_disks: &BTreeSet<NodeId>, draft: &mut Draft) {
-    // Counting what every node carries costs a walk, and mostly there is nothing to place.
+    // The tally scans all frontends, so it is built only when something must be placed.
     let mut tally = None;
     let mut restraint = Restraint::of(state, draft.now);
     departure::force(state, draft);
@@ -80,7 +80,7 @@ pub(super) fn plan(state: &State, full_disks: &BTreeSet<NodeId>, draft: &mut Dra
     }
 }
 
-/// Agents run on every node they may run on, and nodes come and go.
+/// Adjusts the counts of agent services to the number of eligible nodes.
 fn recount(state: &State, key: &LoadedKey, loaded: &Loaded, draft: &mut Draft) {
     let agents = loaded.manifest.services.iter().filter(|(_, s)| s.agent);
     for (name, _) in agents {
@@ -96,7 +96,7 @@ fn recount(state: &State, key: &LoadedKey, loaded: &Loaded, draft: &mut Draft) {
     }
 }
 
-/// A loaded release that is looked after.
+/// The loaded release that is being reconciled.
 struct Work<'a> {
     state: &'a State,
     environment: &'a Environment,
@@ -109,12 +109,12 @@ impl Work<'_> {
         self.loaded.desired.get(service).copied().unwrap_or(0)
     }
 
-    /// The wanted frontends of a slot.
+    /// Returns the frontends in a slot that should run.
     fn held(&self, group: &Group, slot: u32) -> Vec<&Frontend> {
         self.state.frontends_in(group, slot).collect()
     }
 
-    /// The slot whose frontend moves to spread better.
+    /// Returns the slot whose frontend is being moved for rebalancing.
     fn moving(&self, service: &ServiceName) -> Option<u32> {
         let moving = self.state.balance.moving?;
         let frontend = self.state.frontends.get(&moving)?;
@@ -122,7 +122,7 @@ impl Work<'_> {
         (ours && self.state.is_moving(frontend)).then_some(frontend.slot)
     }
 
-    /// Slots whose frontends sit on nodes that are drained.
+    /// Returns the slots with a frontend on a draining node.
     fn on_drained_nodes<'b>(&'b self, service: &'b ServiceName) -> impl Iterator<Item = u32> + 'b {
         let drained = self.state.nodes.values().filter(|node| node.draining);
         drained
@@ -132,8 +132,8 @@ impl Work<'_> {
             .map(|f| f.slot)
     }
 
-    /// Holds every slot up to the count; answers which need a frontend. Looks only at slots that
-    /// are empty, or hold something else than one healthy frontend.
+    /// Reconciles a service and returns the slots that need a new frontend. It skips slots with one
+    /// healthy or starting frontend that is not being replaced.
     fn hold(&self, service: &ServiceName, draft: &mut Draft) -> Vec<u32> {
         let wanted = self.wanted(service);
         let nothing = Group::default();
@@ -170,8 +170,8 @@ impl Work<'_> {
                 missing.push(slot);
             }
         }
-        // What is left lies beyond the count; the highest slots go first. One that must stay for the
-        // load it carries fills the place of an empty slot, and nothing is started for that.
+        // Empty the slots above the count, highest first. A frontend that must stay to carry load
+        // substitutes for an empty slot, which then gets no new frontend.
         let mut stand_ins = 0;
         for slot in group.beyond(wanted).rev() {
             for frontend in self.held(group, slot).into_iter().rev() {
@@ -186,8 +186,8 @@ impl Work<'_> {
         missing
     }
 
-    /// How many slots of a service will not have a healthy frontend soon: it is unhealthy and stays, or
-    /// there is none, and another fails again and again or has no place.
+    /// Returns the number of slots that will not have a healthy frontend soon: theirs is unhealthy
+    /// and not recycled, or its replacement keeps failing or has no node.
     fn hopeless(&self, service: &ServiceName, now: Time) -> u32 {
         let Some(group) = self.state.group(self.key, service) else {
             return 0;
@@ -230,7 +230,7 @@ impl Work<'_> {
     }
 }
 
-/// Everything of a release that is unloading or failed leaves.
+/// Stops all frontends of a release that is unloading or has failed.
 fn dismiss(state: &State, key: &LoadedKey, loaded: &Loaded, draft: &mut Draft) {
     let why = if matches!(loaded.status, crate::environment::LoadedStatus::Unloading) {
         "its release is unloaded"
@@ -245,8 +245,9 @@ fn dismiss(state: &State, key: &LoadedKey, loaded: &Loaded, draft: &mut Draft) {
     }
 }
 
-/// How many healthy frontends a service has beyond its count; below zero, how many it lacks. Only so many
-/// are sent away while they serve: whoever is one too many in its slot still carries the load of a slot that is empty.
+/// The number of healthy frontends above the count; negative if there are too few. Only that many
+/// healthy frontends may be withdrawn, because a duplicate in one slot carries the load of an empty
+/// slot.
 struct Spare(i64);
 
 impl Spare {
@@ -254,7 +255,8 @@ impl Spare {
         Self(i64::from(group.healthy()) - i64::from(wanted))
     }
 
-    /// `given_up`: for how many slots this frontend does not have to stay, though they have no healthy one.
+    /// Whether the frontend may be withdrawn. `given_up` returns the number of slots without a
+    /// healthy frontend that it need not wait for.
     fn allows(&mut self, frontend: &Frontend, given_up: impl FnOnce() -> u32) -> bool {
         if !frontend.healthy() {
             return true;
@@ -265,7 +267,7 @@ impl Spare {
     }
 }
 
-/// Looks after one slot; answers whether it needs a frontend.
+/// Reconciles one slot and returns whether it needs a new frontend.
 fn fill(
     work: &Work<'_>,
     held: &[&Frontend],
@@ -274,7 +276,7 @@ fn fill(
     draft: &mut Draft,
 ) -> bool {
     let recycling = work.environment.settings.recycling;
-    // One whose node is drained, or that is restarted, serves on until another is healthy.
+    // A frontend that is drained, moved or restarted serves until its replacement is healthy.
     let going = |f: &Frontend| {
         work.state
             .nodes
@@ -283,7 +285,7 @@ fn fill(
             || work.state.is_moving(f)
             || turning.is_some_and(|turn| turn.outdated(f))
     };
-    // Whoever has been replaced does not wait for a count that is not reached soon.
+    // A frontend that has been replaced does not wait for slots that are stuck.
     let now = draft.now;
     let given_up = |f: &Frontend| {
         if going(f) {
@@ -292,7 +294,8 @@ fn fill(
             0
         }
     };
-    // Who stays, best first: healthy before starting, one that is not going, the newest.
+    // Keep the best frontend. In order of priority: healthy, not being replaced, not unhealthy,
+    // newest.
     let best = held
         .iter()
         .filter(|f| f.holds_slot())
@@ -326,7 +329,7 @@ fn fill(
     }
 }
 
-/// Whether a slot may be filled again after its last failure; if not, says until when it rests.
+/// Whether the backoff after a slot's last failure has ended. If not, reports the remaining time.
 fn rested(
     key: &LoadedKey,
     loaded: &Loaded,
@@ -393,7 +396,7 @@ fn place(
     }
 }
 
-/// Out of routing first where requests could be under way, at once where none can be.
+/// Withdraws a frontend that may have requests in flight, and stops any other immediately.
 fn leave(frontend: &Frontend, why: &str, draft: &mut Draft) {
     let never_served = frontend.observed.phase < Phase::Healthy && !frontend.observed.served;
     let why = why.to_owned();

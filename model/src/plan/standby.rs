@@ -1,8 +1,8 @@
-//! Frontends of the outgoing release that keep running without traffic until a promotion is complete,
-//! so that a rollback only changes routes (docs/rollout.md).
+//! Frontends of the outgoing release that keep running without traffic until a promotion is
+//! complete, so that a rollback only changes routes (docs/rollout.md).
 //!
-//! They stay wanted like any other frontend: [`super::rolling`] keeps their count, and the route
-//! table leaves them out.
+//! Their desired state stays `Run`: [`super::rolling`] keeps their count, and the route table omits
+//! them.
 
 use imbl::OrdMap;
 

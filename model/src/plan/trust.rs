@@ -1,4 +1,4 @@
-//! How far the replacement of the authority is.
+//! Advances the rotation of the certificate authority.
 
 use super::Draft;
 use crate::{State, command::Command, command::TrustChange};

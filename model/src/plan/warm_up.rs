@@ -1,8 +1,8 @@
-//! The warm-up rule of activation: when is a release warm enough to be switched to?
+//! The warm-up before an activation.
 //!
-//! It must carry at once what the outgoing release carries, so each service it scales is first
-//! brought to the outgoing release's count ([`counts`]), and the switch waits until that many
-//! frontends are healthy ([`of`]). `--now` skips both.
+//! The incoming release takes over the whole load at once. Each service is therefore scaled to the
+//! count of the outgoing release ([`counts`]), and the switch waits until these frontends are
+//! healthy ([`of`]). `--now` skips both.
 
 use imbl::OrdMap;
 
@@ -15,7 +15,7 @@ use crate::{
     state::Group,
 };
 
-/// How many of the frontends a loaded release should have are healthy.
+/// The healthy and desired frontend counts of a loaded release.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct WarmUpProgress {
     pub healthy: u32,
@@ -29,8 +29,8 @@ impl WarmUpProgress {
     }
 }
 
-/// How warm a loaded release is. A service with more healthy frontends than wanted does not make up
-/// for another with fewer.
+/// Returns the warm-up progress of a release. A surplus in one service does not compensate for a
+/// shortage in another.
 #[must_use]
 pub fn of(state: &State, key: &LoadedKey) -> WarmUpProgress {
     let mut warmth = WarmUpProgress {
@@ -47,8 +47,8 @@ pub fn of(state: &State, key: &LoadedKey) -> WarmUpProgress {
     warmth
 }
 
-/// The counts an incoming release is brought to: for each service no fewer than it has, no fewer
-/// than the outgoing release has, within bounds.
+/// Returns the counts to warm up to: for each service, the higher count of the two releases, within
+/// the bounds.
 #[must_use]
 pub fn counts(
     state: &State,
@@ -86,7 +86,7 @@ pub fn counts(
         .collect()
 }
 
-/// Says for each service what is still missing.
+/// Reports each service that has too few healthy frontends.
 pub(super) fn report(state: &State, key: &LoadedKey, loaded: &Loaded, draft: &mut Draft) {
     for (service, wanted) in awaited(state, loaded) {
         let healthy = healthy(state, key, service);
@@ -106,7 +106,7 @@ pub(super) fn report(state: &State, key: &LoadedKey, loaded: &Loaded, draft: &mu
     }
 }
 
-/// Healthy frontends that are waited for, by service.
+/// Returns the number of healthy frontends to wait for, by service.
 fn awaited<'a>(
     state: &'a State,
     loaded: &'a Loaded,
@@ -121,7 +121,7 @@ fn healthy(state: &State, key: &LoadedKey, service: &ServiceName) -> u32 {
     state.group(key, service).map_or(0, Group::healthy)
 }
 
-/// The one that has been on its way longest, and what it is doing.
+/// Describes the oldest frontend that is not healthy.
 fn slowest(state: &State, key: &LoadedKey, service: &ServiceName) -> Option<String> {
     let group = state.group(key, service)?;
     let frontend = group

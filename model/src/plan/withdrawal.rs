@@ -1,7 +1,7 @@
-//! How frontends leave: withdrawn, unused, stopped, over, forgotten.
+//! Stops withdrawn frontends and removes those that have ended.
 //!
-//! A frontend is stopped only after every live ingress confirmed a table without it and its
-//! requests ended or outlived the drain time (promise 2 of docs/architecture.md).
+//! A frontend is stopped only after every live ingress has confirmed a route table without it, and
+//! its requests have ended or exceeded the drain time.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,8 +17,8 @@ use crate::{
     time::Millis,
 };
 
-/// After the drain time ingresses end by themselves what has no end of its own, and say so to its
-/// client. They count from when they heard of the withdrawal, so they are given this much more.
+/// After the drain time, ingresses close open-ended connections gracefully. They count from when
+/// they received the withdrawal, so they get this extra time.
 const FAREWELL: Millis = Millis::seconds(3);
 
 pub(super) fn plan(state: &State, ingresses: &Ingresses<'_>, draft: &mut Draft) {
@@ -46,7 +46,7 @@ pub(super) fn plan(state: &State, ingresses: &Ingresses<'_>, draft: &mut Draft) 
     }
 }
 
-/// Why a withdrawn frontend cannot be stopped yet; if it can, plans the stop.
+/// Plans the stop of a withdrawn frontend, or returns why it must wait.
 fn wait(
     state: &State,
     ingresses: &Ingresses<'_>,
@@ -60,8 +60,8 @@ fn wait(
     }
     let unconfirmed = ingresses.unconfirmed(generation);
     let holding = stays_up_for(state, ingresses, frontend, generation);
-    // A lost frontend too: its worker may be back, and is told to stop it then, while an ingress
-    // that saw it answer all the time still sends to it.
+    // This also applies to a lost frontend: its worker may return and stop it while an ingress
+    // still sends to it.
     if !(unconfirmed.is_empty() && holding.is_empty()) {
         ingresses
             .next_change()
@@ -113,9 +113,9 @@ fn wait(
     None
 }
 
-/// Ingresses that have fallen silent and may still send to a withdrawn frontend, which stays up for
-/// them. Not where the next one waits for its end: for as long as a dead machine may be a silent one,
-/// the service would be away for everybody.
+/// Returns the silent ingresses for which a withdrawn frontend keeps running. Singletons and agents
+/// do not wait: their replacement cannot start before they stop, so one dead ingress would take the
+/// service down.
 pub(super) fn stays_up_for(
     state: &State,
     ingresses: &Ingresses<'_>,
@@ -129,7 +129,7 @@ pub(super) fn stays_up_for(
     ingresses.silent_unconfirmed(generation)
 }
 
-/// Whether any route table can have had it.
+/// Whether it may have been in a route table.
 fn may_be_sent_to(state: &State, frontend: &Frontend) -> bool {
     let loaded = state.loaded.get(&frontend.loaded);
     let service = loaded.and_then(|loaded| loaded.manifest.services.get(&frontend.service));
@@ -154,7 +154,7 @@ fn step(frontend: &Frontend, action: Action) -> Step {
     }
 }
 
-/// The waits of an environment, one sentence for each kind.
+/// Aggregates the waits of an environment into one reason of each kind.
 #[derive(Default)]
 struct Group {
     since: Option<Time>,

@@ -1,4 +1,4 @@
-//! The decision: a function of what its question says, and of nothing else.
+//! The scaling decision, a pure function of its input.
 
 mod step;
 mod target;
@@ -14,32 +14,32 @@ pub struct DecisionInput<'a> {
     pub policy: Policy,
     pub bounds: Limits,
     pub size: Size,
-    /// The count that is wanted now, frontends that start included.
+    /// The current desired count, including frontends that are starting.
     pub desired: u32,
     /// Healthy frontends.
     pub ready: u32,
     pub history: &'a ScalingHistory,
     pub signals: &'a ServiceSignals,
-    /// Of the ready frontends, by their agents.
+    /// The usage reports for the ready frontends.
     pub frontends: Coverage,
-    /// Of the ingresses that may send to them.
+    /// The traffic reports of the ingresses.
     pub ingresses: Coverage,
     pub gates: Gates,
     pub now: Time,
 }
 
-/// How many were heard of lately.
+/// How complete the reports from a group of sources are.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Coverage {
     pub fresh: u32,
     pub expected: u32,
-    /// When the first was heard.
+    /// The time of the first report.
     pub first: Option<Time>,
-    /// Since when nothing is missing.
+    /// The time since which no report is missing.
     pub complete_since: Option<Time>,
 }
 
-/// What forbids a change whatever the load.
+/// Conditions that prevent a change regardless of the load.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Gates {
     pub shrink: Option<Gate>,
@@ -47,18 +47,18 @@ pub struct Gates {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Gate {
-    /// A rollout is under way in the environment.
+    /// A rollout is in progress in the environment.
     Rollout,
-    /// The release is kept warm, to be switched to at once.
+    /// The release is kept at its count for an immediate switch.
     Warm { until: Time },
-    /// The release has not carried the load for as long as its windows reach.
+    /// The release has been active for less than the lookback time of its policy.
     RecentlyActivated { until: Time },
 }
 
-/// How many frontends there shall be, and why.
+/// Returns the new count with its reasons.
 ///
-/// The answer is within the bounds whatever the question says; it is lower than the count only if
-/// the count was above its maximum or every sample that counts was heard.
+/// The count is always within the bounds. It decreases only if it was above the maximum or no
+/// relevant sample is missing.
 #[must_use]
 pub fn decide(question: &DecisionInput<'_>) -> Decision {
     let bounds = question.limits();
@@ -76,7 +76,7 @@ pub fn decide(question: &DecisionInput<'_>) -> Decision {
 }
 
 impl DecisionInput<'_> {
-    /// The bounds, as a range that a count can be in.
+    /// Returns the bounds, with the minimum capped at the maximum.
     fn limits(&self) -> Limits {
         Limits {
             min: self.bounds.min.min(self.bounds.max),
@@ -84,8 +84,8 @@ impl DecisionInput<'_> {
         }
     }
 
-    /// The least that a decision may lower to. To zero only people go: nothing that is not there
-    /// can be measured, and nobody would bring it back.
+    /// Returns the lowest count to scale down to. It is not zero, because a service without
+    /// frontends has no metrics that could scale it up again.
     fn least(&self) -> u32 {
         self.limits().clamp(self.bounds.min.max(1))
     }
@@ -105,7 +105,7 @@ impl DecisionInput<'_> {
         }
     }
 
-    /// Ready frontends that nobody heard of lately.
+    /// Returns the number of ready frontends without a recent report.
     fn unheard(&self) -> u32 {
         self.ready.saturating_sub(self.frontends.fresh)
     }
@@ -133,14 +133,14 @@ impl DecisionInput<'_> {
         self.decision(to, Cause::Shrank, readings)
     }
 
-    /// What is left of `wait` since the last change; `None` when it is over. A change that lies in
-    /// the future was made by a clock that was ahead: it counts as made just now.
+    /// Returns a hold until `wait` has passed after `since`. A time in the future, from a clock
+    /// that was ahead, counts as now.
     fn resting(&self, since: Option<Time>, wait: Millis) -> Option<Hold> {
         let rest = Millis(wait.0.saturating_sub(self.now.since(since?).0));
         (rest.0 > 0).then_some(Hold::Grace { remaining: rest })
     }
 
-    /// Why usage of the last `window` must not lower anything.
+    /// Returns a hold if the usage samples in `window` are too incomplete to scale down.
     fn unsound_usage(&self, window: Millis) -> Option<Hold> {
         let Coverage {
             fresh, expected, ..
@@ -158,7 +158,7 @@ impl DecisionInput<'_> {
         self.frontends.incomplete(window, self.now)
     }
 
-    /// Why traffic of the last `window` must not lower anything.
+    /// Returns a hold if the traffic samples in `window` are too incomplete to scale down.
     fn unsound_traffic(&self, window: Millis) -> Option<Hold> {
         let Coverage {
             fresh, expected, ..
@@ -191,12 +191,12 @@ impl Gate {
 }
 
 impl Coverage {
-    /// For how long there have been samples.
+    /// Returns the time since the first sample.
     fn age(&self, now: Time) -> Millis {
         self.first.map_or(Millis(0), |first| now.since(first))
     }
 
-    /// Why `window` does not say all of what happened.
+    /// Returns a hold if `window` is not yet filled or has a gap.
     fn incomplete(&self, window: Millis, now: Time) -> Option<Hold> {
         let rest = |since: Option<Time>| {
             let age = since.map_or(Millis(0), |since| now.since(since));

@@ -1,4 +1,4 @@
-//! Decisions about counts, with the numbers they were reached by, and what is remembered of them.
+//! Scaling decisions and their history.
 
 use fleet_wire::Wire;
 use imbl::Vector;
@@ -6,15 +6,15 @@ use imbl::Vector;
 use super::PolicyKind;
 use crate::{Time, environment::Limits, time::Millis};
 
-/// What was decided about the count of a service, and everything that is needed to say why.
+/// A decision about the count of a service, with the numbers that explain it.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub struct Decision {
     #[wire(1)]
     pub at: Time,
-    /// The count that was wanted before.
+    /// The desired count before.
     #[wire(2)]
     pub from: u32,
-    /// The count that is wanted now.
+    /// The new desired count.
     #[wire(3)]
     pub to: u32,
     #[wire(4)]
@@ -26,20 +26,21 @@ pub struct Decision {
     /// Healthy frontends.
     #[wire(7)]
     pub ready: u32,
-    /// Those of them that nobody heard of lately: `target` grows as if they did what the others do.
+    /// The ready frontends without a recent report. The `target` policy extrapolates their load
+    /// from the others.
     #[wire(300)]
     pub unreported: u32,
-    /// What was measured and what it asked for, the most demanding first.
+    /// The readings, highest desired count first.
     #[wire(8)]
     pub readings: Vec<Reading>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Wire)]
 pub enum Cause {
-    /// The load asks for more.
+    /// The load needs more frontends.
     #[wire(1)]
     Grew,
-    /// The load asks for less.
+    /// The load needs fewer frontends.
     #[wire(2)]
     Shrank,
     /// The count was outside of its bounds.
@@ -49,28 +50,28 @@ pub enum Cause {
     Held(Hold),
 }
 
-/// Why a count stays as it is.
+/// Why a count is unchanged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Wire)]
 pub enum Hold {
-    /// The load asks for nothing else.
+    /// The count matches the load.
     #[wire(10)]
     Steady,
-    /// The load asks for more than the maximum.
+    /// The load needs more than the maximum.
     #[wire(11)]
     AtMaximum,
     /// The grace period or the cooldown since the last change is not over.
     #[wire(12)]
     Grace { remaining: Millis },
-    /// Fewer would do, and no frontend leaves while a rollout is under way.
+    /// A rollout prevents scaling down.
     #[wire(13)]
     Rollout,
-    /// Fewer would do, and the release is kept warm for this long, to be switched to at once.
+    /// The release is kept at its count for an immediate switch.
     #[wire(14)]
     Warm { remaining: Millis },
-    /// The windows are not filled: the leader is new, or the service is.
+    /// The windows are not filled, because the leader or the service is new.
     #[wire(15)]
     Filling { remaining: Millis },
-    /// Not every frontend was heard of lately.
+    /// Some frontends have no recent report.
     #[wire(16)]
     MissingFrontendReports {
         #[wire(1)]
@@ -78,7 +79,7 @@ pub enum Hold {
         #[wire(2)]
         expected: u32,
     },
-    /// Not every ingress was heard of lately.
+    /// Some ingresses have no recent report.
     #[wire(17)]
     MissingIngressReports {
         #[wire(1)]
@@ -86,19 +87,19 @@ pub enum Hold {
         #[wire(2)]
         expected: u32,
     },
-    /// Something was missing or made no sense within the window; it is whole again in this time.
+    /// The window has missing or implausible samples.
     #[wire(18)]
     Gap { remaining: Millis },
-    /// No frontend is ready that could be measured.
+    /// No frontend is ready.
     #[wire(19)]
     NothingReady,
-    /// The policy has no target, or none that can be measured of this service.
+    /// The policy has no target that applies to this service.
     #[wire(20)]
     NoTarget,
 }
 
 impl Hold {
-    /// Whether two holds are the same but for their numbers.
+    /// Whether two holds are equal apart from their numbers.
     #[must_use]
     pub fn is_same_kind(self, other: Self) -> bool {
         std::mem::discriminant(&self) == std::mem::discriminant(&other)
@@ -106,7 +107,7 @@ impl Hold {
 }
 
 impl Cause {
-    /// Whether two causes are the same but for their numbers.
+    /// Whether two causes are equal apart from their numbers.
     #[must_use]
     pub fn is_same_kind(self, other: Self) -> bool {
         match (self, other) {
@@ -116,7 +117,7 @@ impl Cause {
     }
 }
 
-/// What the count may follow.
+/// A metric that autoscaling can follow.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Wire)]
 pub enum Signal {
     /// In percent of a frontend's request.
@@ -125,7 +126,7 @@ pub enum Signal {
     /// In percent of a frontend's request.
     #[wire(2)]
     Memory,
-    /// Sent, a second.
+    /// Requests sent per second.
     #[wire(3)]
     Requests,
     /// Requests in flight.
@@ -146,7 +147,7 @@ impl Signal {
         }
     }
 
-    /// Behind its numbers.
+    /// Returns the suffix for its values.
     #[must_use]
     pub fn unit(self) -> &'static str {
         match self {
@@ -157,33 +158,33 @@ impl Signal {
     }
 }
 
-/// One signal over one window, against what it is held to.
+/// The value of one signal in one window, with its target or threshold.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Wire)]
 pub struct Reading {
     #[wire(1)]
     pub signal: Signal,
     #[wire(2)]
     pub window: Millis,
-    /// In thousandths of the signal's unit: of `target` the sum over all frontends, of `step` the
-    /// mean of them.
+    /// In thousandths of the signal's unit: the sum of all frontends for `target`, the mean for
+    /// `step`.
     #[wire(3)]
     pub value: u64,
     /// In thousandths: the target of one frontend, or the threshold.
     #[wire(4)]
     pub limit: u64,
-    /// The count it asks for, before bounds.
+    /// The count that this reading needs, before bounds are applied.
     #[wire(5)]
     pub desired: u32,
 }
 
-/// What is remembered of the counts of one service of a loaded release.
+/// The scaling history of one service of a loaded release.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Wire)]
 pub struct ScalingHistory {
     #[wire(1)]
     pub grew: Option<Time>,
     #[wire(2)]
     pub shrank: Option<Time>,
-    /// When somebody last set the count.
+    /// When a user last set the count.
     #[wire(3)]
     pub set: Option<Time>,
     /// The last decisions, oldest first.
@@ -191,11 +192,11 @@ pub struct ScalingHistory {
     pub decisions: Vector<Decision>,
 }
 
-/// How many decisions are remembered of each service.
+/// The number of decisions kept per service.
 pub const KEPT_DECISIONS: usize = 20;
 
 impl ScalingHistory {
-    /// The last change of the count, whoever made it.
+    /// Returns the time of the last manual or automatic change.
     #[must_use]
     pub fn changed(&self) -> Option<Time> {
         self.grew.max(self.shrank).max(self.set)
@@ -206,7 +207,7 @@ impl ScalingHistory {
         self.decisions.back()
     }
 
-    /// Remembers a decision.
+    /// Adds a decision, and removes the oldest above the limit.
     pub fn record(&mut self, decision: Decision) {
         match decision.to.cmp(&decision.from) {
             std::cmp::Ordering::Greater => self.grew = Some(decision.at),
@@ -219,9 +220,9 @@ impl ScalingHistory {
         self.decisions.push_back(decision);
     }
 
-    /// Whether a decision is worth a line of history: it changes something, or the count stays for
-    /// another reason than before, and then at most once a minute. That nothing is to be done is
-    /// told only behind an obstacle.
+    /// Whether a decision is committed to the history. Changes always are. A hold is recorded only
+    /// if its reason is new, and at most once a minute. [`Hold::Steady`] is recorded only after
+    /// another kind of hold.
     #[must_use]
     pub fn should_record(&self, decision: &Decision) -> bool {
         let Cause::Held(hold) = decision.cause else {
@@ -244,5 +245,5 @@ impl ScalingHistory {
     }
 }
 
-/// Decisions that change nothing are told at most this often.
+/// The minimum time from the last recorded decision to a recorded hold.
 const BETWEEN_HOLDS: Millis = Millis::seconds(60);

@@ -1,4 +1,4 @@
-//! What the leader would decide now, and what it sees: the answer to `env autoscaling describe`.
+//! The current autoscaling metrics and decision, for `env autoscaling describe`.
 
 use super::{
     Coverage, Decision, Policy, ServiceSignals, Signal, Size, Target, Totals, question::Subject,
@@ -11,39 +11,39 @@ use crate::{
     time::Millis,
 };
 
-/// Everything there is to say of the count of a service.
+/// The autoscaling status of a service.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Explanation {
     pub policy: Policy,
     pub bounds: Limits,
-    /// What 100 % of a frontend is.
+    /// The resources that count as 100 % of a frontend.
     pub size: Size,
     pub desired: u32,
     /// Healthy frontends.
     pub ready: u32,
-    /// Of the ready frontends, by their agents.
+    /// The usage reports for the ready frontends.
     pub frontends: Coverage,
-    /// Of the ingresses that may send to them.
+    /// The traffic reports of the ingresses.
     pub ingresses: Coverage,
-    /// When the last agent spoke of one of its frontends.
+    /// The time of the last usage report for any of its frontends.
     pub last_usage: Option<Time>,
-    /// When the last ingress spoke.
+    /// The time of the last report of any ingress.
     pub last_traffic: Option<Time>,
-    /// What would be decided now. `None`: its count does not follow the load, and `next` says why.
+    /// The current decision. `None` if the service is not autoscaled; `next` then has the reason.
     pub decision: Option<Decision>,
-    /// Every signal there is, whether the count follows it or not.
+    /// All signals, including those that the policy does not use.
     pub measures: Vec<Measure>,
     /// The 95th percentile of latency of the last one to two minutes.
     pub p95_usec: Option<u64>,
-    /// Load and count by ten seconds, oldest first.
+    /// The load and count in intervals of ten seconds, oldest first.
     pub history: Vec<Point>,
     /// The last decisions, newest first.
     pub decisions: Vec<Decision>,
-    /// What would happen next, one sentence.
+    /// A description of the next change.
     pub next: String,
 }
 
-/// Means of one signal, in thousandths of its unit, of one ready frontend.
+/// The means of one signal per ready frontend, in thousandths of its unit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Measure {
     pub signal: Signal,
@@ -53,23 +53,23 @@ pub struct Measure {
     pub slow: u64,
 }
 
-/// Ten seconds of a service's life.
+/// The metrics of a service in one interval of ten seconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Point {
     pub at: Time,
-    /// Of all frontends together, in thousandths of a core.
+    /// The total of all frontends.
     pub cpu_millicores: u64,
-    /// Sent in a second, in thousandths.
+    /// Requests per second, in thousandths.
     pub requests: u64,
-    /// Failed in a second, in thousandths.
+    /// Errors per second, in thousandths.
     pub errors: u64,
     /// Mean of requests in flight, in thousandths.
     pub in_flight: u64,
-    /// Mean number of frontends that were heard of, in thousandths.
+    /// The mean number of reporting frontends, in thousandths.
     pub frontends: u64,
 }
 
-/// What is to be said of a service of a loaded release; `None` if there is no such service.
+/// Returns the autoscaling status of a service, or `None` if it does not exist.
 #[must_use]
 pub fn explain(
     state: &State,
@@ -139,7 +139,8 @@ fn measures(signals: &ServiceSignals, size: Size, ready: u32, now: Time) -> Vec<
         .collect()
 }
 
-/// In thousandths of the signal's unit, of one ready frontend; `None` if there is no such signal.
+/// Returns the mean per ready frontend, in thousandths of the signal's unit; `None` if the signal
+/// does not apply.
 fn mean(signal: Signal, flow: &Totals, size: Size, window: Millis, ready: u32) -> Option<u64> {
     let (amount, times, divided) = match signal {
         Signal::Cpu => (

@@ -1,12 +1,14 @@
-//! Decisions as sentences. Events, `log view`, and `env autoscaling describe` say the same.
+//! Formats decisions for events, `log view` and `env autoscaling describe`.
+//!
+//! `apply` stores [`Decision::line`] in events, so that text is part of the state hash.
 
 use std::fmt;
 
 use super::{Cause, Decision, Hold, PolicyKind, Reading, Signal, Step};
 
 impl Decision {
-    /// The line people read: what was measured over which window, the formula, the bounds, and what
-    /// came of it. Without the service and the time, which stand beside it.
+    /// Returns the result, readings, formula and bounds as one line, without the service and the
+    /// time.
     #[must_use]
     pub fn line(&self) -> String {
         self.to_string()
@@ -30,7 +32,7 @@ impl fmt::Display for Decision {
             self.reading(f, reading)?;
         }
         write!(f, "; {} ready", self.ready)?;
-        // That hold has said so.
+        // That hold already includes the number.
         let said = matches!(self.cause, Cause::Held(Hold::MissingFrontendReports { .. }));
         if self.unreported > 0 && !said {
             write!(f, ", {} of them unheard", self.unreported)?;
@@ -117,7 +119,7 @@ impl fmt::Display for Hold {
     }
 }
 
-/// `93`, `1.86`, `0.004`: thousandths without trailing noughts.
+/// Formats thousandths without trailing zeros: `93`, `1.86`, `0.004`.
 pub(super) struct Thousandths(pub(super) u64);
 
 impl fmt::Display for Thousandths {
@@ -125,7 +127,7 @@ impl fmt::Display for Thousandths {
         let (whole, rest) = (self.0 / 1000, self.0 % 1000);
         match rest {
             0 => write!(f, "{whole}"),
-            // Who reads hundreds does not read thousandths.
+            // Large values are rounded to integers.
             _ if whole >= 100 => write!(f, "{}", whole + u64::from(rest >= 500)),
             _ => {
                 let digits = format!("{rest:03}");
@@ -141,7 +143,7 @@ impl fmt::Display for Signal {
     }
 }
 
-/// What would happen next, of a decision that would be made now.
+/// Describes the effect that a decision would have.
 pub(super) fn next(decision: &Decision) -> String {
     let Decision { from, to, .. } = decision;
     match decision.cause {

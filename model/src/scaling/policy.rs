@@ -1,4 +1,4 @@
-//! Policies: by what rule a count follows the load, and the numbers of the rule.
+//! Autoscaling policies and their parameters.
 
 use std::fmt;
 
@@ -11,10 +11,10 @@ use crate::{
     time::Millis,
 };
 
-/// How the counts of an environment follow the load (`env autoscaling`).
+/// The autoscaling settings of an environment (`env autoscaling`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Wire)]
 pub struct Autoscaling {
-    /// Which of the two rules counts; the numbers of the other are kept.
+    /// The selected policy. The parameters of the other one are kept.
     #[wire(1)]
     pub policy: PolicyKind,
     #[wire(2)]
@@ -27,8 +27,7 @@ pub struct Autoscaling {
 pub enum PolicyKind {
     #[wire(1)]
     Step,
-    /// What environments begin with: by simulation `step` misses twenty times the minutes
-    /// (docs/adr/0011).
+    /// The default. In simulations, `step` is short of capacity twenty times as long (ADR 0011).
     #[default]
     #[wire(2)]
     Target,
@@ -52,14 +51,14 @@ impl fmt::Display for PolicyKind {
     }
 }
 
-/// Fleet's rule (surface.md A.3, A.4): above one threshold of CPU a share is added, below another
-/// a few are removed, and then nothing for the grace period.
+/// Adds a percentage of frontends above one CPU threshold and removes a fixed number below another.
+/// The grace period follows each change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Wire)]
 pub struct Step {
-    /// Fewer when the mean CPU of [`Step::DOWN_WINDOW`] is below it.
+    /// Scales down when the mean CPU use in [`Step::DOWN_WINDOW`] is below this.
     #[wire(1)]
     pub down_percent: u32,
-    /// More when the mean CPU of [`Step::UP_WINDOW`] is above it.
+    /// Scales up when the mean CPU use in [`Step::UP_WINDOW`] is above this.
     #[wire(2)]
     pub up_percent: u32,
     /// Frontends removed at once.
@@ -68,7 +67,7 @@ pub struct Step {
     /// Frontends added at once, in percent of the count, rounded down, and at least one.
     #[wire(4)]
     pub add_percent: u32,
-    /// From one change to the next.
+    /// The minimum time between two changes.
     #[wire(5)]
     pub grace: Millis,
 }
@@ -90,66 +89,65 @@ impl Default for Step {
     }
 }
 
-/// The shortest grace period (surface.md A.3).
+/// The shortest grace period.
 pub const MIN_GRACE: Millis = Millis::seconds(60);
 
-/// As many frontends as carry the load with each at its target; the signal that asks for most wins.
-/// The fast window is that of the Knative pod autoscaler, the tolerance and the memory for shrinking
-/// those of the Kubernetes horizontal pod autoscaler (docs/autoscaling.md).
+/// Runs as many frontends as keep each one at its target; the signal that needs the most wins. The
+/// fast window is that of the Knative pod autoscaler. The tolerance and the cooldown are those of
+/// the Kubernetes horizontal pod autoscaler.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Wire)]
 pub struct Target {
-    /// CPU of a frontend, in percent of what it requests; of one core where it requests nothing.
+    /// In percent of the CPU request, or of one core without a request.
     #[wire(1)]
     pub cpu_percent: Option<u32>,
-    /// Memory of a frontend, in percent of what it requests; else of its limit; else this is no
-    /// signal.
+    /// In percent of the memory request, or else of the limit. Ignored if neither is set.
     #[wire(2)]
     pub memory_percent: Option<u32>,
-    /// Requests a second, of one frontend.
+    /// Requests per second per frontend.
     #[wire(3)]
     pub rps: Option<u32>,
-    /// Requests in flight, of one frontend.
+    /// Requests in flight per frontend.
     #[wire(4)]
     pub concurrency: Option<u32>,
-    /// The count is not lowered below what the load of this time asked for.
+    /// The count does not fall below the highest count needed within this time.
     #[wire(5)]
     pub cooldown: Millis,
 }
 
 impl Target {
-    /// The load that is followed in calm weather. By simulation (docs/adr/0011): a minute, as the
-    /// Knative pod autoscaler has it, lags behind a rise by half of itself, and twenty seconds miss
-    /// half as many minutes for 2 % more instances. Whole tens, for the windows beyond a minute.
+    /// The window outside bursts. Knative's 60 s lag 30 s behind a rise; in simulations, 20 s halve
+    /// the time without enough capacity for 2 % more frontends (ADR 0011). It must be a multiple of
+    /// 10 s, the resolution of the history beyond one minute.
     pub const SLOW_WINDOW: Millis = Millis::seconds(20);
-    /// The load that is followed once it asks for [`Self::BURST`] times what is ready, and for as
-    /// long as [`Self::SLOW_WINDOW`] after the count grew by it.
+    /// The window during a burst, and for [`Self::SLOW_WINDOW`] after the burst increased the
+    /// count.
     pub const FAST_WINDOW: Millis = Millis::seconds(6);
-    /// How many times what is ready the fast window must ask for to be followed.
+    /// A burst begins when the fast window needs this multiple of the ready frontends.
     pub const BURST: u32 = 2;
-    /// Or, of CPU, once the ready frontends use so much of what they request in that window: who is
-    /// at its limit cannot show what there is beyond it.
+    /// A burst also begins at this CPU use in the fast window, because saturated frontends hide
+    /// additional load.
     pub const SATURATED_PERCENT: u32 = 90;
 }
 
 impl Target {
-    /// The part of the cooldown in which it is known what the load asked for.
+    /// Returns the part of the cooldown for which samples are kept.
     #[must_use]
     pub fn lookback(&self) -> Millis {
         self.cooldown.min(REMEMBERED)
     }
 }
 
-/// How far back it is known what the load asked for.
+/// How far back the peak load is known.
 const REMEMBERED: Millis = Millis::seconds(300);
 
-/// A load that differs by less than this from what the count is meant for changes nothing.
+/// A load within this percentage of the target does not change the count.
 pub const TOLERANCE_PERCENT: u32 = 10;
 
-/// [`Target::cooldown`] where nothing else was set.
+/// The default of [`Target::cooldown`].
 pub const COOLDOWN: Millis = Millis::seconds(300);
 
-/// The longest cooldown. What the load asked for is remembered for five minutes; a longer cooldown
-/// also counts from the last change.
+/// The longest cooldown. Peaks are known for five minutes, so a longer cooldown also counts from
+/// the last change.
 pub const MAX_COOLDOWN: Millis = Millis::seconds(3600);
 
 impl Default for Target {
@@ -164,7 +162,7 @@ impl Default for Target {
     }
 }
 
-/// The rule one service is scaled by.
+/// The effective policy of one service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Policy {
     Step(Step),
@@ -172,7 +170,8 @@ pub enum Policy {
 }
 
 impl Policy {
-    /// The rule of a service: what its manifest aims at, else what its environment says.
+    /// Returns the policy of a service: the targets in its manifest, or else the environment's
+    /// policy.
     #[must_use]
     pub fn of(autoscaling: &Autoscaling, own: &Targets) -> Self {
         let Targets {
@@ -198,7 +197,7 @@ impl Policy {
         }
     }
 
-    /// How far back is looked before a count is lowered.
+    /// Returns the time range that is examined before scaling down.
     #[must_use]
     pub fn lookback(&self) -> Millis {
         match self {
@@ -216,24 +215,24 @@ impl Policy {
     }
 }
 
-/// The rule of a service of a loaded release.
+/// Returns the policy of a service of a loaded release.
 pub(crate) fn policy_of(loaded: &Loaded, service: &ServiceName, settings: &Settings) -> Policy {
     let described = loaded.manifest.services.get(service);
     let own = described.map(|service| service.targets).unwrap_or_default();
     Policy::of(&settings.autoscaling, &own)
 }
 
-/// What 100 % of a frontend is.
+/// The resources that count as 100 % of a frontend.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Size {
     /// Never 0.
     pub cpu_millicores: u32,
-    /// `None`: there is nothing that memory could be a share of.
+    /// `None` without a memory request or limit.
     pub memory_bytes: Option<u64>,
 }
 
 impl Size {
-    /// By what a frontend requests; CPU of one core where it requests none, memory of its limit.
+    /// Uses the requests. The defaults are one core and the memory limit.
     #[must_use]
     pub fn of(requests: Resources, limits: Resources) -> Self {
         let cpu = requests.cpu_millicores.filter(|cpu| *cpu > 0);

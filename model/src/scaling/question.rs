@@ -1,4 +1,4 @@
-//! What is asked about one service: the state and what the leader heard, as a [`DecisionInput`].
+//! Builds the [`DecisionInput`] of a service from the state and the leader's observations.
 
 use std::{borrow::Cow, fmt};
 
@@ -16,16 +16,16 @@ use crate::{
     time::Millis,
 };
 
-/// How long a release that is loaded and not active keeps its count: the rollback window.
+/// How long a loaded, inactive release keeps its count, so that traffic can be switched back to it.
 const WARM: Millis = Millis::seconds(15 * 60);
 
-/// A service whose count follows the load.
+/// An autoscaled service.
 ///
-/// While a promotion is under way the two releases serve as one: their frontends and what was
-/// measured of them count together, and the count is what the promotion aims at.
+/// During a promotion, the frontends and metrics of both releases are combined, and the count is
+/// the promotion's target.
 #[derive(Clone, Debug)]
 pub(crate) struct Subject<'a> {
-    /// The release whose count it is; of a promotion the one that it goes to.
+    /// The release to scale. During a promotion, it is the one that is taking over.
     pub key: LoadedKey,
     pub past: &'a ScalingHistory,
     policy: Policy,
@@ -40,22 +40,22 @@ pub(crate) struct Subject<'a> {
     now: Time,
 }
 
-/// Why a count does not follow the load.
+/// Why a service is not autoscaled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Unscaled {
-    /// There is no such service any more.
+    /// The service no longer exists.
     Gone,
-    /// It is an agent: there are as many as nodes.
+    /// It is an agent, with one frontend per node.
     Agent,
-    /// Its bounds leave no choice.
+    /// Its minimum equals its maximum.
     Pinned,
     /// Its release is being loaded, unloaded, or has failed.
     Status(&'static str),
-    /// An activation brings its release to the count of the active one.
+    /// An activation is scaling its release to the count of the active one.
     WarmingUp,
-    /// A promotion takes its frontends away.
+    /// A promotion is scaling its release down.
     GivingWay,
-    /// Nothing was heard of it yet.
+    /// It has no samples yet.
     Unheard,
 }
 
@@ -80,7 +80,7 @@ impl fmt::Display for Unscaled {
 }
 
 impl<'a> Subject<'a> {
-    /// The question about a service of a loaded release, or why there is none.
+    /// Collects the input for a service, or returns why it is not autoscaled.
     pub(crate) fn of(
         state: &'a State,
         load: &'a Observations,
@@ -183,7 +183,7 @@ fn refuse_unless_settled(loaded: &Loaded) -> Result<(), Unscaled> {
     }
 }
 
-/// The counts a promotion is going to.
+/// Returns the counts that a promotion, or its rollback, is moving towards.
 pub(crate) fn aims(promotion: &Rollout) -> Option<&imbl::OrdMap<ServiceName, u32>> {
     match (&promotion.strategy, &promotion.phase) {
         (Strategy::Roll(roll), Phase::Reverting { .. }) => Some(&roll.outgoing),
@@ -197,7 +197,7 @@ fn other_key(promotion: &Rollout, key: &LoadedKey) -> Option<LoadedKey> {
     keys.into_iter().flatten().find(|other| other != key)
 }
 
-/// What must not happen to a release just now, whatever is measured.
+/// Returns the conditions that currently prevent scaling down.
 fn gates(
     loaded: &Loaded,
     past: &ScalingHistory,
@@ -211,7 +211,7 @@ fn gates(
         };
     }
     let gate = if loaded.status == LoadedStatus::Active {
-        // Until it took over, another carried the load, or a part of it.
+        // Before its activation, another release carried some or all of the load.
         let until = loaded.since.plus(policy.lookback());
         (until > now).then_some(Gate::RecentlyActivated { until })
     } else {
@@ -222,7 +222,7 @@ fn gates(
     Gates { shrink: gate }
 }
 
-/// How many ready frontends were heard of lately.
+/// Returns the coverage of the usage reports for the ready frontends.
 fn frontends(
     state: &State,
     load: &Observations,
@@ -234,7 +234,7 @@ fn frontends(
     for group in groups.iter().flatten() {
         heard.expected += group.healthy();
         let fresh = group.ready().filter(|id| {
-            // Who has just become ready is about to be heard of.
+            // A frontend that has just become ready is not yet expected to have a report.
             let young = || {
                 let frontend = state.frontends.get(id);
                 frontend.is_some_and(|f| now.since(f.observed.since) <= MAX_SAMPLE_AGE)
@@ -249,7 +249,7 @@ fn frontends(
     heard
 }
 
-/// How many of the ingresses that may send requests were heard of lately.
+/// Returns the coverage of the traffic reports of the ingresses that may send requests.
 fn ingresses(load: &Observations, ingresses: &Ingresses<'_>, now: Time) -> Coverage {
     let mut expected: Vec<NodeId> = ingresses.expected().collect();
     expected.dedup();

@@ -1,12 +1,12 @@
-//! The leader's memory of what agents and ingresses measure. Never committed, never assumed: a new
-//! leader begins with nothing.
+//! The leader's store of the metrics that agents and ingresses report. It is not replicated, so a
+//! new leader starts without any.
 //!
-//! Bounded: of each frontend its last counters are kept, of each service windows of a fixed size
-//! ([`ServiceSignals`]), of each ingress process when it last spoke. Everything is persistent, so
-//! that a plan takes a copy in O(1).
+//! Its size is bounded: it keeps the last counters of each frontend, fixed windows for each service
+//! ([`ServiceSignals`]), and the time of the last report of each ingress process. All collections
+//! are persistent, so a snapshot for a plan costs O(1).
 //!
-//! Samples that make no sense (counters that run backwards, clocks that jump, a machine that
-//! claims more CPU than there is) are dropped and count as missing.
+//! Implausible samples (decreasing counters, clock jumps, impossible CPU use) are dropped and count
+//! as missing.
 
 use std::sync::Arc;
 
@@ -35,45 +35,45 @@ pub struct FrontendUsage {
     pub processes: u32,
 }
 
-/// What one ingress process saw of one frontend since its last report. A report names every
-/// frontend with requests since the last or in flight now; who is not named had none.
+/// The traffic from one ingress process to one frontend since the last report. Frontends without
+/// requests are omitted from a report.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FrontendTraffic {
     pub frontend: FrontendId,
-    /// Sent to it, answered or not: how many it manages to answer does not say how many more would
-    /// be needed.
+    /// The requests sent, with or without a response. Completed requests would understate the
+    /// demand.
     pub requests: u64,
-    /// Answers with a status from 500 to 599.
+    /// Responses with a status from 500 to 599.
     pub server_errors: u64,
-    /// Attempts without an answer.
+    /// Attempts without a response.
     pub connection_errors: u64,
-    /// Now.
+    /// At the time of the report.
     pub in_flight: u64,
     /// Buckets (`fleet.internal.FrontendLoad`) and counts.
     pub latency: Vec<(u32, u32)>,
 }
 
-/// What was heard since this leader leads.
+/// The metrics received since this leader was elected.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Signals {
     since: Time,
-    /// Numbers of services: names are compared once, when a frontend is first heard of.
+    /// A number for each service, so that names are compared only for a frontend's first sample.
     numbers: OrdMap<ServiceKey, u32>,
     services: OrdMap<u32, Service>,
     frontends: OrdMap<FrontendId, Sample>,
-    /// Ingress processes, and when each last spoke.
+    /// The time of the last report of each ingress process.
     ingresses: OrdMap<(NodeId, u64), Time>,
-    /// When the first ingress was heard.
+    /// The time of the first traffic report.
     first_traffic: Option<Time>,
-    /// Since when no traffic is missing that should be there.
+    /// The time since which no traffic report is missing.
     whole_traffic: Option<Time>,
     next_number: u32,
-    /// Services with news since they were last looked at.
+    /// The services with new samples since the last snapshot.
     news: OrdSet<u32>,
-    /// In a copy that a plan got: what it has to look at.
+    /// In a snapshot: the services that the plan must evaluate.
     due: OrdSet<u32>,
     looked: Time,
-    /// Where the slow sweep over all services goes on.
+    /// The position of the periodic sweep over all services.
     cursor: u32,
 }
 
@@ -91,7 +91,7 @@ struct Sample {
     sampled: Time,
     at: Time,
     cpu_usec: u64,
-    /// The most it ever was.
+    /// The highest value of `cpu_usec` so far.
     most_usec: u64,
     memory_bytes: u64,
     /// Whether it was ready when the sample was taken.
@@ -103,8 +103,8 @@ impl Sample {
         self.sampled == later.sampled && self.cpu_usec == later.cpu_usec
     }
 
-    /// Of two that make no sense together: whether to reckon from the later one. Its node's clock has
-    /// jumped while its counter went on, or the earlier one is too old for anything.
+    /// For two inconsistent samples: whether `later` becomes the new baseline. It does if only the
+    /// node's clock jumped, or if this sample is too old.
     fn is_worth_less_than(&self, later: &Self) -> bool {
         let elapsed = later.at.since(self.at);
         let counted = later.cpu_usec.checked_sub(self.cpu_usec);
@@ -112,29 +112,28 @@ impl Sample {
     }
 }
 
-/// What was heard within this time counts as fresh: agents and ingresses speak every second.
+/// A report is fresh for this time. Agents and ingresses report every second.
 pub const MAX_SAMPLE_AGE: Millis = Millis::seconds(5);
 
-/// Every service is looked at once in this time, whether there is news of it or not: silence is
-/// news that nobody brings.
+/// Every service is evaluated at least once in this time, because missing reports trigger no plan.
 pub const SWEEP_INTERVAL: Millis = Millis::seconds(5);
 
-/// Longer without a report of an ingress, and when its requests came is not known.
+/// After a longer gap, the requests in an ingress report cannot be assigned to a time.
 const LONGEST_GAP: Millis = Millis::seconds(10);
 
-/// Longer without a sample of a frontend, and when it used the CPU time that its counter tells of is
-/// not known. Bridging shorter gaps keeps growth from being blind while agents stutter.
+/// After a longer gap, the CPU time in a sample cannot be assigned to a time. Shorter gaps are
+/// interpolated, so that scaling up works despite irregular reports.
 const LONGEST_BRIDGE: Millis = Millis::seconds(60);
 
-/// How far the time between two samples may differ between the clocks of the node and the leader,
-/// delays on the way included.
+/// How much the interval between two samples may differ between the clocks of the node and the
+/// leader, including network delay.
 const LONGEST_DRIFT: Millis = Millis::seconds(10);
 
-/// No machine has more cores.
+/// More CPU use than this is implausible.
 const MOST_CORES: u64 = 4096;
 
 impl Signals {
-    /// Of a leader that begins to listen at `since`.
+    /// Returns an empty store for a leader that was elected at `since`.
     #[must_use]
     pub fn new(since: Time) -> Self {
         Self {
@@ -144,14 +143,13 @@ impl Signals {
         }
     }
 
-    /// When this leader began to listen.
+    /// Returns when this leader began to receive reports.
     #[must_use]
     pub fn since(&self) -> Time {
         self.since
     }
 
-    /// An agent told of its frontends. Those of other nodes, and those that nobody knows, are not
-    /// counted.
+    /// Records the report of an agent. Unknown frontends and those of other nodes are ignored.
     pub fn usage(&mut self, state: &State, node: NodeId, at: Time, samples: &[FrontendUsage]) {
         for sample in samples {
             self.take(state, node, at, sample);
@@ -175,7 +173,7 @@ impl Signals {
             cpu_usec: usage.cpu_usec,
             most_usec: before.map_or(0, |b| b.most_usec).max(usage.cpu_usec),
             memory_bytes: usage.memory_bytes,
-            // Asked until it is: then it has been.
+            // Once set, the flag stays set, which saves the lookup.
             ready: before.is_some_and(|before| before.ready) || is_ready(state, usage.frontend),
         };
         let Some(known) = self.services.get_mut(&service) else {
@@ -184,7 +182,7 @@ impl Signals {
         let signals = Arc::make_mut(&mut known.signals);
         match before {
             None => {
-                // One that has run for long and is heard of only now is a gap.
+                // The first sample of a frontend that has long been healthy indicates a gap.
                 let late = state
                     .frontends
                     .get(&usage.frontend)
@@ -197,11 +195,10 @@ impl Signals {
                     signals.mark_usage_reported(at);
                 }
             }
-            // The same sample again says nothing, and does not make the frontend any fresher.
+            // A repeated sample does not count as a fresh report.
             Some(before) if before.is_repeated_by(&sample) => return,
             Some(before) => match between(&before, &sample) {
-                // What starting takes of the processors is not load: counted, it would ask for more
-                // to be started.
+                // CPU use during startup is not load. Counting it would start even more frontends.
                 Some((from, _)) if !before.ready => signals.mark_usage_reported(from),
                 Some((from, flow)) => {
                     signals.mark_usage_reported(from);
@@ -209,8 +206,8 @@ impl Signals {
                 }
                 None => {
                     signals.mark_usage_missing(at);
-                    // What makes no sense is nothing to reckon from: the way back from it would be
-                    // taken for load.
+                    // Do not use an implausible sample as the baseline: the return to normal values
+                    // would look like load.
                     if !before.is_worth_less_than(&sample) {
                         return;
                     }
@@ -221,7 +218,7 @@ impl Signals {
         self.news.insert(service);
     }
 
-    /// An ingress process told of the frontends it sends to.
+    /// Records the report of an ingress process.
     pub fn traffic(
         &mut self,
         state: &State,
@@ -267,19 +264,19 @@ impl Signals {
         }
     }
 
-    /// What an ingress counted before `at` belongs to a time nobody knows: nothing is lowered until
-    /// the windows have left it behind. What the others counted stands.
+    /// Records a gap in the traffic reports before `at`, which prevents scaling down until it has
+    /// left the windows. The counts of other ingresses are kept.
     fn miss_traffic(&mut self, at: Time) {
         let first = *self.first_traffic.get_or_insert(at);
         if at.since(first) <= SETTLED {
-            // A new leader hears one ingress after the other: the windows begin with the last.
+            // Ingresses connect to a new leader one by one. The windows begin with the last.
             self.first_traffic = Some(first.max(at));
         }
         self.whole_traffic = self.whole_traffic.max(Some(at));
     }
 
-    /// The number of a frontend's service, if its count may follow the load; `node` is who speaks of
-    /// it, if that must be its own.
+    /// Returns the number of a frontend's service if that can be autoscaled. If `node` is set, the
+    /// frontend must run there.
     fn service_of(
         &mut self,
         state: &State,
@@ -306,8 +303,8 @@ impl Signals {
         Some(number)
     }
 
-    /// Forgets frontends and ingresses that are gone, and services whose count follows no load any
-    /// more.
+    /// Removes frontends and ingresses that no longer exist, and services that are no longer
+    /// autoscaled.
     pub fn forget(&mut self, state: &State) {
         let gone = |id: &FrontendId| !state.frontends.contains_key(id);
         let frontends: Vec<FrontendId> = self.frontends.keys().copied().filter(gone).collect();
@@ -337,14 +334,14 @@ impl Signals {
         }
     }
 
-    /// An ingress process ended, and is not waited for any more.
+    /// Removes an ingress process that has ended.
     pub fn forget_ingress(&mut self, node: NodeId, process: u64) {
         self.ingresses.remove(&(node, process));
     }
 
-    /// A copy for a plan to be made at `now`, in which services are [`Self::due`] that there is
-    /// news of since the last copy, and the next ones of a sweep that reaches every service once in
-    /// [`SWEEP_INTERVAL`]. What is due in the copy is looked at with it, and not due again.
+    /// Returns a snapshot for a plan at `now`, and clears the list of updated services. The
+    /// snapshot's [`Self::due`] has those services and the next ones of a sweep that visits every
+    /// service once per [`SWEEP_INTERVAL`].
     pub fn snapshot(&mut self, now: Time) -> Self {
         let mut due = std::mem::take(&mut self.news);
         let elapsed = now.since(self.looked).0.min(SWEEP_INTERVAL.0);
@@ -365,13 +362,13 @@ impl Signals {
         }
     }
 
-    /// Whether there is anything that a plan has to look at.
+    /// Whether any service has new samples since the last snapshot.
     #[must_use]
     pub fn has_updates(&self) -> bool {
         !self.news.is_empty()
     }
 
-    /// Services to look at, in the order in which they were first heard of.
+    /// Returns the services to evaluate, in the order of their first sample.
     pub fn due(&self) -> impl Iterator<Item = (&ServiceKey, &ServiceSignals)> {
         self.due
             .iter()
@@ -379,58 +376,58 @@ impl Signals {
             .map(|service| (&*service.key, &*service.signals))
     }
 
-    /// Whether anything was heard of any service.
+    /// Whether no service has samples.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.services.is_empty()
     }
 
-    /// The windows of a service; `None` before anything was heard of it.
+    /// Returns the windows of a service; `None` before its first sample.
     #[must_use]
     pub fn of(&self, loaded: &LoadedKey, service: &ServiceName) -> Option<&ServiceSignals> {
         let number = self.numbers.get(&(loaded.clone(), service.clone()))?;
         self.services.get(number).map(|service| &*service.signals)
     }
 
-    /// Whether a frontend was heard of lately.
+    /// Whether a frontend has a recent sample.
     #[must_use]
     pub fn is_fresh(&self, frontend: FrontendId, now: Time) -> bool {
         let last = self.last_usage(frontend);
         last.is_some_and(|last| now.since(last) <= MAX_SAMPLE_AGE)
     }
 
-    /// When a frontend was last heard of.
+    /// Returns the time of a frontend's last sample.
     #[must_use]
     pub fn last_usage(&self, frontend: FrontendId) -> Option<Time> {
         self.frontends.get(&frontend).map(|sample| sample.at)
     }
 
-    /// Processes of a frontend, as its agent last counted them.
+    /// Returns the number of processes in a frontend's last sample.
     #[must_use]
     pub fn processes(&self, frontend: FrontendId) -> Option<u32> {
         self.frontends.get(&frontend).map(|sample| sample.processes)
     }
 
-    /// Whether an ingress process of a node was heard of lately.
+    /// Whether an ingress process on a node has reported recently.
     #[must_use]
     pub fn is_ingress_fresh(&self, node: NodeId, now: Time) -> bool {
         let mut of_node = self.ingresses.range((node, 0)..=(node, u64::MAX));
         of_node.any(|(_, heard)| now.since(*heard) <= MAX_SAMPLE_AGE)
     }
 
-    /// When an ingress was last heard of, whichever.
+    /// Returns the time of the last report of any ingress.
     #[must_use]
     pub fn last_traffic(&self) -> Option<Time> {
         self.ingresses.values().max().copied()
     }
 
-    /// When the first ingress was heard, and since when no traffic is missing.
+    /// Returns the time of the first traffic report, and the time since which none is missing.
     #[must_use]
     pub fn traffic_since(&self) -> Option<(Time, Time)> {
         self.first_traffic.zip(self.whole_traffic)
     }
 
-    /// Bytes it takes, tree nodes reckoned as half full.
+    /// Estimates the memory use in bytes, assuming that tree nodes are half full.
     #[must_use]
     pub fn size(&self) -> usize {
         let services: usize = self.services.values().map(|s| s.signals.size()).sum();
@@ -440,8 +437,8 @@ impl Signals {
     }
 }
 
-/// Whether there is such a service and its count may follow the load. All others are measured, too,
-/// but nobody has to look at it: a cluster of such services sleeps.
+/// Whether a service exists and can be autoscaled. Samples of other services are ignored, so they
+/// never wake the planner.
 fn is_elastic(state: &State, key: &LoadedKey, service: &ServiceName) -> bool {
     let loaded = state.loaded.get(key);
     let settings = state.environments.get(&key.environment);
@@ -459,15 +456,15 @@ fn is_ready(state: &State, frontend: FrontendId) -> bool {
     frontend.is_some_and(|frontend| frontend.healthy())
 }
 
-/// What happened between two samples of a frontend, and since when; `None` if they make no sense
-/// together.
+/// Returns the start time and the usage of the interval between two samples; `None` if they are
+/// inconsistent.
 fn between(before: &Sample, after: &Sample) -> Option<(Time, Totals)> {
     let forward = after.sampled > before.sampled && after.at >= before.at;
     let cpu_usec = after.cpu_usec.checked_sub(before.cpu_usec)?;
     let elapsed = after.sampled.since(before.sampled);
     let drift = elapsed.0.abs_diff(after.at.since(before.at).0);
     let possible = is_possible(cpu_usec, elapsed);
-    // What fell and comes back was not used meanwhile.
+    // A counter that dropped and then recovered does not indicate CPU use.
     let returned = before.cpu_usec < before.most_usec && after.cpu_usec >= before.most_usec;
     let late = elapsed > LONGEST_BRIDGE || drift > LONGEST_DRIFT.0;
     if !forward || late || !possible || returned {

@@ -1,24 +1,24 @@
-//! What was measured of one service, in windows of a fixed size.
+//! The metrics of one service, in windows of a fixed size.
 //!
-//! Everything is kept as an amount over time: CPU time, memory times time, requests, requests in
-//! flight times time. Amounts of different frontends add up whenever their reports come, a report
-//! that comes late loses nothing, and a mean over a window is a sum and a division.
+//! Every metric is stored as an integral over time, such as CPU time or memory multiplied by time.
+//! Reports of different frontends can therefore be added in any order, late reports lose nothing,
+//! and the mean of a window is a sum and a division.
 
 use crate::{Time, time::Millis};
 
-/// Amounts of all frontends of a service together, over some time.
+/// The totals of all frontends of a service in some interval.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Totals {
-    /// Time that its frontends were heard of, each for itself, in ms: divided by the time that
-    /// passed, the mean number of frontends.
+    /// The sum of the time covered by the samples of each frontend. Divided by the interval, it
+    /// gives the mean number of frontends.
     pub reported_ms: u64,
     /// CPU time, in microseconds.
     pub cpu_usec: u64,
     /// Resident memory times time, in KiB x ms.
     pub memory_kib_ms: u64,
-    /// Requests that were sent to them.
+    /// Requests sent.
     pub requests: u64,
-    /// Answers that were errors, and attempts without an answer.
+    /// Server errors, and attempts without a response.
     pub errors: u64,
     /// Requests in flight times time, in ms.
     pub in_flight_ms: u64,
@@ -42,7 +42,7 @@ impl Totals {
         self.in_flight_ms = with(self.in_flight_ms, other.in_flight_ms);
     }
 
-    /// The part of it that `part` of `whole` is, rounded down.
+    /// Returns the totals multiplied by `part / whole`, rounded down.
     fn share(&self, part: u64, whole: u64) -> Self {
         let share = |amount: u64| {
             let share = u128::from(amount) * u128::from(part) / u128::from(whole.max(1));
@@ -59,23 +59,23 @@ impl Totals {
     }
 }
 
-/// The windows of one service: the last minute by the second, the last six by ten seconds.
+/// The windows of one service: one minute at a resolution of 1 s, and six minutes at 10 s.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ServiceSignals {
     seconds: Ring,
     tens: Ring,
-    /// When the first usage of a frontend was counted.
+    /// The time of the first usage sample.
     first_usage: Option<Time>,
-    /// Since when no usage is missing that should be there.
+    /// The time since which no usage sample is missing.
     whole_usage: Option<Time>,
     latency: Latency,
 }
 
 const SECOND: u64 = 1000;
 const TEN: u64 = 10 * SECOND;
-/// Who speaks every second has spoken by then: before, nobody is missed.
+/// All sources should have reported within this time after the first one. Earlier gaps are ignored.
 pub(super) const SETTLED: Millis = Millis::seconds(10);
-/// One more than the windows need: the bucket that is being filled is not looked at.
+/// One more than the windows need, because the current bucket is incomplete and not read.
 const SECONDS: usize = 61;
 const TENS: usize = 37;
 
@@ -95,8 +95,8 @@ impl ServiceSignals {
     /// How far back the windows reach.
     pub const RETENTION: Millis = Millis((TENS as u64 - 1) * TEN);
 
-    /// Counts what happened from `from` to `to`, as if it had happened evenly. A moment long before
-    /// what is already counted means that the clock was set back: then all of it is forgotten.
+    /// Adds totals, spread evenly from `from` to `to`. A time long before the newest bucket means
+    /// that the clock was set back, and clears all data.
     pub fn add(&mut self, from: Time, to: Time, flow: &Totals) {
         if self.seconds.is_long_before(to) {
             *self = Self::default();
@@ -105,7 +105,7 @@ impl ServiceSignals {
         let length = to.since(from).0;
         let mut rest = *flow;
         let mut done = 0;
-        // What began before the windows is of no interest.
+        // Skip the part that is older than the windows.
         let mut start = from.0.max(to.0.saturating_sub(Self::RETENTION.0));
         let skipped = start - from.0;
         if skipped > 0 {
@@ -121,7 +121,7 @@ impl ServiceSignals {
             start = end;
         }
         debug_assert!(done <= length, "more was counted than there is");
-        // The rest, with what rounding left over, to the millisecond before its end.
+        // The remainder, including rounding errors, goes to the last millisecond of the interval.
         self.put(
             Time(
                 to.0.saturating_sub(u64::from(length > 0))
@@ -136,24 +136,24 @@ impl ServiceSignals {
         self.tens.put(at, flow);
     }
 
-    /// Usage was heard of at `at`: the windows begin here if they have not begun.
+    /// Starts the windows at `at` if this is the first sample.
     pub fn mark_usage_reported(&mut self, at: Time) {
         self.first_usage.get_or_insert(at);
         self.whole_usage.get_or_insert(at);
     }
 
-    /// Usage that should have been counted before `at` is missing: nothing is lowered until the
-    /// windows have left that time behind.
+    /// Records a gap in the usage samples before `at`, which prevents scaling down until it has
+    /// left the windows.
     pub fn mark_usage_missing(&mut self, at: Time) {
         let first = *self.first_usage.get_or_insert(at);
         if at.since(first) <= SETTLED {
-            // A new leader hears one agent after the other: the windows begin with the last.
+            // Agents connect to a new leader one by one. The windows begin with the last.
             self.first_usage = Some(first.max(at));
         }
         self.whole_usage = Some(self.whole_usage.map_or(at, |whole| whole.max(at)));
     }
 
-    /// When the first usage was counted, and since when none is missing.
+    /// Returns the time of the first usage sample, and the time since which none is missing.
     #[must_use]
     pub fn usage_since(&self) -> Option<(Time, Time)> {
         self.first_usage.zip(self.whole_usage)
@@ -171,8 +171,8 @@ impl ServiceSignals {
         self.latency.quantile(now, 95)
     }
 
-    /// What was counted in the last `window` before `now`, whole buckets only: to the second up to
-    /// a minute, to ten seconds beyond it.
+    /// Returns the totals of the complete buckets in `window` before `now`. The resolution is 1 s
+    /// up to one minute, and 10 s beyond.
     #[must_use]
     pub fn over(&self, window: Millis, now: Time) -> Totals {
         if window.0 <= (SECONDS as u64 - 1) * SECOND {
@@ -182,9 +182,8 @@ impl ServiceSignals {
         }
     }
 
-    /// The most that `amount` was in any window of `slow`, at steps of ten seconds, of those that
-    /// ended within `within` before `now`; and in any of `fast`, at steps of one, of those that lie in
-    /// the last `slow`.
+    /// Returns two maxima of `amount`: over the `slow` windows that ended in the last `within`, in
+    /// steps of 10 s, and over the `fast` windows in the last `slow`, in steps of 1 s.
     #[must_use]
     pub fn peaks(
         &self,
@@ -200,27 +199,27 @@ impl ServiceSignals {
         )
     }
 
-    /// Whole buckets of ten seconds, oldest first, with the moments they began.
+    /// Returns the complete 10 s buckets with their start times, oldest first.
     pub fn history(&self, now: Time) -> impl Iterator<Item = (Time, Totals)> + '_ {
         let last = now.0 / TEN;
         (last.saturating_sub(TENS as u64 - 1)..last)
             .map(|number| (Time(number * TEN), self.tens.at(number)))
     }
 
-    /// Both together: two releases that serve as one while a promotion is under way.
+    /// Returns the sum of both, for the two releases of a promotion.
     #[must_use]
     pub fn with(&self, other: &Self) -> Self {
         let mut sum = self.clone();
         sum.seconds.merge(&other.seconds);
         sum.tens.merge(&other.tens);
-        // One that was not heard of had nothing to be heard of: the other's windows stand.
+        // A release without samples has no ready frontends, so the other's times apply.
         sum.first_usage = earliest(self.first_usage, other.first_usage);
         sum.whole_usage = earliest(self.whole_usage, other.whole_usage);
         sum.latency.merge(&other.latency);
         sum
     }
 
-    /// Bytes it takes, the parts that grow included.
+    /// Returns the memory use in bytes, including heap allocations.
     #[must_use]
     pub fn size(&self) -> usize {
         size_of::<Self>()
@@ -233,7 +232,7 @@ fn earliest(a: Option<Time>, b: Option<Time>) -> Option<Time> {
     a.into_iter().chain(b).min()
 }
 
-/// The last buckets of one width, the newest of them being filled.
+/// A ring buffer of buckets of one width. The newest bucket is incomplete.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Ring {
     width: u64,
@@ -255,7 +254,7 @@ impl Ring {
         (number % self.buckets.len() as u64) as usize
     }
 
-    /// Whether the clock must have been set back for this to be now.
+    /// Whether `at` is so old that the clock must have been set back.
     fn is_long_before(&self, at: Time) -> bool {
         at.0 / self.width + STALE_BUCKETS < self.newest
     }
@@ -324,7 +323,7 @@ impl Ring {
     }
 }
 
-/// Reports of one second may come in any order; more than this many seconds back is not disorder.
+/// Reports can arrive out of order, but not by more than this many buckets.
 const STALE_BUCKETS: u64 = 10;
 
 /// Latencies of this minute and the one before.

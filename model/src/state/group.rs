@@ -1,7 +1,7 @@
-//! What is counted of the frontends of one service of one loaded release.
+//! An index of the frontends of one service of one loaded release.
 //!
-//! Derived from the frontends and kept with them, so that the planner looks at what is out of order
-//! and not at every frontend each time it is asked.
+//! It is updated with every change of a frontend, so that the planner examines only the slots that
+//! need attention.
 
 use imbl::{OrdMap, OrdSet};
 
@@ -10,16 +10,16 @@ use crate::{
     ids::FrontendId,
 };
 
-/// Frontends of one service of one loaded release.
+/// The frontends of one service of one loaded release. "Wanted" means [`Desired::Run`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Group {
-    /// The wanted ones, by slot.
+    /// The wanted frontends, by slot.
     slots: OrdMap<u32, OrdSet<FrontendId>>,
-    /// Slots whose wanted frontend is neither healthy nor on its way there, or not alone.
+    /// The slots with several wanted frontends, or with one that is neither healthy nor starting.
     unsettled: OrdSet<u32>,
-    /// Wanted ones that are not healthy, and whether they are on their way.
+    /// The wanted frontends that are not healthy, and whether each is still starting.
     ailing: OrdMap<FrontendId, bool>,
-    /// All there are, whatever is wanted of them.
+    /// The number of all frontends, wanted or not.
     members: u32,
     there: u32,
     kept: u32,
@@ -76,57 +76,57 @@ impl Group {
         }
     }
 
-    /// Neither over nor lost.
+    /// Returns the number of frontends that have not ended and are not lost.
     #[must_use]
     pub fn live(&self) -> u32 {
         self.there
     }
 
-    /// Of those that are there, the wanted ones.
+    /// Returns the number of live frontends that are wanted.
     #[must_use]
     pub fn kept(&self) -> u32 {
         self.kept
     }
 
-    /// Wanted and healthy.
+    /// Returns the number of healthy frontends that are wanted.
     #[must_use]
     pub fn healthy(&self) -> u32 {
         self.healthy
     }
 
-    /// Wanted frontends in a slot.
+    /// Returns the wanted frontends in a slot.
     pub fn in_slot(&self, slot: u32) -> impl Iterator<Item = FrontendId> {
         self.slots.get(&slot).into_iter().flatten().copied()
     }
 
-    /// Those that are wanted and healthy, by slot.
+    /// Returns the healthy frontends that are wanted, by slot.
     pub fn ready(&self) -> impl Iterator<Item = FrontendId> {
         let wanted = self.slots.values().flatten().copied();
         wanted.filter(|id| !self.ailing.contains_key(id))
     }
 
-    /// Slots that hold wanted frontends.
+    /// Returns the slots with wanted frontends.
     pub fn slots(&self) -> impl DoubleEndedIterator<Item = u32> {
         self.slots.keys().copied()
     }
 
-    /// Wanted ones that are not healthy, oldest first.
+    /// Returns the wanted frontends that are not healthy, oldest first.
     pub fn not_healthy(&self) -> impl Iterator<Item = FrontendId> {
         self.ailing.keys().copied()
     }
 
-    /// Slots with something to look at, in order.
+    /// Returns the slots that need attention, in order.
     pub fn unsettled(&self) -> impl Iterator<Item = u32> {
         self.unsettled.iter().copied()
     }
 
-    /// Slots beyond `wanted` that hold wanted frontends, in order.
+    /// Returns the occupied slots above `wanted`, in order.
     pub fn beyond(&self, wanted: u32) -> impl DoubleEndedIterator<Item = u32> {
         self.slots.range(wanted + 1..).map(|(slot, _)| *slot)
     }
 
-    /// Slots from 1 to `wanted` that hold none, in order. Costs what is missing where slots are
-    /// filled from the first on, as they mostly are.
+    /// Returns the empty slots from 1 to `wanted`, in order. In the usual case without gaps, the
+    /// cost is proportional to the result.
     #[must_use]
     pub fn vacant(&self, wanted: u32) -> Vec<u32> {
         let beyond = self.beyond(wanted).count();

@@ -1,4 +1,4 @@
-//! Accounts with authorities: made once, kept while they are of use, asked no more than is borne.
+//! ACME accounts: registration, eviction and the rate limit.
 
 use std::collections::BTreeSet;
 
@@ -23,7 +23,7 @@ fn accounts_that_nobody_uses_make_room() {
     for number in 0..2 * MAX_ACCOUNTS {
         world.change(from("shop", number)).unwrap();
     }
-    // One is that of `shop`.
+    // `shop` already uses one account.
     for number in 1..MAX_ACCOUNTS {
         world
             .change(from(&format!("shop-{number}"), number))
@@ -90,12 +90,12 @@ fn an_account_that_is_not_known_is_made_anew() {
         .unwrap();
     assert!(world.checked.state.accounts[CA].sealed.is_none());
     register(&mut world, revision).unwrap();
-    // Another mailbox is another account, another host is not.
+    // A new host keeps the account.
     let mut anew = wish("shop", &["other.test"]);
     anew.replace = true;
     world.change(AcmeChange::Manage(anew.clone())).unwrap();
     assert!(world.checked.state.accounts[CA].sealed.is_some());
-    // Its orders are begun anew, and none has failed.
+    // A new contact address needs a new account. Its orders restart without counting as failed.
     world.wish("other", &["third.test"]);
     world.settle();
     world.place("other");

@@ -1,4 +1,4 @@
-//! A cluster that orders certificates, and an authority that does as it is told.
+//! A cluster and a scripted ACME server.
 
 use std::collections::BTreeSet;
 
@@ -16,7 +16,7 @@ use crate::common::{Checked, registration};
 pub(super) const CA: &str = "https://ca.test/dir";
 pub(super) const DAY: u64 = 86_400_000;
 
-/// A cluster of two nodes whose ingresses confirm what they are told to.
+/// A cluster of two nodes. `applied` has the route versions that their ingresses confirmed.
 pub(super) struct World {
     pub(super) checked: Checked,
     pub(super) now: Time,
@@ -72,7 +72,7 @@ impl World {
         load
     }
 
-    /// What the planner makes of the moment; answers when it wants to be asked again.
+    /// Plans until nothing is left to do, and returns the next wake time.
     pub(super) fn settle(&mut self) -> Option<Time> {
         self.checked.settle(&self.load(), self.now).next_wake
     }
@@ -129,7 +129,7 @@ impl World {
         })
     }
 
-    /// From the beginning of an order to its end.
+    /// Places, validates and issues an order that has begun.
     pub(super) fn fulfil(&mut self, name: &str, days: u64) {
         self.place(name);
         self.confirm();
@@ -140,7 +140,7 @@ impl World {
         self.refuse(name, &[], not_before);
     }
 
-    /// The authority looks and does not find us at `hosts`.
+    /// Fails the order because the validation of `hosts` failed.
     pub(super) fn refuse(&mut self, name: &str, hosts: &[&str], not_before: Option<Time>) {
         let order = self.order(name).unwrap().id;
         self.change(AcmeChange::Fail(AcmeFailed {

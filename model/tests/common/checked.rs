@@ -1,4 +1,4 @@
-//! A state that is looked at from all sides after every command.
+//! A state that checks all invariants after every command.
 
 mod rolling;
 
@@ -17,10 +17,10 @@ use fleet_model::{
     route::{self, EnvironmentRoutes},
 };
 
-/// How often a plan may be followed by another before the cluster must rest.
+/// The maximum number of consecutive plans that may have commands.
 const ROUNDS: usize = 12;
 
-/// The state, its log, and everything that must hold between one command and the next.
+/// The state, its log, and the history that the checks need.
 #[derive(Debug)]
 pub struct Checked {
     pub state: State,
@@ -53,7 +53,7 @@ impl Checked {
         self.commit(time, raise).unwrap();
     }
 
-    /// The verdict on a node's lease, as a leader would pass it that sees the state as it is.
+    /// Returns a lease change that assumes the node's current revision.
     pub fn mark(&self, node: NodeId, from: Lease, to: Lease) -> Command {
         let assumed = self.state.nodes.get(&node).map(|node| node.revision);
         Command::MarkNode {
@@ -64,7 +64,7 @@ impl Checked {
         }
     }
 
-    /// Applies a command and holds every invariant of a single step.
+    /// Applies a command and checks all invariants.
     pub fn ask(
         &mut self,
         time: Time,
@@ -102,7 +102,7 @@ impl Checked {
         answer
     }
 
-    /// Plans and applies until the planner has nothing more to say now.
+    /// Plans and applies commands until a plan is empty.
     pub fn settle(&mut self, load: &Observations, now: Time) -> Plan {
         for _ in 0..ROUNDS {
             let planned = plan(&self.state, load, now);
@@ -118,7 +118,7 @@ impl Checked {
         panic!("no rest after {ROUNDS} rounds of planning: {rest:#?}");
     }
 
-    /// Applies what the planner decided, holding it to the promises about its own hand.
+    /// Applies a command from the planner, and also checks the guarantees of the planner.
     pub fn planned(&mut self, now: Time, command: Command) {
         let before = self.state.clone();
         let said = format!("{command:?}");
@@ -127,7 +127,7 @@ impl Checked {
             Command::Move { frontend, .. } => Some(*frontend),
             _ => None,
         };
-        // That a node is lost is somebody else's doing.
+        // The loss of a node can break the bounds, and the planner only records it.
         let told = matches!(command, Command::MarkNode { .. });
         if self.commit(now, command).is_err() {
             return;
@@ -149,7 +149,7 @@ impl Checked {
         }
     }
 
-    /// The same log makes the same state.
+    /// Checks that replaying the log gives the same state.
     pub fn replay(&self) {
         let mut again = State::genesis();
         for entry in &self.log {
@@ -181,9 +181,9 @@ impl Checked {
         }
     }
 
-    /// Ids are never given twice, incarnations of a slot grow, and what is wanted moves forward.
+    /// Ids are never reused, incarnations increase, and the desired state only advances.
     fn frontends_only_move_forward(&mut self, before: &State, said: &str) {
-        // A release that was unloaded left nothing behind; loaded again, it begins anew.
+        // Incarnations restart when an unloaded release is loaded again.
         let loaded = &self.state.loaded;
         self.incarnations
             .retain(|(key, ..), _| loaded.contains_key(key));
@@ -220,8 +220,8 @@ impl Checked {
     }
 }
 
-/// A slot gets another frontend only when nobody holds it who is to stay, and on a node that takes
-/// frontends.
+/// A frontend is placed only on a ready node, and only in a slot that is empty or whose frontend is
+/// being replaced.
 fn placed_where_one_was_missing(before: &State, placed: &Frontend, said: &str) {
     let node = before.nodes.get(&placed.node);
     let ready = node.is_some_and(|node| node.lease == Lease::Ready && !node.draining);
@@ -258,7 +258,7 @@ fn placed_where_one_was_missing(before: &State, placed: &Frontend, said: &str) {
     );
 }
 
-/// A rejected command leaves nothing but the index, the time and the remembered answer.
+/// A rejected command changes only the index, the time and the response cache.
 fn same_but_for_the_record(before: &State, after: &State, said: &str) {
     let mut expected = before.clone();
     expected.index = after.index;
@@ -268,7 +268,7 @@ fn same_but_for_the_record(before: &State, after: &State, said: &str) {
     assert_eq!(*after, expected, "a rejected command had an effect {said}");
 }
 
-/// Whoever follows the route table by its generation misses no change of it.
+/// Every change of the routes has a new route version.
 fn routes_are_news(before: &State, after: &State, said: &str) {
     assert!(after.route_version >= before.route_version, "{said}");
     let keys = before.environments.keys().chain(after.environments.keys());
@@ -287,7 +287,7 @@ fn routes_are_news(before: &State, after: &State, said: &str) {
     }
 }
 
-/// Nobody but the transition tables decides who may follow whom.
+/// Statuses and phases change only as their transition tables allow.
 fn statuses_follow_their_table(before: &State, after: &State, said: &str) {
     for (key, loaded) in &after.loaded {
         let Some(was) = before.loaded.get(key) else {
@@ -329,8 +329,8 @@ fn statuses_follow_their_table(before: &State, after: &State, said: &str) {
     }
 }
 
-/// I3: the planner's own hand never brings the healthy frontends of a service below its count, and
-/// below it takes none away but whoever has been replaced, when no more can soon be healthy anyway.
+/// The planner's steps never reduce the healthy frontends of a service below its count. The
+/// exception is a frontend that has been replaced while other slots are stuck.
 fn counts_are_kept(before: &State, after: &State, said: &str) {
     let healthy = |state: &State, key: &LoadedKey, service: &ServiceName| {
         state
@@ -343,7 +343,7 @@ fn counts_are_kept(before: &State, after: &State, said: &str) {
             continue;
         }
         for (service, wanted) in &loaded.desired {
-            // Of some there is never a second, and a deadline is somebody's word.
+            // Singletons and agents stop first, and the deadline of a drain overrides the count.
             let described = loaded.manifest.services.get(service);
             if described.is_some_and(|s| s.singleton || s.agent) || forced(after) {
                 continue;
@@ -367,8 +367,8 @@ fn counts_are_kept(before: &State, after: &State, said: &str) {
     }
 }
 
-/// Whether each healthy frontend that was sent away has a healthy successor in its slot, and as many
-/// are left as there are slots that can soon have a healthy one.
+/// Whether each withdrawn healthy frontend has a healthy successor in its slot, and one remains for
+/// each slot that is not stuck.
 fn only_replaced(before: &State, after: &State, key: &LoadedKey, service: &ServiceName) -> bool {
     let of = |state: &State| -> Vec<Frontend> {
         let all = state.frontends_of(key).filter(|f| f.service == *service);
@@ -384,7 +384,7 @@ fn only_replaced(before: &State, after: &State, key: &LoadedKey, service: &Servi
 
     let loaded = &before.loaded[key];
     let rolling = before.rollouts.get(&key.environment);
-    // How many there may be in a promotion is looked at elsewhere.
+    // `rolling::bounds_hold` checks the counts during a promotion.
     let has_place = !rolling.is_some_and(|rollout| rollout.concerns(&key.release))
         && placement::refusals(before, key, service).is_empty();
     let hopeful = |slot: &u32| {
@@ -398,7 +398,7 @@ fn only_replaced(before: &State, after: &State, key: &LoadedKey, service: &Servi
     gone.all(succeeded) && is.iter().filter(|f| f.healthy()).count() >= hopeful
 }
 
-/// Whether the deadline of a drain is over somewhere.
+/// Whether the deadline of any drain has passed.
 fn forced(state: &State) -> bool {
     let mut nodes = state.nodes.values();
     nodes.any(|node| node.drain_is_forced(state.now))

@@ -1,4 +1,4 @@
-//! Nodes whose workers do what they are told, second by second, unless they are silent.
+//! A cluster with simulated workers, which advances in steps of one second.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -16,15 +16,15 @@ use fleet_model::{
 
 use super::{Checked, app, digest, environment, manifest, registration, web};
 
-/// Nodes, an active release, and workers that do what they are told unless they are silent.
+/// Nodes with an active release. Their workers start and stop frontends unless they are silent.
 pub struct Fleet {
     pub checked: Checked,
     pub now: Time,
     pub load: Observations,
     silent: Vec<NodeId>,
-    /// Frontends that do not answer as they should.
+    /// The frontends that fail their health check.
     pub sick: BTreeSet<FrontendId>,
-    /// Frontends take their time to end.
+    /// While set, frontends that are told to stop do not end.
     pub endless: bool,
     builds: u64,
 }
@@ -80,7 +80,7 @@ impl Fleet {
         self.checked.commit(self.now, activate)
     }
 
-    /// Lets every new frontend fail until its release is given up.
+    /// Lets every new frontend fail until its release has failed.
     pub fn fail_to_start(&mut self) {
         for _ in 0..10 {
             self.look();
@@ -94,7 +94,7 @@ impl Fleet {
         self.rest();
     }
 
-    /// Ends one healthy frontend of a release. Nothing is planned.
+    /// Fails one healthy frontend of a release, without planning.
     pub fn crash_one(&mut self, release: &ReleaseId) {
         let mut all = self.checked.state.frontends.values();
         let found = all.find(|f| f.loaded.release == *release && f.healthy());
@@ -145,7 +145,7 @@ impl Fleet {
         });
     }
 
-    /// Frontends of a service that are wanted and healthy.
+    /// Returns the healthy frontends of a service that should run.
     pub fn healthy(&self, service: &str) -> Vec<Frontend> {
         let all = self.checked.state.frontends.values();
         all.filter(|f| f.service.as_str() == service && f.healthy())
@@ -170,7 +170,7 @@ impl Fleet {
         self.checked.state.nodes.keys().copied().collect()
     }
 
-    /// By the order of joining, from 1.
+    /// Returns a node by the order of joining, counted from 1.
     pub fn node(&self, number: usize) -> NodeId {
         self.nodes()[number - 1]
     }
@@ -179,7 +179,7 @@ impl Fleet {
         self.checked.commit(self.now, command).unwrap();
     }
 
-    /// Lets so many seconds go by, planning in each.
+    /// Advances the time, and plans in each second.
     pub fn pass(&mut self, seconds: u64) {
         for _ in 0..seconds {
             self.now = self.now.plus(Millis::seconds(1));
@@ -191,7 +191,7 @@ impl Fleet {
         }
     }
 
-    /// Plans, with ingresses that swap to each new table at once.
+    /// Plans, with ingresses that confirm each new table immediately.
     pub fn look(&mut self) {
         loop {
             let generation = self.checked.state.route_version;
@@ -216,7 +216,7 @@ impl Fleet {
         }
     }
 
-    /// Until no worker has anything to do.
+    /// Runs until no worker has anything to report.
     pub fn rest(&mut self) {
         for _ in 0..200 {
             self.look();

@@ -1,4 +1,4 @@
-//! Short ways to say names and to make small things.
+//! Constructors for names and small test values.
 
 use std::sync::Arc;
 
@@ -31,7 +31,7 @@ pub fn digest(number: u64) -> Digest {
     Digest::parse(&format!("{number:064x}")).unwrap()
 }
 
-/// A service with a port, scaled by its environment.
+/// A service with a port that uses its environment's bounds.
 pub fn web() -> Service {
     Service {
         port: Some(Port {
@@ -70,7 +70,7 @@ pub fn change(node: NodeId, change: NodeChange) -> Command {
     Command::ChangeNode { node, change }
 }
 
-/// Drains a node without a deadline, or takes that back.
+/// Drains a node without a deadline, or undrains it.
 pub fn drain(node: NodeId, on: bool) -> Command {
     let drain = NodeChange::Drain { deadline: None };
     change(node, if on { drain } else { NodeChange::Undrain })
@@ -80,7 +80,7 @@ pub fn removal(node: NodeId) -> Command {
     change(node, NodeChange::Remove { force: false })
 }
 
-/// A build of `shop` with one service, taken by the first node.
+/// A build of `shop` with one service, uploaded to the first node.
 pub fn build_of(name: &str, number: u64) -> Command {
     Command::CreateBuild(NewBuild {
         app: app("shop"),

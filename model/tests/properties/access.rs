@@ -1,4 +1,4 @@
-//! Whitelists come, change and go while everything else goes on.
+//! Generates commands for whitelists and request limits.
 
 use fleet_model::{
     Command,

@@ -1,4 +1,4 @@
-//! Logs that begin anew, and schedules of backups, at any moment.
+//! Generates restores, recoveries and backup commands.
 
 use fleet_model::{
     Command, Time,

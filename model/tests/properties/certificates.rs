@@ -1,4 +1,4 @@
-//! Certificates come, go and end while everything else goes on.
+//! Generates certificate commands.
 
 use fleet_model::{
     Command, Time,
@@ -46,7 +46,7 @@ pub fn command() -> impl Strategy<Value = Command> {
     change.prop_map(|change| Command::Certificate(Box::new(change)))
 }
 
-/// Orders that are begun, placed, opened, fulfilled and given up at any moment, by anybody.
+/// Generates the steps of ACME orders, valid or not.
 fn acme() -> impl Strategy<Value = AcmeChange> {
     let name = || select(vec!["a", "b", "c", "d", "e", "f", "self-signed"]).prop_map(Into::into);
     let order = || 0..80_u64;
@@ -89,7 +89,7 @@ fn acme() -> impl Strategy<Value = AcmeChange> {
     ]
 }
 
-/// Ends soon, long ago, or never.
+/// Generates certificates that have expired, expire soon, or never expire.
 fn issued() -> impl Strategy<Value = Issued> {
     let end = || select(vec![0, 10_000, 900_000, 90_000_000_000, u64::MAX]);
     (end(), proptest::option::of(end())).prop_map(|(expires, chain_expires)| Issued {

@@ -1,4 +1,4 @@
-//! Moves: commands whose objects are chosen from those there are, so that random sequences go deep.
+//! Random actions that choose from the existing objects, so that sequences reach deep states.
 
 mod strategies;
 
@@ -28,21 +28,21 @@ use crate::common::{
 #[derive(Clone, Debug)]
 pub enum Move {
     Ask(Command),
-    /// A request id out of few, so that it was perhaps used before.
+    /// A command with one of a few request ids, so that some are retries.
     AskAs(u8, Command),
-    /// A verdict on a lease, of a leader that sees the state as it is.
+    /// A lease change that assumes the node's current revision.
     Mark(NodeId, Lease, Lease),
-    /// The same about whatever release is loaded.
+    /// A user command for one of the loaded releases.
     AskOfLoaded(Index, Asked),
     Report(Index, Phase, u8),
-    /// A worker says how a build step ended, perhaps one of long ago.
+    /// A report of a build step, possibly from an earlier attempt.
     EndStep(Index, u32, bool),
     Decide(Index, Decided),
-    /// Plan, and commit all of it.
+    /// Plans and commits all commands.
     Plan,
-    /// Plan, and commit one command now, another one from an older plan.
+    /// Plans, then commits one of its commands and one from an older plan.
     PlanLate(Index, Index),
-    /// Plan until there is rest.
+    /// Plans until a plan is empty.
     Settle,
     Silence(u64),
     Hear(u64),
@@ -61,7 +61,7 @@ pub enum Asked {
     Count(u32),
 }
 
-/// Commands as a planner would send them, right or wrong.
+/// Planner commands, whether valid in the current state or not.
 #[derive(Clone, Copy, Debug)]
 pub enum Decided {
     Switch,
@@ -73,7 +73,7 @@ pub enum Decided {
     Gone,
 }
 
-/// A cluster, its log, and what a leader knows.
+/// A cluster, its log, and the leader's observations.
 #[derive(Debug)]
 pub struct Life {
     pub checked: Checked,
@@ -84,7 +84,7 @@ pub struct Life {
 }
 
 impl Life {
-    /// Three nodes, two apps, two builds of one, with one release loaded.
+    /// Three nodes and an app with two environments, two complete builds and two with a build step.
     pub fn new() -> Self {
         let mut life = Self {
             checked: Checked::new(),

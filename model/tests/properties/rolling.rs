@@ -1,6 +1,5 @@
-//! Promotions of any count and any bounds, with workers that speak in any order and releases that
-//! fail as they like: the bounds hold ([`Checked`] looks after every command), something moves
-//! whenever something may, and a reversal ends.
+//! Promotions with random counts, bounds, report orders and failures. The bounds must hold
+//! ([`Checked`]), and every promotion and rollback must end.
 
 use fleet_model::{
     Command, Time,
@@ -49,7 +48,7 @@ proptest! {
     }
 }
 
-/// Lives are long: `PROPTEST_CASES` makes them more, as for any other property.
+/// Each case is slow, so run a quarter of `PROPTEST_CASES`.
 fn a_quarter_of_the_usual() -> ProptestConfig {
     let usual = ProptestConfig::default();
     ProptestConfig {
@@ -147,11 +146,11 @@ impl World {
         world
     }
 
-    /// Promotes the second release and lives until that is over; `false` when it was refused, as it
-    /// is exactly when no step would be possible.
+    /// Promotes the second release and runs until the rollout ends. Returns `false` if it was
+    /// rejected, which must happen exactly when the bounds allow no step.
     fn promote(&mut self, health: Health) -> bool {
         let answer = self.checked.commit(self.now, promote("bbbb222"));
-        // The environment bounds nothing here: the manifest pins both counts.
+        // The manifest fixes both counts, so the environment's bounds do not apply.
         let possible = bounds(self.shape.deployment, self.shape.next).allow_replacement();
         match answer {
             Ok(_) => assert!(possible, "{:?}", self.shape),
@@ -182,7 +181,7 @@ impl World {
         panic!("no end of {:?} for {:?}", self.phase(), self.shape);
     }
 
-    /// Everybody is heard, and every ingress routes by the newest table.
+    /// All workers send a heartbeat, and all ingresses confirm the newest table.
     fn hear(&mut self) {
         let state = &self.checked.state;
         for node in state.nodes.keys() {
@@ -196,7 +195,7 @@ impl World {
         }
     }
 
-    /// What a worker could say next.
+    /// Returns the reports that workers could send next.
     fn moves(&mut self, health: Health) -> Vec<Command> {
         let frontends: Vec<Frontend> = self.checked.state.frontends.values().cloned().collect();
         let mut moves = Vec::new();
@@ -243,7 +242,7 @@ impl World {
             .unwrap_or_default()
     }
 
-    /// After anything, the environment has one active release at its count, and nothing else runs.
+    /// Checks that only the active release runs in the end, at its full count.
     fn is_whole(&mut self) -> Result<(), TestCaseError> {
         self.run(Health::Sound);
         let state = &self.checked.state;

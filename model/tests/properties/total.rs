@@ -1,4 +1,4 @@
-//! Values at the ends of their range: whatever can be decoded is applied or rejected.
+//! Extreme values: every command that can be decoded is applied or rejected without a panic.
 
 use fleet_model::{
     Command, Time,
@@ -88,7 +88,7 @@ fn times_at_the_end_of_time_are_taken() {
 fn the_chosen_id_of_the_first_node_is_never_given_again() {
     let mut checked = Checked::new();
     let chosen = Command::RegisterNode(registration(1, Some(3)));
-    // The log is at 1: an id from its future would be given a second time at index 3.
+    // The log is at index 1, so the id 3 could be assigned again later.
     let answer = checked.commit(Time(1), chosen);
     assert!(answer.is_err(), "{answer:?}");
     for number in 2..5 {

@@ -1,4 +1,4 @@
-//! What people set: counts, limits and the numbers of the policies.
+//! Manual counts, limits and policy settings.
 
 use fleet_model::{
     Command,
@@ -148,7 +148,7 @@ fn numbers_that_make_no_sense_are_refused_with_a_word_of_help() {
         },
         AutoscalingChange::GracePeriod(Millis::seconds(60)),
         AutoscalingChange::Policy(PolicyKind::Target),
-        // The one target may go when there is another.
+        // The only target can be removed if another is added.
         targets(Some(None), Some(Some(100))),
         AutoscalingChange::Cooldown(Millis(0)),
     ] {

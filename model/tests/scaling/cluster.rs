@@ -1,5 +1,5 @@
-//! A cluster whose frontends carry a load, second by second: agents tell what CPU it takes,
-//! ingresses what they send, and the planner does the rest.
+//! A simulated cluster under load. Each second, agents report CPU use, ingresses report requests,
+//! and the planner runs.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,10 +23,9 @@ pub struct Cluster {
     pub signals: Signals,
     pub now: Time,
     pub nodes: u64,
-    /// From being placed to being healthy.
+    /// The time from placement until a frontend is healthy.
     pub start_up: Millis,
-    /// CPU that the load of the environment takes, in thousandths of a core; each frontend has one
-    /// core at most.
+    /// The CPU demand of the environment, in millicores. Each frontend can use one core.
     pub demand: u64,
     pub muted_agents: BTreeSet<NodeId>,
     pub muted_ingresses: BTreeSet<NodeId>,
@@ -52,7 +51,7 @@ impl Cluster {
             checked: Checked::new(),
             load: Observations::default(),
             signals: Signals::new(Time(0)),
-            // A clock as it is.
+            // A realistic timestamp.
             now: Time(1_700_000_000_000),
             nodes: 3,
             start_up: Millis::seconds(2),
@@ -84,7 +83,7 @@ impl Cluster {
         cluster
     }
 
-    /// Another leads from now on, and has heard nothing.
+    /// Simulates a new leader, which has no observations.
     pub fn lead(&mut self) {
         self.signals = Signals::new(self.now);
         self.load = Observations {
@@ -132,7 +131,7 @@ impl Cluster {
         self.set(AutoscalingChange::Policy(kind));
     }
 
-    /// The policy `target`, with this target of CPU.
+    /// Selects the `target` policy with this CPU target.
     pub fn target(&mut self, cpu_percent: u32) {
         self.policy(PolicyKind::Target);
         self.set(AutoscalingChange::Targets(TargetsChange {
@@ -152,7 +151,7 @@ impl Cluster {
         (0..seconds).for_each(|_| self.second());
     }
 
-    /// Lets seconds pass until `done`, at most `most` of them; answers how many it took.
+    /// Runs until `done`, for at most `max` seconds, and returns the seconds elapsed.
     pub fn until(&mut self, most: u64, done: impl Fn(&Self) -> bool) -> u64 {
         for passed in 0..most {
             if done(self) {
@@ -170,7 +169,7 @@ impl Cluster {
         self.plan();
     }
 
-    /// Workers do as they are told.
+    /// Simulates the workers.
     fn work(&mut self) {
         let reports: Vec<Command> = self
             .checked
@@ -200,7 +199,7 @@ impl Cluster {
         reports.into_iter().for_each(|report| self.commit(report));
     }
 
-    /// The load is shared evenly; agents and ingresses tell of it unless they are mute.
+    /// Spreads the load evenly, and reports it from all agents and ingresses that are not muted.
     fn measure(&mut self) {
         let state = &self.checked.state;
         let active = state.environments[&prod()].active.as_ref();
@@ -241,9 +240,9 @@ impl Cluster {
                 self.signals
                     .usage(&self.checked.state, node, self.now, &usage);
             }
-            // A request takes a hundredth of a core for a second; each node gets its share of them.
-            // What a frontend cannot take waits, all of it in the first ingress, and who waits sends
-            // nothing else: what was sent is what was answered and what waits longer than before.
+            // A request uses 10 ms of CPU, and each node gets an equal share. Requests that a
+            // frontend cannot serve queue in the first ingress. Waiting clients send no more, so
+            // the requests sent are those served plus the growth of the queue.
             let traffic: Vec<FrontendTraffic> = serving()
                 .map(|(frontend, ..)| {
                     let answered = share / 10 / self.nodes;
@@ -297,7 +296,7 @@ impl Cluster {
         self.active().1.desired[&service("web")]
     }
 
-    /// Frontends of all releases that serve.
+    /// Returns the number of healthy frontends of all releases.
     pub fn healthy(&self) -> u32 {
         let frontends = self.checked.state.frontends.values();
         frontends.filter(|frontend| frontend.healthy()).count() as u32
@@ -308,7 +307,7 @@ impl Cluster {
         past.map_or_else(Vec::new, |past| past.decisions.iter().cloned().collect())
     }
 
-    /// The decisions as they are told, oldest first.
+    /// Returns the decisions as text, oldest first.
     pub fn lines(&self) -> Vec<String> {
         self.decisions().iter().map(Decision::line).collect()
     }

@@ -1,5 +1,5 @@
-//! Decisions about anything at all: the bounds hold, the rates and the waits are kept, and what was
-//! not heard lowers nothing. The numbers are whole ones: what is no number cannot be said.
+//! Properties of decisions for arbitrary input: bounds, rates and waiting times are respected, and
+//! missing samples never lower a count.
 
 use fleet_model::{
     Time,
@@ -12,7 +12,7 @@ use fleet_model::{
 };
 use proptest::{collection::vec, option, prelude::*};
 
-/// A question with what it borrows.
+/// An owned [`DecisionInput`].
 #[derive(Clone, Debug)]
 struct Asked {
     policy: Policy,
@@ -49,7 +49,7 @@ impl Asked {
         })
     }
 
-    /// The bounds as the range they mean: the maximum counts where the two are none.
+    /// Returns the bounds, with the minimum capped at the maximum.
     fn range(&self) -> (u32, u32) {
         (self.bounds.min.min(self.bounds.max), self.bounds.max)
     }
@@ -61,12 +61,12 @@ impl Asked {
     }
 }
 
-/// Amounts as they are, and such as no machine can have.
+/// Generates realistic and impossible amounts.
 fn amount() -> impl Strategy<Value = u64> {
     prop_oneof![Just(0), 0..2_000_000_u64, any::<u64>(), Just(u64::MAX)]
 }
 
-/// Mostly the ten minutes before this moment; else any, so that clocks jump.
+/// Most generated times are within ten minutes before this; the others simulate clock jumps.
 const NOW: u64 = 1_000_000_000;
 
 fn moment() -> impl Strategy<Value = Time> {
@@ -136,7 +136,7 @@ fn heard() -> impl Strategy<Value = Coverage> {
     )
 }
 
-/// Everybody was heard for long: the only way a count is lowered.
+/// Generates complete coverage, which scaling down requires.
 fn sound() -> impl Strategy<Value = Coverage> {
     (0..12_u32).prop_map(|expected| Coverage {
         fresh: expected,
@@ -237,7 +237,7 @@ proptest! {
         match asked.policy {
             Policy::Step(_) => prop_assert!(complete(asked.frontends, all, Step::DOWN_WINDOW)),
             Policy::Target(target) => {
-                // As far back as the load is remembered, if the cooldown is longer.
+                // The lookback time is limited to the five minutes of stored peaks.
                 let window = target.cooldown.min(Millis::seconds(300)).max(Target::SLOW_WINDOW);
                 let memory = target.memory_percent.is_some() && asked.size.memory_bytes.is_some();
                 if target.cpu_percent.is_some() || memory {
@@ -277,7 +277,7 @@ proptest! {
         prop_assert!(since.is_none_or(|since| since >= target.cooldown));
     }
 
-    /// Fewer frontends that are heard of never make a count lower than all of them would.
+    /// Missing reports never cause a lower count than complete ones.
     #[test]
     fn hearing_less_never_asks_for_fewer(asked in asked(), fresh in 0..12_u32) {
         let less = Asked {
@@ -289,7 +289,7 @@ proptest! {
     }
 }
 
-/// The properties above say nothing if nothing ever changes.
+/// The properties above are vacuous unless the generator produces every kind of decision.
 #[test]
 fn questions_like_these_are_answered_in_every_way() {
     use proptest::{strategy::ValueTree as _, test_runner::TestRunner};

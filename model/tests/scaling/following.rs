@@ -1,4 +1,4 @@
-//! The count follows the load, fast up and carefully down, and says why.
+//! Counts follow the load: they increase quickly, decrease slowly, and each decision is explained.
 
 use fleet_model::{
     command::{AutoscalingChange, TargetsChange},
@@ -28,8 +28,9 @@ fn ten_times_the_load_is_answered_within_three_seconds_and_the_start() {
     assert!(took <= 10, "{took} s: {:#?}", cluster.lines());
 }
 
-/// Two frontends at their limit cannot show what there is beyond it, which is 9.3 at the target, nor do
-/// their ingresses know more than that somebody waits; it comes to light as others take their share.
+/// The load needs 9.3 frontends at the target. Two saturated frontends cannot show that, and
+/// waiting clients send no more requests, so the demand becomes visible only as frontends are
+/// added.
 #[test]
 fn frontends_that_are_saturated_are_followed_by_the_second() {
     let mut cluster = Cluster::new();
@@ -56,7 +57,7 @@ fn a_calm_hour_lets_it_shrink_to_its_minimum_and_not_before_the_cooldown() {
     cluster.demand = 100;
     let took = cluster.until(900, |cluster| cluster.count() < 4);
     assert!((290..=370).contains(&took), "{took} s");
-    // The load that the cooldown remembers fades over the length of a window.
+    // The peak of the cooldown decays over the length of one window.
     let took = cluster.until(900, |cluster| cluster.count() == 2);
     assert!(took <= 60, "{took} s");
     let last = cluster.decisions().pop().unwrap();
@@ -95,8 +96,7 @@ fn step_adds_and_removes_by_its_rates_and_not_within_the_grace_period() {
     assert_eq!(cluster.count(), 2, "the minimum");
 }
 
-/// Flapping is damped: a load that swings as fast as the count is looked after changes it a few
-/// times and then no more.
+/// An oscillating load changes the count only a few times.
 #[test]
 fn a_load_that_swings_keeps_the_count_it_needs_when_it_is_high() {
     for period in [4, 10, 12, 60, 120] {
@@ -153,7 +153,7 @@ fn a_mute_agent_holds_the_count_says_so_and_is_forgiven() {
     assert!(took >= 55, "a window must be whole first: {took}");
 }
 
-/// Those of the other nodes stand for those that nobody hears of, and the decision says so.
+/// The load of frontends without reports is extrapolated, and the decision states this.
 #[test]
 fn a_mute_agent_does_not_blind_growth() {
     let mut cluster = Cluster::new();
@@ -181,7 +181,7 @@ fn a_mute_agent_does_not_blind_growth() {
     );
 }
 
-/// Scaled by requests alone, `rps` a second for each.
+/// A cluster that is scaled only by requests, with a target of `rps`.
 fn by_requests(rps: u32) -> Cluster {
     let mut cluster = Cluster::new();
     cluster.policy(PolicyKind::Target);
@@ -214,7 +214,7 @@ fn a_mute_ingress_holds_a_count_that_follows_requests() {
         })
     );
     cluster.muted_ingresses.clear();
-    // It was there before: its silence is a gap, and no window begins anew.
+    // The ingress has reported before, so the pause is a gap and does not restart the windows.
     cluster.until(5, |cluster| {
         let last = cluster.decisions().pop().unwrap();
         matches!(last.cause, Cause::Held(Hold::Gap { .. }))
@@ -247,7 +247,7 @@ fn another_leader_neither_doubles_a_step_nor_shrinks() {
     cluster.lead();
     for _ in 0..20 {
         cluster.second();
-        // Two frontends are at their limit until the others have started; those count already.
+        // The two ready frontends are saturated, but the starting ones already count as capacity.
         assert_eq!(cluster.count(), grown, "{:#?}", cluster.lines());
     }
     cluster.until(200, |cluster| cluster.healthy() >= 4);
@@ -337,7 +337,7 @@ fn it_is_explained_while_it_holds() {
     let calm = explain(&cluster);
     assert_eq!(calm.next, "it stays at 2: the load asks for nothing else");
     assert_eq!((calm.desired, calm.ready), (2, 2));
-    // Of the four signals memory has nothing to be a share of.
+    // Memory is not measured, because the service has no request or limit.
     let measured: Vec<(&str, u64)> = calm
         .measures
         .iter()

@@ -1,4 +1,4 @@
-//! What is remembered has a bound.
+//! The memory of autoscaling is bounded.
 
 use fleet_model::{
     State, Time,
@@ -49,8 +49,8 @@ fn a_hundred_thousand_frontends_are_remembered_in_200_mib() {
         });
     }
     let mut signals = Signals::new(Time(0));
-    // As large as it gets: windows have all their buckets from the beginning, and so has a histogram
-    // with its last one.
+    // This is the maximum size: windows allocate all buckets at once, and the histogram uses its
+    // last bucket.
     for second in (10..40).step_by(9) {
         let now = Time(1_000_000 + second * 1000);
         let usage: Vec<FrontendUsage> = (1_000..1_000 + FRONTENDS)
@@ -79,13 +79,13 @@ fn a_hundred_thousand_frontends_are_remembered_in_200_mib() {
     }
     let size = signals.size();
     assert!(size < MOST_BYTES, "{} MiB", size >> 20);
-    // And what a plan looks at while new samples come in is a copy of at most as much.
+    // Check that the samples were stored at all.
     assert!(
         size > MOST_BYTES / 8,
         "{} MiB: was anything counted?",
         size >> 20
     );
-    // What is gone is forgotten.
+    // The data of removed frontends is freed.
     let empty = State::genesis();
     signals.forget(&empty);
     assert!(signals.is_empty() && signals.size() == 0);

@@ -1,5 +1,5 @@
-//! Samples that make no sense: counters that run backwards, clocks that jump, numbers that no
-//! machine has. They count as missing, and what is missing lowers nothing.
+//! Implausible samples: decreasing counters, clock jumps and impossible values. They count as
+//! missing, and so never lower a count.
 
 use fleet_model::{
     Time,
@@ -11,24 +11,24 @@ use proptest::{collection::vec, prelude::*};
 
 use super::cluster::Cluster;
 
-/// What goes wrong in one second.
+/// A fault in one report.
 #[derive(Clone, Copy, Debug)]
 enum Lie {
-    /// The counter of a frontend is this.
+    /// A frontend's counters have these values.
     Counter {
         frontend: u64,
         cpu_usec: u64,
         memory_bytes: u64,
     },
-    /// The clock of the node is off by this.
+    /// The sample has this timestamp.
     Clock { frontend: u64, sampled: u64 },
-    /// An ingress says this of a frontend.
+    /// An ingress reports these values for a frontend.
     Traffic {
         frontend: u64,
         requests: u64,
         in_flight: u64,
     },
-    /// A process nobody has heard of speaks.
+    /// An unknown ingress process reports.
     Stranger { process: u64 },
     /// The leader's clock jumps forward.
     Jump { seconds: u64 },
@@ -113,8 +113,8 @@ fn tell(cluster: &mut Cluster, lie: Lie) {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 24, failure_persistence: None, ..ProptestConfig::default() })]
 
-    /// Under a load that needs its four frontends, no lie takes one away; `Checked` holds the
-    /// bounds at every command.
+    /// The load needs four frontends, and no fault may remove one. `Checked` also checks the
+    /// bounds.
     #[test]
     fn no_lie_lowers_a_count_that_is_needed(lies in vec((0..30_u64, lie()), 1..12)) {
         let mut cluster = Cluster::new();

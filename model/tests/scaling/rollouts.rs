@@ -1,4 +1,4 @@
-//! Growth and rollouts at the same time: neither fights the other.
+//! Autoscaling during rollouts.
 
 use fleet_model::{
     Command,
@@ -13,8 +13,7 @@ use fleet_model::{
 use super::cluster::{Cluster, prod};
 use crate::common::{service, web};
 
-/// A load beyond what two frontends carry, a release that is about to take over, and the first of
-/// its frontends just healthy.
+/// Starts a promotion while the load exceeds the capacity of two frontends.
 fn growing() -> Cluster {
     let mut cluster = Cluster::new();
     cluster.target(50);
@@ -73,7 +72,8 @@ fn a_promotion_that_is_cancelled_goes_back_to_what_the_load_needs() {
     cluster.until(120, |cluster| cluster.healthy() == 8);
 }
 
-/// Old frontends fill the cluster: what autoscaling would add has room only when they have gone.
+/// The cluster is full, so the frontends that autoscaling adds fit only after old ones have
+/// stopped.
 #[test]
 fn a_full_cluster_does_not_hold_a_promotion_up() {
     let cluster = promoted_in_room_for(3, web());
@@ -81,7 +81,7 @@ fn a_full_cluster_does_not_hold_a_promotion_up() {
     assert_eq!(cluster.healthy(), 3, "as many as there is room for");
 }
 
-/// The same where old ones have to go first.
+/// The same, but old frontends must stop before new ones start.
 #[test]
 fn growth_does_not_forbid_an_old_one_to_go_first() {
     let mut described = web();
@@ -127,7 +127,7 @@ fn nothing_shrinks_while_a_rollout_is_under_way() {
     cluster.build("bbbb222", 2, web());
     cluster.demand = 100;
     cluster.seconds(200);
-    // It never gets healthy: the promotion lasts until its deadline.
+    // The new release never becomes healthy, so the promotion lasts until its deadline.
     cluster.start_up = Millis::seconds(10_000);
     cluster.promote("bbbb222");
     while cluster.checked.state.is_rolling(&prod()) {
@@ -195,7 +195,7 @@ fn what_is_being_activated_grows_with_the_release_it_takes_over_from() {
         reference: "bbbb222".to_owned(),
     });
     cluster.seconds(30);
-    // So that it has to warm up, and that takes a while.
+    // Raise the count, so that the activation needs a slow warm-up.
     cluster.commit(Command::Scale(Scale {
         environment: prod(),
         service: "web".to_owned(),
@@ -217,7 +217,7 @@ fn what_is_being_activated_grows_with_the_release_it_takes_over_from() {
     assert!(cluster.count() >= 8, "{}", cluster.count());
 }
 
-/// What a release has not carried for long says nothing of what it will have to carry.
+/// The low load of a release before its activation must not scale it down afterwards.
 #[test]
 fn a_release_that_takes_over_keeps_the_count_that_the_load_needs() {
     for (by_requests, at_once) in [(false, false), (false, true), (true, false), (true, true)] {

@@ -1,4 +1,4 @@
-//! Samples that mislead, each as the simulator (`sim/`) met it.
+//! Misleading samples that the simulator found.
 
 use fleet_model::{
     State, Time,
@@ -15,19 +15,19 @@ use fleet_model::{
 use super::cluster::Cluster;
 use crate::common::service;
 
-/// Of one that the cluster has not placed itself.
+/// An id that the cluster has not assigned.
 const ID: FrontendId = FrontendId(1_000);
 const NODE: NodeId = NodeId(1);
-/// When a leader begins to listen.
+/// The time of the leader's election.
 const BEGIN: u64 = 1_000_000;
-/// CPU time of a second of one core.
+/// The CPU time of one core in one second, in microseconds.
 const CORE: u64 = 1_000_000;
 
 fn second(second: u64) -> Time {
     Time(BEGIN + second * 1000)
 }
 
-/// One frontend, and what is heard of it.
+/// One frontend and its samples.
 struct Heart {
     key: LoadedKey,
     state: State,
@@ -65,7 +65,7 @@ impl Heart {
         });
     }
 
-    /// At `at` a sample of `sampled` is heard.
+    /// Receives a sample at second `at` that was taken at second `sampled`.
     fn hear(&mut self, at: u64, sampled: u64, cpu_usec: u64) {
         let usage = FrontendUsage {
             frontend: ID,
@@ -83,7 +83,7 @@ impl Heart {
     }
 }
 
-/// Counted, it would ask for more frontends, which start and take as much.
+/// Otherwise each start would cause more starts.
 #[test]
 fn what_starting_takes_of_the_processors_is_not_load() {
     let mut heart = Heart::new();
@@ -96,7 +96,7 @@ fn what_starting_takes_of_the_processors_is_not_load() {
     for at in 10..20 {
         heart.hear(at, at, 18 * CORE + at * CORE / 10);
     }
-    // All but the second in which it became ready.
+    // The second in which it became ready is excluded.
     assert_eq!(heart.cpu_usec(20, 20), 9 * CORE / 10);
 }
 
@@ -123,13 +123,13 @@ fn a_counter_that_falls_and_comes_back_is_not_load() {
     heart.hear(2, 2, 0);
     heart.hear(3, 3, 3_003 * CORE);
     assert_eq!(heart.cpu_usec(10, 4), 3 * CORE);
-    // It counts as missing all the same: nothing is lowered for the length of the windows.
+    // It still counts as a gap, which prevents scaling down.
     let signals = heart.signals.of(&heart.key, &service("web")).unwrap();
     assert_eq!(signals.usage_since().unwrap().1, second(2));
 }
 
-/// The one before it fell is too old to reckon from by then; what was used is not known, and is not what
-/// the counter rose by.
+/// The last valid sample is too old to be the baseline, so the CPU use is unknown. It is not the
+/// increase of the counter.
 #[test]
 fn a_counter_that_falls_after_a_silence_and_comes_back_is_not_load() {
     let mut heart = Heart::new();
@@ -164,8 +164,8 @@ fn cpu_time_bridges_the_gaps_of_an_agent_that_stutters() {
     assert_eq!(heart.cpu_usec(20, 30), 10 * CORE);
 }
 
-/// A minute of calm, in the last seconds of which so many requests a second came as two frontends of one core
-/// cannot answer; who is not answered hears so at once.
+/// One minute of low load that ends with `seconds` at `requests` per second. Two frontends serve
+/// 200 per second, and the rest fail immediately.
 fn overrun(requests: u64, seconds: u64) -> ServiceSignals {
     let mut signals = ServiceSignals::default();
     signals.mark_usage_reported(second(0));
@@ -191,7 +191,7 @@ fn asked(signals: &ServiceSignals, desired: u32, past: &ScalingHistory) -> u32 {
     asked_by((2, 2), signals, desired, past).to
 }
 
-/// What is decided when so many of so many ready frontends were heard of lately.
+/// Returns the decision when `fresh` of `ready` frontends have a recent report.
 fn asked_by(
     (fresh, ready): (u32, u32),
     signals: &ServiceSignals,
@@ -227,8 +227,7 @@ fn asked_by(
     })
 }
 
-/// A minute in which so many frontends were heard of at each second, all of which used four fifths of
-/// their cores.
+/// One minute in which `frontends` gives the number that report in each second, each at 80 % CPU.
 fn heard_of(frontends: impl Fn(u64) -> u64) -> ServiceSignals {
     let mut signals = ServiceSignals::default();
     signals.mark_usage_reported(second(0));
@@ -243,7 +242,7 @@ fn heard_of(frontends: impl Fn(u64) -> u64) -> ServiceSignals {
     signals
 }
 
-/// Each uses 80 % and is to use 50 %.
+/// Each frontend uses 80 %, and the target is 50 %.
 #[test]
 fn those_that_are_heard_stand_for_as_many_that_are_not() {
     let past = ScalingHistory::default();
@@ -260,7 +259,7 @@ fn those_that_are_heard_stand_for_as_many_that_are_not() {
          bounds 1 to 100"
     );
     assert_eq!(asked(3, 4).0, 7);
-    // Two stand for two more, and four times 80 % is less than ten are meant for.
+    // Two reports are extrapolated to four, and 4 x 80 % is below the target of ten frontends.
     let (to, line) = asked(2, 10);
     assert_eq!(to, 10, "{line}");
     assert!(line.starts_with("held at 10: only 2 of 10"), "{line}");
@@ -268,7 +267,7 @@ fn those_that_are_heard_stand_for_as_many_that_are_not() {
     assert_eq!(to, 4, "{line}");
 }
 
-/// One that fell silent within the window said what it did before: nothing is counted twice.
+/// A frontend that stopped reporting within the window is extrapolated only for the rest of it.
 #[test]
 fn only_the_time_that_is_missing_is_reckoned() {
     let past = ScalingHistory::default();
@@ -277,18 +276,19 @@ fn only_the_time_that_is_missing_is_reckoned() {
     assert_eq!(decision.readings[0].value, 320_000, "{}", decision.line());
 }
 
-/// Two cores in use say four frontends at 50 %; a thousand requests of 10 ms a second say twenty.
+/// The CPU use of two cores suggests 4 frontends at 50 %, but 1,000 requests per second of 10 ms
+/// each need 20.
 #[test]
 fn what_saturated_frontends_cannot_show_their_ingresses_know() {
     let past = ScalingHistory::default();
     assert_eq!(asked(&overrun(1_000, 6), 2, &past), 20);
     assert_eq!(asked(&overrun(200, 6), 2, &past), 4);
-    // Two seconds say it all; one may be chance.
+    // A burst of two seconds is enough, but one second may be noise.
     assert_eq!(asked(&overrun(1_000, 2), 2, &past), 20);
     assert_eq!(asked(&overrun(1_000, 1), 2, &past), 2);
 }
 
-/// CPU alone would ask for four in the next second.
+/// One second later, the CPU use alone would suggest four.
 #[test]
 fn what_a_burst_asked_for_stays_for_the_cooldown() {
     let mut past = ScalingHistory {

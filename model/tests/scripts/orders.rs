@@ -1,4 +1,4 @@
-//! What the leader and the authority do in stories about certificates.
+//! The script commands for ACME orders.
 
 use std::collections::BTreeSet;
 
@@ -51,7 +51,7 @@ pub fn command(state: &State, words: &[&str]) -> Option<Command> {
     Some(Command::Certificate(Box::new(change)))
 }
 
-/// Of each certificate how far it is, and what it is for.
+/// Shows the progress and hosts of each ACME certificate.
 pub fn show(state: &State) -> Vec<String> {
     let lines = state.managed().map(|(certificate, _)| {
         let progress = match state.progress(certificate) {

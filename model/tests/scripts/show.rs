@@ -1,4 +1,4 @@
-//! How stories show what there is.
+//! Formats the output of script commands.
 
 use fleet_model::{
     Outcome, Rejection, State,

@@ -1,4 +1,4 @@
-//! Plays the lines of a story on a cluster whose workers do as they are told.
+//! Executes script commands on a cluster with simulated workers.
 
 use fleet_model::{
     Command, Outcome, Rejection, Time,
@@ -40,7 +40,7 @@ impl Stage {
         }
     }
 
-    /// Makes one thing happen and answers what is said about it.
+    /// Executes one line and returns its output.
     pub fn play(&mut self, line: &str) -> Vec<String> {
         self.now = self.now.plus(Millis::seconds(1));
         let words: Vec<&str> = line.split_whitespace().collect();
@@ -61,7 +61,7 @@ impl Stage {
                 self.work(None);
                 show::waiting(&self.plan())
             }
-            // One frontend does as it is told, and the others take their time.
+            // Only one frontend makes progress.
             ["one"] => {
                 self.plan();
                 let first = self.reports(None).into_iter().next();
@@ -85,13 +85,13 @@ impl Stage {
         let command = match words {
             ["nodes", count] => return self.nodes(count.parse().unwrap()),
             ["build", name, message @ ..] => self.build(web(), name, &message.join(" ")),
-            // Of an app that answers at domains of its own.
+            // A build with custom domains.
             ["at", domains, "build", name, message @ ..] => {
                 let domains = domains.split(',').map(str::to_owned).collect();
                 let service = Service { domains, ..web() };
                 self.build(service, name, &message.join(" "))
             }
-            // Of an app that lets in the clients of some networks.
+            // A build with a whitelist in its manifest.
             ["for", networks, "build", name, message @ ..] => {
                 let whitelist = networks.split(',').map(str::to_owned).collect();
                 let service = Service { whitelist, ..web() };
@@ -125,7 +125,7 @@ impl Stage {
         answer
     }
 
-    /// Built, and copied to all that should have it.
+    /// Returns the command that creates a build.
     fn build(&mut self, service: Service, name: &str, message: &str) -> Command {
         self.builds += 1;
         Command::CreateBuild(NewBuild {
@@ -155,7 +155,7 @@ impl Stage {
         self.checked.settle(&self.load, self.now).waiting
     }
 
-    /// All ingresses swap to the newest table.
+    /// All ingresses confirm the newest table.
     fn confirm(&mut self) {
         let facts = IngressObservation {
             last_seen: self.now,
@@ -169,8 +169,8 @@ impl Stage {
         }
     }
 
-    /// Workers start and stop what they are told, control nodes copy artefacts and ingresses
-    /// confirm, until nothing is left to do. With `failing`, frontends of that release end at once.
+    /// Simulates workers, blob replication and ingresses until nothing is left to do. Frontends of
+    /// the release in `failing` exit immediately with the given output.
     fn work(&mut self, failing: Option<(&str, &str)>) {
         for _ in 0..40 {
             self.plan();
@@ -377,7 +377,7 @@ fn command(words: &[&str]) -> Command {
     }
 }
 
-/// What is typed about whitelists.
+/// Parses a whitelist command.
 fn access(words: &[&str]) -> Result<Command, Rejection> {
     let change = match words {
         ["whitelist", "create", name] => AccessChange::Create {
@@ -403,7 +403,7 @@ fn access(words: &[&str]) -> Result<Command, Rejection> {
     Ok(Command::Access(Box::new(change)))
 }
 
-/// `scale` that is asked for nothing.
+/// Returns a `scale` command without changes.
 fn scaled(env: &str, service: &str) -> Scale {
     Scale {
         environment: key(env),

@@ -13,7 +13,7 @@ use fleet_model::{
 use super::life::{Climate, World};
 
 const DAY: u64 = 86_400;
-/// Added to true time, to leave room for clocks that are years behind.
+/// Added to true time, so that a clock can be years behind.
 const EPOCH: Millis = Millis::seconds(20_000 * DAY);
 /// By how many seconds a wall clock is wrong.
 const ERRORS: [u64; 7] = [0, 1, 5, 20, 3_000, 30 * DAY, 3_650 * DAY];

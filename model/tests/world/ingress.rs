@@ -1,4 +1,4 @@
-//! An ingress: a table, and requests that outlive it.
+//! A simulated ingress: a route table and requests in flight.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,7 +17,7 @@ use crate::common::Random;
 pub struct Ingress {
     pub node: NodeId,
     pub session: Option<Session>,
-    /// On disk too: a new process begins with it.
+    /// The table survives restarts.
     pub table: Table,
     pub requests: Vec<Request>,
     told: Option<(Time, IngressObservation)>,
@@ -27,7 +27,7 @@ pub struct Ingress {
 pub struct Request {
     pub frontend: FrontendId,
     environment: EnvironmentKey,
-    /// The version of the environment's routes it was routed by.
+    /// The version of the environment's routes when the request began.
     version: u64,
     ends: Time,
 }
@@ -43,7 +43,8 @@ impl Ingress {
         }
     }
 
-    /// Some requests end, some begin. Answers how many began, or where one found nobody.
+    /// Ends and begins requests. Returns the number begun, or the environment in which a request
+    /// found no frontend.
     pub fn tick(
         &mut self,
         now: Time,
@@ -61,7 +62,7 @@ impl Ingress {
                 continue;
             }
             let backends: Vec<_> = routes.backends[target].keys().copied().collect();
-            // One that does not take the connection is passed over.
+            // Skip frontends that refuse the connection.
             let taking: Vec<_> = backends.iter().copied().filter(|b| answers(*b)).collect();
             let Some(frontend) = random.pick(&taking).copied() else {
                 return Err(key.clone());
@@ -78,8 +79,8 @@ impl Ingress {
         Ok(begun)
     }
 
-    /// What is to be said now, if anything: at once after a swap or when something ended that was
-    /// waited for, else each second.
+    /// Returns a status report if one is due: after a new table, when requests have drained, and
+    /// once a second.
     pub fn status(&mut self, now: Time) -> Option<IngressObservation> {
         let facts = self.facts();
         let due = match &self.told {
@@ -121,7 +122,7 @@ impl Ingress {
         }
     }
 
-    /// A new session begins: everything is told again.
+    /// Returns the first report of a new session.
     pub fn greet(&mut self, now: Time) -> IngressObservation {
         let facts = self.facts();
         self.told = Some((now, facts.clone()));

@@ -1,4 +1,4 @@
-//! The leader: what it has heard, and when it plans. It forgets everything when it is another.
+//! The simulated leader: its observations, its planning loop, and checks of its decisions.
 
 use std::collections::BTreeMap;
 
@@ -22,7 +22,7 @@ use super::{
 #[derive(Debug)]
 pub struct Leader {
     pub load: Observations,
-    /// `None`: there is none until this moment.
+    /// There is no leader before this time.
     pub leads_from: Time,
     /// True time of the last heartbeat of each worker.
     heartbeats: BTreeMap<NodeId, Time>,
@@ -34,7 +34,7 @@ pub struct Leader {
 }
 
 impl Leader {
-    /// One that knows nothing and begins to listen at true time `leads_from`, cluster time `since`.
+    /// Creates a leader that is elected at true time `leads_from` and cluster time `since`.
     pub fn new(leads_from: Time, since: Time) -> Self {
         Self {
             load: Observations {
@@ -55,7 +55,7 @@ impl Leader {
         self.leads_from <= now
     }
 
-    /// Only what could change a plan is news; that a lease is renewed is not.
+    /// A heartbeat triggers a plan only if it could change the lease.
     pub fn heard_worker(&mut self, node: NodeId, now: Time) {
         let before = self.load.workers.insert(node, now);
         let silence = before.map(|at| now.since(at));
@@ -79,7 +79,7 @@ impl Leader {
 }
 
 impl World {
-    /// Plans when there is a reason to: a new index, news, or the time the last plan asked for.
+    /// Plans after a new log entry or a relevant report, or at the wake time of the last plan.
     pub fn lead(&mut self) {
         if !self.leader.leads(self.now) || self.suspended() {
             return;
@@ -120,7 +120,7 @@ impl World {
         panic!("the planner finds no rest: {:#?}", rest.commands);
     }
 
-    /// Nothing heard, nothing done: then a wake may find nothing to do, but not many in a row.
+    /// Checks that an idle planner does not wake continuously.
     fn sleeps_between_wakes(&self, first: Option<Time>) {
         let mut next = first;
         let mut idle = 0;
@@ -152,9 +152,9 @@ impl World {
         }
     }
 
-    /// Promise 2: a frontend is stopped only when no ingress can send to it any more, and its
-    /// requests ended or outlived the drain time. An ingress that was cut off for longer than the
-    /// hold is given up.
+    /// A frontend is stopped only when no ingress routes to it, and its requests have ended or
+    /// exceeded the drain time. Ingresses that have been silent for [`SILENT_INGRESS_HOLD`] are
+    /// exempt.
     fn stops_cost_nobody(&self, command: &Command) {
         let Command::Step(steps) = command else {
             return;
@@ -194,7 +194,7 @@ impl World {
         }
     }
 
-    /// Who is told that a release took over may ask any ingress the cluster hears.
+    /// When a rollout reports the switch, every live ingress has the new table.
     fn takeovers_are_known(&self, command: &Command) {
         let Command::AdvanceRollout {
             environment,
@@ -333,8 +333,8 @@ impl World {
         }
     }
 
-    /// In mild weather the same promise once more, at the worker: nothing that answers is stopped
-    /// under a request that would have ended in time.
+    /// Without faults, a running frontend is never removed from a worker's assignments before it is
+    /// told to stop.
     fn hold_stops(&self, node: NodeId, orders: &BTreeMap<FrontendId, Order>) {
         for (id, phase) in self.workers[&node].processes() {
             let forgotten = !orders.contains_key(&id) && !phase.has_ended();

@@ -1,4 +1,4 @@
-//! One life: a cluster from its making to its rest.
+//! One simulation run, from the creation of the cluster until it has converged.
 
 use std::collections::BTreeMap;
 
@@ -21,17 +21,17 @@ use super::{
 };
 use crate::common::{Checked, Random, registration};
 
-/// How finely time passes.
+/// The time step of the simulation.
 const TICK: Millis = Millis(50);
-/// How long users and weather do what they like.
+/// The duration of the phase with user commands and faults.
 pub const RESTLESS: Millis = Millis::seconds(240);
-/// After this it must be at rest: the longest deadline (loading, 10 min) behind the longest hold
-/// (of a silent ingress, 15 min), and a minute.
+/// The time limit for convergence: the loading deadline (10 min) after the hold for a silent
+/// ingress (15 min), plus one minute.
 const REST_WITHIN: Millis = Millis::seconds(26 * 60);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Climate {
-    /// Nothing fails but what users release.
+    /// Only bad releases fail.
     Mild,
     Rough,
 }
@@ -54,7 +54,7 @@ pub struct World {
     pub tally: Tally,
 }
 
-/// What happened, so that a test can tell a rich life from an empty one.
+/// Counts of what happened, to detect runs that exercise nothing.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Tally {
     pub commands: u64,
@@ -160,7 +160,7 @@ impl World {
         }
     }
 
-    /// Users and weather have stopped. The cluster comes to rest, and stays there.
+    /// Stops commands and faults, and checks that the cluster converges and then stays unchanged.
     pub fn come_to_rest(&mut self) {
         self.climate = Climate::Mild;
         self.clear_up();
@@ -254,12 +254,12 @@ impl World {
         }
     }
 
-    /// Whether the weather is, or was, rough enough to excuse a lost request.
+    /// Whether faults are enabled or have changed the leader, so that requests may fail.
     pub fn rough(&self) -> bool {
         self.climate == Climate::Rough || self.leader.leads_from > Time(1_000_000)
     }
 
-    /// Whether a frontend runs and would answer.
+    /// Whether a frontend is running and would respond.
     pub fn answers(&self, id: FrontendId) -> bool {
         self.workers
             .values()

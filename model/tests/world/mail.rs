@@ -1,4 +1,4 @@
-//! What is on its way. A session delivers in order; mail of a session that ended is lost.
+//! The simulated network. A session delivers messages in order, and loses them when it ends.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,20 +21,20 @@ pub struct Session {
 
 #[derive(Clone, Debug)]
 pub enum Mail {
-    // Up.
+    // To the leader.
     Reports(Vec<Report>),
     Heartbeat,
     Status(IngressObservation),
-    // Down.
+    // From the leader.
     Orders(BTreeMap<FrontendId, Order>),
     Table(Table),
 }
 
-/// What a worker is told of a frontend.
+/// The assignment of a frontend to a worker.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Order {
     pub desired: Desired,
-    /// It will fail whenever it is started.
+    /// It fails whenever it is started.
     pub doomed: bool,
 }
 
@@ -79,7 +79,7 @@ impl Post {
         self.on_its_way.insert(at, (party, session.id, mail));
     }
 
-    /// The next mail due, with the session it belongs to.
+    /// Returns the next message that is due, with its session.
     pub fn next(&mut self, now: Time) -> Option<(Party, u64, Mail)> {
         let first = self.on_its_way.first_entry()?;
         (first.key().0 <= now).then(|| first.remove())

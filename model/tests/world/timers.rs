@@ -49,7 +49,8 @@ struct Simulation {
     delayed: Vec<Command>,
     /// The scheduled minutes of the processes that each timer started.
     started: BTreeMap<String, BTreeSet<u64>>,
-    /// Minutes with a leader; during or next to a fault; that began with `forbid` running.
+    /// The minutes that had a leader. The next two sets have those during or next to a fault, and
+    /// those that began with `forbid` running.
     led: BTreeSet<u64>,
     faulty: BTreeSet<u64>,
     busy: BTreeSet<u64>,

@@ -1,4 +1,4 @@
-//! Users, who ask for anything at any time.
+//! Simulated users, who send random commands.
 
 use fleet_model::{
     Command, Detail,
@@ -14,11 +14,11 @@ use fleet_model::{
 use super::life::World;
 use crate::common::{app, digest, drain, environment, manifest, web};
 
-/// What can be loaded; the bad one never starts.
+/// The available builds. `bad` never starts.
 const BUILDS: [&str; 4] = ["aaaa111", "bbbb222", "cccc333", "bad"];
 
 impl World {
-    /// An app with an environment beside `prod`, and something to release.
+    /// Creates an app with two environments, and the builds.
     pub fn settle_down(&mut self) {
         let mut commands = vec![
             Command::CreateApp {
@@ -151,7 +151,7 @@ impl World {
         let answer = self
             .checked
             .ask(self.clocks.cluster, Some(&request), command.clone());
-        // The promise of rollback: what is warm is switched to by this very entry.
+        // The activation of a warm release switches traffic in the same log entry.
         if let (Some(warm), Ok(outcome)) = (warm, &answer) {
             let state = &self.checked.state;
             let active = state.environments[&warm.environment].active.as_ref();
@@ -183,7 +183,7 @@ impl World {
         (warm && state.loaded[&loaded].status == LoadedStatus::Running).then_some(loaded)
     }
 
-    /// Users go home; nodes are to be used again.
+    /// Undrains all nodes.
     pub fn last_wishes(&mut self) {
         let nodes: Vec<NodeId> = self.checked.state.nodes.keys().copied().collect();
         for node in nodes {
@@ -193,10 +193,10 @@ impl World {
         }
     }
 
-    /// Why the cluster is not at rest, if it is not.
+    /// Returns why the cluster has not converged, if it has not.
     pub fn unrest(&self) -> Option<String> {
         let state = &self.checked.state;
-        // What was asked for meanwhile has not even been planned.
+        // Without a leader, recent commands have not been planned.
         if !self.leader.leads(self.now) {
             return Some("nobody leads".to_owned());
         }
@@ -261,7 +261,7 @@ fn build(name: &str, number: u64) -> Command {
         ..web()
     };
     let services = [("web", web()), ("job", job)];
-    // Every second has a job beside it.
+    // Every second build also has the service `job`.
     let count = 1 + (number % 2) as usize;
     Command::CreateBuild(NewBuild {
         app: app("shop"),

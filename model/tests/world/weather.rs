@@ -1,4 +1,4 @@
-//! What goes wrong: links, power, leaders.
+//! Injects faults: network partitions, power failures and leader changes.
 
 use fleet_model::{Time, ids::NodeId, time::Millis};
 
@@ -8,14 +8,14 @@ use super::{
     mail::{Mail, Party, Session},
 };
 
-/// What the weather does to a machine.
+/// The fault state of a machine.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Machine {
-    /// Cut off from the leader until then.
+    /// The end of its partition from the leader.
     pub cut_until: Time,
-    /// Without power until then.
+    /// The end of its power failure.
     pub off_until: Time,
-    /// When it last had a session, or first could have had one.
+    /// The last time at which it could reach the leader.
     pub heard: Time,
 }
 
@@ -61,7 +61,7 @@ impl World {
         }
     }
 
-    /// Another leader, after a while without any.
+    /// Elects a new leader after a delay.
     fn elect(&mut self) {
         let delay = Millis(self.random.between(200, 4_000));
         self.leader = Leader::new(self.now.plus(delay), self.clocks.cluster.plus(delay));
@@ -98,7 +98,7 @@ impl World {
         self.machines[&node].off_until <= self.now
     }
 
-    /// How long the leader cannot have heard anything of a node.
+    /// Returns how long the leader cannot have received anything from a node.
     pub fn silence(&self, node: NodeId) -> Millis {
         let machine = &self.machines[&node];
         self.now.since(machine.heard.max(self.leader.leads_from))
@@ -121,7 +121,7 @@ impl World {
             if let Some(machine) = self.machines.get_mut(&node) {
                 machine.heard = self.now;
             }
-            // Not all come back at once.
+            // Sessions reconnect after a random delay.
             if self.workers[&node].session.is_none() && self.random.one_in(10) {
                 self.open_worker(node);
             }

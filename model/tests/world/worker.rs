@@ -1,4 +1,4 @@
-//! A worker: processes, and a ledger that survives the machine.
+//! A simulated worker: its processes, and a ledger that survives reboots.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +20,7 @@ use crate::common::Random;
 pub struct Worker {
     pub node: NodeId,
     pub session: Option<Session>,
-    /// What was ordered and became of it; on disk.
+    /// The assigned frontends and their state.
     ledger: BTreeMap<FrontendId, Process>,
     /// Frontends whose report has not been sent.
     news: Vec<FrontendId>,
@@ -29,7 +29,7 @@ pub struct Worker {
 #[derive(Clone, Debug)]
 struct Process {
     phase: Phase,
-    /// When it will be what it is becoming.
+    /// When it finishes starting or stopping.
     turns_at: Time,
     doomed: bool,
 }
@@ -45,7 +45,7 @@ impl Worker {
     }
 
     pub fn obey(&mut self, orders: &BTreeMap<FrontendId, Order>, now: Time, random: &mut Random) {
-        // What is no longer named is forgotten, and with it what may be left of it.
+        // Frontends that are no longer assigned are removed.
         self.ledger.retain(|id, _| orders.contains_key(id));
         for (id, order) in orders {
             let process = self.ledger.get_mut(id);
@@ -82,7 +82,7 @@ impl Worker {
         self.news.push(id);
     }
 
-    /// Time passes for the processes; in rough weather some of them fail.
+    /// Advances the processes. With faults enabled, some of them fail.
     pub fn tick(&mut self, now: Time, climate: Climate, random: &mut Random) {
         for (id, process) in &mut self.ledger {
             let rough = climate == Climate::Rough;
@@ -101,8 +101,8 @@ impl Worker {
         }
     }
 
-    /// The machine goes down until `back`: nothing runs any more, and then what the ledger holds is
-    /// started again, unless that is impossible.
+    /// Simulates a power failure until `back`. Afterwards, the frontends in the ledger start again
+    /// or fail.
     pub fn restart(&mut self, back: Time, random: &mut Random) {
         for process in self.ledger.values_mut() {
             process.phase = match process.phase {
@@ -115,13 +115,13 @@ impl Worker {
         }
     }
 
-    /// Everything, for a new session.
+    /// Returns the reports of all frontends, for a new session.
     pub fn all(&mut self) -> Vec<Report> {
         self.news = self.ledger.keys().copied().collect();
         self.news()
     }
 
-    /// What changed since the last report.
+    /// Returns the reports of the frontends that changed since the last call.
     pub fn news(&mut self) -> Vec<Report> {
         let changed = std::mem::take(&mut self.news);
         let node = self.node;
@@ -145,7 +145,7 @@ impl Worker {
         changed.into_iter().filter_map(report).collect()
     }
 
-    /// Whether it would answer a request.
+    /// Whether the frontend would respond to a request.
     pub fn answers(&self, id: FrontendId) -> bool {
         let phase = self.ledger.get(&id).map(|process| process.phase);
         matches!(phase, Some(Phase::Healthy | Phase::Unhealthy))

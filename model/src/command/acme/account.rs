@@ -1,4 +1,4 @@
-//! Accounts with authorities: one for each directory that a certificate comes from.
+//! ACME accounts, one for each directory in use.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -9,7 +9,7 @@ use crate::{
     command::{Code, Detail, Rejection, certificate},
 };
 
-/// The account of a directory, made or told anew. One that shall be another is registered again.
+/// Creates or updates the account of a directory. A new contact address needs a new registration.
 pub(super) fn settle(state: &mut State, new: &NewManaged) -> Result<(), Rejection> {
     let before = state.accounts.get(&new.directory).cloned();
     if before.is_none() && state.accounts.len() >= MAX_ACCOUNTS {
@@ -46,7 +46,7 @@ pub(super) fn settle(state: &mut State, new: &NewManaged) -> Result<(), Rejectio
     Ok(())
 }
 
-/// Those of directories that no certificate comes from any more.
+/// Removes the accounts that no certificate uses.
 fn forget_unused(state: &mut State) {
     let used: BTreeSet<_> = state
         .managed()
@@ -58,7 +58,8 @@ fn forget_unused(state: &mut State) {
     }
 }
 
-/// Another account is made for the next order. Those under way are no other account's: they are begun anew.
+/// Discards the registration of an account, and its orders in progress, which a new account cannot
+/// continue.
 pub(super) fn let_go(state: &mut State, directory: &str) {
     if let Some(account) = state.accounts.get_mut(directory) {
         account.sealed = None;

@@ -1,4 +1,4 @@
-//! What is asked of a node: that it is emptied, votes or not, carries labels, leaves.
+//! Drains, labels and removes nodes, and sets their voting preference.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -21,7 +21,7 @@ use crate::{
 /// A change of one node.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 pub enum NodeChange {
-    /// Its frontends move elsewhere. After `deadline` they are sent away in any case.
+    /// Moves its frontends to other nodes. After `deadline`, they stop even without a replacement.
     #[wire(2)]
     Drain {
         #[wire(1)]
@@ -29,7 +29,7 @@ pub enum NodeChange {
     },
     #[wire(3)]
     Undrain,
-    /// `Always` and `Never` are wishes; the reconciler follows them as soon as that is safe.
+    /// Sets the voting preference. The leader changes the membership as soon as that is safe.
     #[wire(4)]
     Vote(Vote),
     #[wire(5)]
@@ -39,16 +39,16 @@ pub enum NodeChange {
         #[wire(2)]
         unset: BTreeSet<String>,
     },
-    /// It gives up its part in consensus; removing it comes after.
+    /// Drains the node and takes it out of the Raft membership, before its removal.
     #[wire(6)]
     Leave,
-    /// For good. With `force` also while it is silent and not yet called lost.
+    /// Removes the node permanently. `force` also removes a suspect node.
     #[wire(7)]
     Remove { force: bool },
-    /// Another machine spoke with its identity, from this boot, and was refused.
+    /// A machine with this boot id used the node's identity and was rejected.
     #[wire(9)]
     Duplicate { boot: String },
-    /// From the planner: its control process has been silent for long, or is heard again.
+    /// From the planner: its control process became unreachable, or responds again.
     #[wire(8)]
     Unreachable(bool),
     /// The node advertises another address.
@@ -56,7 +56,7 @@ pub enum NodeChange {
     Address(String),
 }
 
-/// How many labels a node may carry, and how long a key or a value may be.
+/// The maximum number of labels per node.
 const MOST_LABELS: usize = 64;
 const LONGEST_LABEL: usize = 63;
 
@@ -124,7 +124,7 @@ fn drain(state: &mut State, node: &Node, deadline: Option<Millis>) -> String {
     let until = deadline.map(|deadline| state.now.plus(deadline));
     edit(state, node.id, |node| {
         node.draining = true;
-        // Leaving drains once more; a deadline that was given stands.
+        // `node leave` drains again without a deadline, which keeps an earlier one.
         node.drain_until = until.or(node.drain_until);
     });
     let name = &node.name;
@@ -153,7 +153,7 @@ fn undrain(state: &mut State, node: &Node) -> Result<String, Rejection> {
     Ok(format!("node {} takes frontends again", node.name))
 }
 
-/// `None`: nothing changes.
+/// Returns the event message, or `None` if nothing changes.
 fn wish(state: &mut State, node: &Node, vote: Vote) -> Result<Option<String>, Rejection> {
     let name = &node.name;
     if !node.has(Role::Control) {
@@ -265,8 +265,7 @@ fn mute(state: &mut State, node: &Node, silent: bool) -> Result<String, Rejectio
     if !silent {
         return Ok(format!("the control process of node {name} is heard again"));
     }
-    // Who takes its place, or that nobody can, is said by whoever changes the voters; here it is
-    // enough to say what would help.
+    // The membership change is logged separately. This event only suggests a remedy.
     let waits = |other: &&Node| {
         other.id != node.id
             && !other.leaving
@@ -285,8 +284,8 @@ fn mute(state: &mut State, node: &Node, silent: bool) -> Result<String, Rejectio
     ))
 }
 
-/// Forgets a node for good. Its id is never given again, which is what refuses its orders from now
-/// on ([`State::was_removed`]).
+/// Removes a node permanently. Its id is never reused, so its later requests are rejected
+/// ([`State::was_removed`]).
 fn remove(
     state: &mut State,
     node: &Node,
@@ -306,8 +305,8 @@ fn remove(
     Ok(Detail::Done)
 }
 
-/// A node that may still run something is not removed under it: a suspect one may be back in a
-/// second, and only a lost one has nothing left to lose.
+/// Rejects the removal of a node with running frontends or jobs, unless it is lost. A suspect node
+/// may return at any moment, so it needs `force`.
 fn refuse_if_in_use(state: &State, node: &Node, force: bool) -> Result<(), Rejection> {
     let running = state.frontends_on(node.id).filter(|f| f.is_live()).count();
     let silent = node.lease == Lease::Lost || force && node.lease == Lease::Suspect;
@@ -330,15 +329,15 @@ fn refuse_if_in_use(state: &State, node: &Node, force: bool) -> Result<(), Rejec
     })
 }
 
-/// Of two control nodes one votes, and only the leader knows which. Removed while it lives, it would
-/// be refused by the other, and nothing could be committed any more. Whoever leaves hands its vote
-/// over first.
+/// Rejects the removal of a live node that may be the only voter. Of two control nodes only one
+/// votes, and the state does not record which. After its removal, the other node would reject it
+/// and nothing could be committed. `node leave` transfers the vote first.
 fn refuse_if_it_may_vote_alone(state: &State, node: &Node, force: bool) -> Result<(), Rejection> {
     let lives = match node.lease {
         Lease::Ready => true,
         Lease::Suspect => !force,
         Lease::Lost => false,
-        // Of a node that is no worker nothing is heard here.
+        // Only workers have a lease, so any other node may be alive.
         Lease::New => !force && !node.has(Role::Worker),
     };
     let votes = node.has(Role::Control) && !node.leaving && node.vote != Vote::Never;
@@ -359,7 +358,8 @@ fn refuse_if_it_may_vote_alone(state: &State, node: &Node, force: bool) -> Resul
     )))
 }
 
-/// What a lost node held is lost already; what a living one holds can be copied first.
+/// Rejects the removal of a node with the only replica of a build, unless the node is lost and the
+/// build can no longer be copied.
 fn refuse_if_it_has_the_only_copy(
     state: &State,
     node: &Node,

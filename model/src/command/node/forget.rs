@@ -1,4 +1,4 @@
-//! Nodes are no members any more: what ran there, and what they held, is forgotten with them.
+//! Removes nodes from the state, with their frontends and replicas.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +9,7 @@ use crate::{
     ids::{EnvironmentKey, NodeId},
 };
 
-/// Takes nodes out of the state, whatever runs there.
+/// Removes nodes regardless of what runs on them.
 pub(in crate::command) fn forget(state: &mut State, nodes: &BTreeSet<NodeId>) {
     let frontends: Vec<_> = state
         .frontends
@@ -27,7 +27,7 @@ pub(in crate::command) fn forget(state: &mut State, nodes: &BTreeSet<NodeId>) {
     for environment in &touched {
         state.reroute(environment);
     }
-    // A copy on a removed node is no copy.
+    // Remove the nodes from all replica sets.
     let index = state.index;
     let holding: Vec<_> = state
         .builds

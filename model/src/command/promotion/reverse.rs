@@ -1,4 +1,4 @@
-//! Going back on request: `rollback` and `cancel`.
+//! The commands `rollback` and `cancel`.
 
 use std::sync::Arc;
 
@@ -18,7 +18,7 @@ use crate::{
     rollout::Rollout,
 };
 
-/// Copies a release and promotes the copy: the history only grows.
+/// Promotes a copy of an earlier release, so that the release history is append-only.
 pub(in crate::command) fn rollback(
     state: &mut State,
     key: &EnvironmentKey,
@@ -111,7 +111,7 @@ fn last_good(state: &State, environment: &Environment) -> Result<ReleaseId, Reje
         })
 }
 
-/// Reverses what is under way.
+/// Reverts the rollout in progress.
 pub(in crate::command) fn cancel(
     state: &mut State,
     key: &EnvironmentKey,
@@ -132,7 +132,7 @@ pub(in crate::command) fn cancel(
     let describe = format!("fleet env describe {} -a {}", key.name, key.app);
     match rollout.phase {
         Phase::Warming => rollout::fail(state, key, &rollout, &reason, Outcome::Reverted)?,
-        // The first release has taken over, and there is nothing to go back to.
+        // The first release is already active, and there is nothing to roll back to.
         Phase::Guarding { .. } if rollout.outgoing.is_none() => {
             return Err(Rejection::new(
                 Code::RolloutInProgress,

@@ -1,4 +1,4 @@
-//! The steps of a promotion, as the planner asks for them: roll, settle, watch, go back.
+//! Applies the planner's steps of a promotion: roll, settle, complete and revert.
 
 use imbl::OrdMap;
 
@@ -39,7 +39,8 @@ pub(in crate::command) fn advance(
     }
 }
 
-/// One step, worked out anew from the committed state: the bounds hold whatever the planner saw.
+/// Computes the step again from the committed state, so that the bounds hold even if the plan is
+/// stale.
 fn roll(state: &mut State, key: &EnvironmentKey, rollout: &Rollout) -> Result<(), Rejection> {
     let changes = rolling::step(state, rollout);
     if changes.is_empty() {
@@ -78,13 +79,14 @@ fn roll(state: &mut State, key: &EnvironmentKey, rollout: &Rollout) -> Result<()
     Ok(())
 }
 
-/// The incoming release is complete, and the outgoing one gone or on standby: the pointer follows.
+/// Makes the incoming release active once it is complete and the outgoing one is gone or on
+/// standby.
 fn settle(state: &mut State, key: &EnvironmentKey, rollout: &Rollout) -> Result<(), Rejection> {
     move_pointer(state, key, rollout)?;
     if let (Some(incoming), Some(roll)) = (rollout.incoming_key(), rollout.roll())
         && !roll.autoscaled.targets.is_empty()
     {
-        // It was not waited for what autoscaling added: from here on nothing rolls any more.
+        // The rolling update ends here, so start the remaining frontends that autoscaling added.
         set_counts(state, &incoming, &roll.targets);
     }
     touch(state, key);
@@ -200,7 +202,7 @@ fn record_reversal(state: &mut State, rollout: &Rollout, reason: &str) {
     let Some(incoming) = &rollout.incoming else {
         return;
     };
-    // One line of history; what the frontend wrote last stands in the rollout.
+    // The event has only the first line. The frontend's last output stays in the rollout.
     let cause = reason.lines().next().unwrap_or_default();
     let cause = cause.trim_end_matches("; last output:");
     let sentence = match &rollout.outgoing {
@@ -218,8 +220,8 @@ fn record_reversal(state: &mut State, rollout: &Rollout, reason: &str) {
     );
 }
 
-/// The frontends that have to make room now are those of the incoming release, and those of the
-/// outgoing one that are ending already.
+/// Returns how long a rollback may wait for frontends to stop: those of the incoming release, and
+/// those of the outgoing one that are already stopping.
 fn ends_on_the_way_back(state: &State, rollout: &Rollout) -> Millis {
     let loaded = |key: Option<LoadedKey>| state.loaded.get(&key?);
     let (Some(roll), Some(incoming), Some(environment)) = (
@@ -233,7 +235,8 @@ fn ends_on_the_way_back(state: &State, rollout: &Rollout) -> Millis {
     of(Some(incoming)).max(of(loaded(rollout.outgoing_key())))
 }
 
-/// Frontends of the outgoing release that were still to leave are wanted again.
+/// Raises the counts of the outgoing release to keep the frontends that have not been withdrawn
+/// yet.
 fn keep_what_is_left(state: &mut State, rollout: &Rollout) {
     let (Some(roll), Some(outgoing)) = (rollout.roll(), rollout.outgoing_key()) else {
         return;
@@ -250,7 +253,7 @@ fn keep_what_is_left(state: &mut State, rollout: &Rollout) {
     }
 }
 
-/// The outgoing release is back, as far as it can be.
+/// Ends a rollback, even if the outgoing release is not fully healthy.
 fn reverted(state: &mut State, key: &EnvironmentKey, rollout: &Rollout) -> Result<(), Rejection> {
     let (Phase::Reverting { reason }, Some(roll)) = (&rollout.phase, rollout.roll()) else {
         return Err(Rejection::stale(format_args!("the promotion in {key}")));
@@ -272,8 +275,7 @@ fn reverted(state: &mut State, key: &EnvironmentKey, rollout: &Rollout) -> Resul
                 change_status(state, &incoming, LoadedStatus::Running)?;
             }
             (None, Some(_)) => change_status(state, &incoming, LoadedStatus::Unloading)?,
-            // The first release of an environment has nothing to return to; it is kept to be
-            // looked at.
+            // A failed first release stays loaded, so that the user can inspect it.
             (None, None) => change_status(
                 state,
                 &incoming,

@@ -1,4 +1,4 @@
-//! Who votes, on clusters made by hand, and that changes come to an end.
+//! Tests the choice of voters, and that membership changes converge.
 
 use proptest::prelude::*;
 
@@ -31,7 +31,7 @@ fn node(id: u64, zone: &str) -> Node {
     }
 }
 
-/// A cluster whose members are all heard and have everything, until told otherwise.
+/// A cluster whose members initially all respond and have caught up.
 struct Cluster {
     state: State,
     membership: Membership,
@@ -59,7 +59,7 @@ impl Cluster {
         self
     }
 
-    /// Carries out what is due until nothing is; the changes in words.
+    /// Applies changes until none is due, and returns them as text.
     fn settle(&mut self) -> Vec<String> {
         let mut said = Vec::new();
         for _ in 0..40 {
@@ -120,7 +120,7 @@ fn zones_come_before_ids() {
     assert_eq!(spread.voters(), [1, 2, 3, 4, 5]);
     let spread = Cluster::of(&["a", "a", "b", "c"]);
     assert_eq!(spread.voters(), [1, 3, 4]);
-    // Without labels every node is a zone of its own.
+    // Without labels, each node counts as its own zone.
     assert_eq!(Cluster::of(&["", "", "", ""]).voters(), [1, 2, 3]);
 }
 
@@ -221,8 +221,8 @@ fn any_node() -> impl Strategy<Value = (u8, u8, bool, bool, bool, u64)> {
 }
 
 proptest! {
-    /// Whatever is asked of the nodes and whoever is silent: changes end, somebody votes, and the
-    /// voters are as many as there should be of those who can.
+    /// For any node settings and failures, the changes converge to a non-empty set of voters that
+    /// is as large as the eligible nodes allow.
     #[test]
     fn changes_come_to_an_end(nodes in proptest::collection::vec(any_node(), 1..9)) {
         let mut cluster = Cluster::of(&vec![""; nodes.len()]);

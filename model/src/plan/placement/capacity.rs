@@ -1,7 +1,7 @@
-//! What the frontends and jobs of a node have requested, against what it has.
+//! Compares the resource requests on a node with its capacity.
 //!
-//! A request is a promise of room, not a bound (docs/manifest.md): a service that requests nothing
-//! fits anywhere, and a node that has not said what it has is not asked.
+//! A request is a reservation, not a limit. A service without requests fits on any node, and a node
+//! that has not reported its capacity accepts any request.
 
 use std::collections::BTreeMap;
 
@@ -21,7 +21,7 @@ pub struct Requested {
 }
 
 impl Requested {
-    /// Of the frontends and jobs of a node that run, or are about to, or have not ended yet.
+    /// Returns the sum for the live frontends and active jobs of a node.
     #[must_use]
     pub fn on(state: &State, node: NodeId) -> Self {
         let mut sum = Self::default();
@@ -33,7 +33,7 @@ impl Requested {
         sum
     }
 
-    /// By node, of all nodes at once.
+    /// Returns the sum for every node.
     pub(super) fn everywhere(state: &State) -> BTreeMap<NodeId, Self> {
         let mut sums: BTreeMap<NodeId, Self> = BTreeMap::new();
         for frontend in state.frontends.values().filter(|f| f.is_live()) {
@@ -50,14 +50,14 @@ impl Requested {
     }
 
     pub(super) fn add(&mut self, request: Resources) {
-        // Requests are as large as people write them.
+        // Users can request arbitrarily large values.
         let (cpu, memory) = (request.cpu_millicores, request.memory_bytes);
         let add = |sum: u64, more: u64| sum.saturating_add(more);
         self.cpu_millicores = add(self.cpu_millicores, u64::from(cpu.unwrap_or(0)));
         self.memory_bytes = add(self.memory_bytes, memory.unwrap_or(0));
     }
 
-    /// Whether a node has the CPU, and whether it has the memory, for one more.
+    /// Returns whether the node has enough CPU and enough memory for `request`.
     pub(super) fn leaves_room(self, node: &Node, request: Resources) -> (bool, bool) {
         let Some(facts) = &node.facts else {
             return (true, true);

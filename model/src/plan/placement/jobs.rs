@@ -1,4 +1,4 @@
-//! Where a job goes. It passes the filters of its service, and two of its own.
+//! Chooses the node for a job, with the filters of its service and two additional ones.
 
 use std::{cmp::Reverse, collections::BTreeMap};
 

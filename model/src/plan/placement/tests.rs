@@ -1,4 +1,4 @@
-//! Labels and agents, on nodes made by hand.
+//! Tests placement with labels, resource requests and agents.
 
 use std::sync::Arc;
 
@@ -92,7 +92,7 @@ fn state(change: impl FnOnce(&mut Service)) -> State {
     }
 }
 
-/// Where so many frontends go, one after the other; the reasons once there is no place.
+/// Places `count` frontends, and returns the node or the refusals for each.
 fn places(state: &State, count: usize) -> Vec<String> {
     let mut tally = Tally::of(state, Time::default());
     let place = |_| match tally.place(&key(), &web()) {
@@ -128,7 +128,7 @@ fn labels_that_draw_come_before_spreading_and_never_forbid() {
                 .into();
         })
     };
-    // Summed, node 2 has 3, node 1 has 1 and node 3 has 2.
+    // The summed weights are 1 for node 1, 3 for node 2, and 2 for node 3.
     let both = drawn([(1, "disk", "ssd"), (2, "zone", "b")]);
     assert_eq!(places(&both, 2), ["2", "2"]);
     let none = drawn([(1, "disk", "tape"), (1, "zone", "c")]);
@@ -170,7 +170,7 @@ fn requests_are_held_against_what_a_node_has() {
     ] {
         state.nodes.get_mut(&NodeId(id)).unwrap().facts = facts;
     }
-    // The last has not said what it has and takes them all; the others two and one.
+    // Nodes 1 and 2 have capacity for two and one. Node 3 reported none, so it takes the rest.
     let places = places(&state, 6);
     let on = |node: &str| places.iter().filter(|place| *place == node).count();
     assert_eq!((on("1"), on("2"), on("3")), (2, 1, 3), "{places:?}");
@@ -184,7 +184,7 @@ fn an_agent_is_never_two_on_a_node() {
     let mut agents = state(|web| web.agent = true);
     let full = "3 run their agent already";
     assert_eq!(places(&agents, 4), ["1", "2", "3", full]);
-    // One that was told to stop is still there until it has ended.
+    // A stopping agent blocks its node until it has ended.
     let mut frontend = Frontend {
         id: FrontendId(1),
         loaded: key(),

@@ -1,6 +1,7 @@
-//! Frontends leave a node that is drained. Most of them surge: a replacement starts elsewhere, gets
-//! healthy, and the old one leaves (see `fill`). Here is what is different for singletons, of which
-//! there is never a second, for agents, which belong to their node, and after the deadline.
+//! The special cases of draining a node: singletons, agents and the deadline.
+//!
+//! Other frontends are withdrawn once their replacement on another node is healthy
+//! (`reconcile_slot`).
 
 use super::{Draft, Work, leave};
 use crate::{
@@ -14,7 +15,7 @@ use crate::{
     report::{Reason, Waiting},
 };
 
-/// What is left when the deadline of a drain is over goes, replaced or not.
+/// Stops the frontends that remain after the deadline of a drain, even without a replacement.
 pub(super) fn force(state: &State, draft: &mut Draft) {
     for node in state.nodes.values().filter(|node| node.draining) {
         if !node.drain_is_forced(draft.now) {
@@ -31,8 +32,8 @@ pub(super) fn force(state: &State, draft: &mut Draft) {
     }
 }
 
-/// Lets agents go that are alone on a node that is drained; answers how many healthy ones are on
-/// such nodes. Until all else is gone they stay: what is still there may need them.
+/// Stops the agents of a draining node once nothing else runs there, because other frontends may
+/// need them. Returns the number of healthy agents on draining nodes.
 pub(super) fn agents(work: &Work<'_>, service: &ServiceName, draft: &mut Draft) -> u32 {
     let state = work.state;
     let is_agent = |frontend: &Frontend| {
@@ -60,8 +61,8 @@ pub(super) fn agents(work: &Work<'_>, service: &ServiceName, draft: &mut Draft) 
     healthy
 }
 
-/// Looks after a slot of a singleton: one on a node that is drained stops first, if another node
-/// can take its place. Answers whether one is still there, so that none may be placed yet.
+/// Stops a singleton on a draining node if another node can take its replacement. Returns whether
+/// the slot still has a live frontend, which blocks placement.
 pub(super) fn one_at_a_time(
     work: &Work<'_>,
     service: &ServiceName,

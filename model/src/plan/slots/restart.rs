@@ -1,4 +1,4 @@
-//! A restart replaces frontends one at a time: of each service one slot has its turn.
+//! Restarts a service one slot at a time.
 
 use super::{Draft, Work, leave};
 use crate::{
@@ -14,13 +14,13 @@ use crate::{
 #[derive(Clone, Copy)]
 pub(super) struct Turn {
     pub(super) slot: u32,
-    /// Of this service there may never be two: the old one stops before the new one starts.
+    /// The old frontend must stop before the new one starts.
     pub(super) stop_first: bool,
-    /// Frontends placed before are outdated.
+    /// Frontends placed before this time are outdated.
     since: Time,
 }
 
-/// The lowest slot that still has a frontend from before the restart.
+/// Returns the lowest slot with a frontend from before the restart.
 pub(super) fn turn(
     work: &Work<'_>,
     service: &ServiceName,
@@ -50,8 +50,8 @@ pub(super) fn turn(
     })
 }
 
-/// Where the old frontend goes before the new one is there, nothing is risked: the last one replaced
-/// must be healthy, and the next one must have a place.
+/// Returns the next slot of a service that stops first. The previous replacement must be healthy,
+/// and a node must be able to take the next one.
 fn next_to_stop(
     work: &Work<'_>,
     service: &ServiceName,
@@ -90,8 +90,8 @@ fn next_to_stop(
     next.copied()
 }
 
-/// Whether a frontend of the service is still ending, or one placed since the restart is not yet
-/// healthy, or about to be placed.
+/// Whether a replacement is in progress: an old frontend is stopping, or a new one is about to be
+/// placed or not yet healthy.
 fn is_replacing(
     work: &Work<'_>,
     service: &ServiceName,
@@ -102,15 +102,15 @@ fn is_replacing(
     let under_way = |frontend: &Frontend| {
         frontend.desired != Desired::Run
             || frontend.placed >= since && !frontend.healthy()
-            // It is forgotten by this very plan, and only the next one sees that its slot is empty.
+            // This plan removes it, so only the next plan sees the empty slot.
             || frontend.observed.phase.has_ended()
     };
-    // Nobody waits for those of lost nodes.
+    // Frontends on lost nodes do not block the restart.
     let mut known = work
         .state
         .frontends_of(work.key)
         .filter(|f| f.service == *service && f.observed.phase != Phase::Lost);
-    // An empty slot that no node can fill is nobody's turn.
+    // An empty slot that no node can fill does not block the restart.
     let to_fill = || {
         !group.vacant(work.wanted(service)).is_empty()
             && refusals_without(work, service, &[], now).is_empty()
@@ -118,7 +118,7 @@ fn is_replacing(
     known.any(under_way) || to_fill()
 }
 
-/// Why no node would take another frontend of the service if `gone` were not there.
+/// Returns why no node would accept another frontend even after `gone` have stopped.
 fn refusals_without(
     work: &Work<'_>,
     service: &ServiceName,

@@ -1,15 +1,14 @@
-//! A release gives way in a rolling update: fewer and fewer of its frontends are wanted, and which
-//! slot they hold does not matter any more.
+//! Scales a release down during a rolling update.
 //!
-//! The best stay: those that serve before those that do not, so that a count which shrinks never
-//! takes a healthy one while a broken one is left.
+//! Slot numbers are ignored. Unhealthy frontends stop first, so a healthy one is never stopped
+//! while a broken one remains.
 
 use std::{cmp::Reverse, collections::BTreeSet};
 
 use super::{Draft, Work, forget, leave, rested};
 use crate::{frontend::Frontend, ids::ServiceName, plan::placement, state::Group};
 
-/// Sends away what is too many; answers which slots to fill, where even the best are too few.
+/// Stops surplus frontends, and returns the slots to fill if too few remain.
 pub(super) fn plan(work: &Work<'_>, service: &ServiceName, draft: &mut Draft) -> Vec<u32> {
     let Some(group) = work.state.group(work.key, service) else {
         return refill(work, service, &Group::default(), draft);
@@ -31,7 +30,8 @@ fn give_way(frontend: &Frontend, draft: &mut Draft) {
     leave(frontend, "replaced by another release", draft);
 }
 
-/// Keeps the `room` best of those that are not healthy; answers how much room is left.
+/// Keeps the best `capacity` frontends of those that are not healthy, and returns the unused
+/// capacity.
 fn ailing(work: &Work<'_>, group: &Group, room: u32, draft: &mut Draft) -> u32 {
     let mut left = Vec::new();
     let ailing = group.not_healthy();
@@ -53,7 +53,7 @@ fn ailing(work: &Work<'_>, group: &Group, room: u32, draft: &mut Draft) -> u32 {
     room - left.len() as u32
 }
 
-/// The healthy ones to let go: on nodes that are drained first, then those of the highest slots.
+/// Returns the healthy frontends to stop: those on draining nodes first, then the highest slots.
 fn surplus<'a>(
     work: &'a Work<'_>,
     service: &ServiceName,

@@ -1,4 +1,4 @@
-//! `step`: Fleet's thresholds, rates, grace period and windows (surface.md A.3, A.4).
+//! The `step` policy: CPU thresholds, fixed rates and a grace period.
 
 use super::{Decision, DecisionInput, Hold};
 use crate::{
@@ -10,7 +10,7 @@ pub(super) fn decide(question: &DecisionInput<'_>, step: &Step) -> Decision {
     let now = question.now;
     let desired = question.desired;
     let up = {
-        // Frontends that start, and those that nobody heard of, count as idle.
+        // Frontends that are starting or have no report count as idle.
         let starting = desired.saturating_sub(question.ready);
         let idle = u64::from(question.unheard()) + u64::from(starting);
         mean(question, Step::UP_WINDOW, idle)
@@ -36,7 +36,7 @@ pub(super) fn decide(question: &DecisionInput<'_>, step: &Step) -> Decision {
     {
         let readings = vec![reading(Step::UP_WINDOW, up, step.up_percent, more)];
         let held = filled(Step::UP_WINDOW).or_else(|| {
-            // The maximum is said first: no wait would change it.
+            // At the maximum, report that instead of the grace period: waiting would not help.
             let possible = question.limits().max > desired;
             question
                 .resting(question.history.changed(), step.grace)
@@ -71,8 +71,8 @@ pub(super) fn decide(question: &DecisionInput<'_>, step: &Step) -> Decision {
     }
 }
 
-/// Mean CPU of all frontends over a window, in thousandths of a percent of what one requests;
-/// `idle` more of them are reckoned to have done nothing. `None`: nothing was heard.
+/// Returns the mean CPU use in `window`, in thousandths of a percent of the request, with `idle`
+/// additional frontends at zero. `None` without samples.
 fn mean(question: &DecisionInput<'_>, window: Millis, idle: u64) -> Option<u64> {
     let Totals {
         reported_ms,
@@ -83,7 +83,7 @@ fn mean(question: &DecisionInput<'_>, window: Millis, idle: u64) -> Option<u64> 
     if reported_ms == 0 {
         return None;
     }
-    // usec / ms is thousandths of a core; of the request in thousandths of a percent, x 100,000.
+    // usec / ms gives millicores. The factor 100,000 converts a ratio to thousandths of a percent.
     let request_ms = u128::from(all_ms) * u128::from(question.size.cpu_millicores.max(1));
     let share = u128::from(cpu_usec) * 100_000 / request_ms;
     Some(u64::try_from(share).unwrap_or(u64::MAX))

@@ -1,12 +1,15 @@
-//! `target`: as many frontends as carry the load with each at its target.
+//! The `target` policy: runs as many frontends as keep each one at its target.
 //!
-//! For each signal, `asks = ceil(load / target)`, with the load of all frontends together and the
-//! target of one. The load is the mean of the slow window, or of the fast one in a burst: once that asks
-//! for twice what is ready, or the ready ones are saturated, until nothing grew by it for the length of
-//! the slow one. What saturated frontends cannot show, their ingresses know ([`Aim::demand`]). To shrink
-//! it is the highest such mean of the cooldown, and no less than what the count grew to in that time, so
-//! that a load that comes and goes faster keeps the count it needs when it is high. The signal that asks
-//! for most wins.
+//! For each signal, `desired = ceil(load / target)`, where the load is the total of all frontends
+//! and the target is per frontend. The highest result wins.
+//!
+//! To scale up, the load is the mean of the slow window, or of the fast window during a burst. A
+//! burst begins when the fast window needs twice the ready frontends or they are saturated. It ends
+//! one slow window after the last increase that it caused. The load of saturated frontends is
+//! estimated from the request counts of the ingresses ([`SignalTarget::demand`]).
+//!
+//! To scale down, the load is the highest mean within the cooldown, and an increase is kept for the
+//! cooldown. A load that fluctuates faster therefore keeps the count that its peaks need.
 
 use super::{Cause, Decision, DecisionInput, Hold};
 use crate::{
@@ -43,12 +46,12 @@ pub(super) fn decide(question: &DecisionInput<'_>, target: &Target) -> Decision 
         .map(|reading| reading.desired)
         .max()
         .unwrap_or(0);
-    // A load just below what the count is meant for is no reason either.
+    // Do not scale down within the tolerance.
     let well_below = peaks
         .iter()
         .all(|peak| percent(peak.value, peak.limit, desired) < u128::from(100 - TOLERANCE_PERCENT));
     if least < desired && well_below && desired > question.least() {
-        // What it grew to was asked for then, by whatever window: no less within the cooldown.
+        // Keep an increase for the cooldown, whichever window caused it.
         let asked = question.history.set.max(question.history.grew);
         let waited = question.resting(asked, target.cooldown).or_else(|| {
             let long = target.cooldown > reach;
@@ -61,7 +64,7 @@ pub(super) fn decide(question: &DecisionInput<'_>, target: &Target) -> Decision 
         };
     }
     match unsound {
-        // Nothing could be lowered anyway, and what was heard asks for nothing else.
+        // The count is at its minimum, so an unfilled window is not an obstacle.
         Some(Hold::Filling { .. }) if desired <= question.least() && !now.is_empty() => {
             question.hold(Hold::Steady, readings(now))
         }
@@ -70,27 +73,28 @@ pub(super) fn decide(question: &DecisionInput<'_>, target: &Target) -> Decision 
     }
 }
 
-/// Frontends that were saturated for so long may lack more than they show: what they used and what came in
-/// this time is what there is to do. Six seconds still hold what was before a leap.
+/// The window for estimating the demand on saturated frontends. It is shorter than the fast window,
+/// which still includes the time before a spike.
 const SATURATION_WINDOW: Millis = Millis::seconds(2);
 const SECOND: Millis = Millis::seconds(1);
 
 /// A signal with a target.
 struct Aim {
     signal: Signal,
-    /// Of one frontend, in thousandths of the signal's unit; never 0.
+    /// The target per frontend, in thousandths of the signal's unit; never 0.
     limit: u64,
     scale: Scale,
 }
 
-/// How an amount over time becomes a value in thousandths: times, divided by (and by the time).
+/// The numerator and denominator that convert an amount per millisecond to thousandths of the
+/// signal's unit.
 #[derive(Clone, Copy)]
 struct Scale(u128, u128);
 
 impl Aim {
     fn of(question: &DecisionInput<'_>, target: &Target, signal: Signal) -> Option<Self> {
         let (limit, scale) = match signal {
-            // usec / ms is thousandths of a core.
+            // usec / ms gives millicores.
             Signal::Cpu => {
                 let request = u128::from(question.size.cpu_millicores.max(1));
                 (target.cpu_percent?, Scale(100_000, request))
@@ -102,7 +106,7 @@ impl Aim {
                     Scale(100_000, u128::from(request.max(1))),
                 )
             }
-            // Thousandths a second are so many a millisecond.
+            // Converts requests per millisecond to thousandths per second.
             Signal::Requests => (target.rps?, Scale(1_000_000, 1)),
             Signal::InFlight => (target.concurrency?, Scale(1000, 1)),
         };
@@ -113,8 +117,8 @@ impl Aim {
         })
     }
 
-    /// What it asks for now, and whether that is beyond the tolerance; `None` before there is
-    /// anything to say.
+    /// Returns the current reading and whether it exceeds the tolerance; `None` until the fast
+    /// window is filled.
     fn now(&self, question: &DecisionInput<'_>) -> Option<(Reading, bool)> {
         let age = self.heard(question).age(question.now);
         if age < Target::FAST_WINDOW {
@@ -141,7 +145,7 @@ impl Aim {
         Some((reading, load > u128::from(100 + TOLERANCE_PERCENT)))
     }
 
-    /// The amount of a window, with the silent reckoned as those that were heard.
+    /// Returns the total in `window`, extrapolated to the frontends without reports.
     fn load(&self, question: &DecisionInput<'_>, window: Millis) -> u64 {
         let flow = question.signals.over(window, question.now);
         let amount = self.amount(&flow);
@@ -156,17 +160,17 @@ impl Aim {
         }
     }
 
-    /// CPU time that [`SATURATION_WINDOW`] asks for when the processors are all in use: what was used, or
-    /// what the requests take that came then, if that is clearly more.
+    /// Returns the CPU time needed in [`SATURATION_WINDOW`] if the frontends are saturated: the
+    /// measured time, or an estimate from the requests if that is clearly higher.
     ///
-    /// A service that uses all it has shows no more than that, however much it lacks: at a target of
-    /// 60 % it asks for 1.67 times what is ready and never for [`Target::BURST`]. Its ingresses know
-    /// what came. Times the CPU time of a good answer, as the slow window has it: of what was sent
-    /// then and is neither failed nor in flight beyond what was before.
+    /// Saturated frontends cannot use more than 100 %. At a target of 60 %, their CPU use suggests
+    /// 1.67 times the ready count and never reaches [`Target::BURST`]. The estimate multiplies the
+    /// requests that the ingresses sent by the CPU time per successful request in the slow window.
+    /// Successful requests are those sent, minus errors and the increase of requests in flight.
     fn demand(&self, question: &DecisionInput<'_>, slow: Millis) -> Option<u64> {
         let over = |window, now| question.signals.over(window, now);
         let lately = over(SATURATION_WINDOW, question.now);
-        // usec / ms is thousandths of a core.
+        // usec / ms gives millicores.
         let all = u128::from(lately.reported_ms) * u128::from(question.size.cpu_millicores);
         let most = u128::from(Target::SATURATED_PERCENT);
         let saturated = all > 0 && u128::from(lately.cpu_usec) * 100 >= all * most;
@@ -184,13 +188,13 @@ impl Aim {
         let good = good.filter(|good| *good > 0)?;
         let came = lately.requests;
         let usec = u128::from(came) * u128::from(cpu_usec) / u128::from(good);
-        // They show it all, give or take what a mean of two seconds is worth.
+        // An estimate within the tolerance is noise of the short window.
         let shown = self.load(question, SATURATION_WINDOW);
         let beyond = usec * 100 > u128::from(shown) * u128::from(100 + TOLERANCE_PERCENT);
         Some(u64::try_from(usec).ok().filter(|_| beyond).unwrap_or(shown))
     }
 
-    /// The most it asked for within the cooldown.
+    /// Returns the highest reading within the cooldown.
     fn peak(&self, question: &DecisionInput<'_>, reach: Millis) -> Reading {
         let windows = (Target::SLOW_WINDOW, Target::FAST_WINDOW);
         let (slow, fast) = question
@@ -240,24 +244,24 @@ impl Aim {
     }
 }
 
-/// Time of ready frontends that nobody heard of, in ms, each for itself: what is missing of a window, of
-/// those that are silent now.
+/// Returns the frontend-milliseconds that are missing in `window` because ready frontends do not
+/// report.
 ///
-/// Ingresses spread requests over all that are ready, so those that were heard stand for the others. They
-/// do for at most as many as they are themselves: a few that are heard by chance are no measure of many.
+/// Ingresses spread requests evenly, so the reporting frontends represent the others. The result is
+/// at most `reported_ms`, because a small sample cannot represent a large group.
 fn silent(question: &DecisionInput<'_>, window: Millis, heard_ms: u64) -> u64 {
     let of = |count: u32| u64::from(count).saturating_mul(window.0);
     let missing = of(question.ready).saturating_sub(heard_ms);
     missing.min(of(question.unheard())).min(heard_ms)
 }
 
-/// CPU of so many frontends that use nearly all they request.
+/// Returns the total CPU reading at which `ready` frontends are saturated.
 fn saturated(ready: u32) -> u64 {
     u64::from(ready) * u64::from(Target::SATURATED_PERCENT) * 1000
 }
 
-/// Whether the count grew by the fast window, or by what came to the saturated, within the length of the
-/// slow one, which still holds the time before the burst.
+/// Whether a burst increased the count within the slow window, which then still includes the time
+/// before the burst.
 fn bursting(question: &DecisionInput<'_>) -> bool {
     let recent = |decision: &&Decision| question.now.since(decision.at) < Target::SLOW_WINDOW;
     let decisions = question.history.decisions.iter().rev();
@@ -267,7 +271,7 @@ fn bursting(question: &DecisionInput<'_>) -> bool {
     })
 }
 
-/// A load in percent of what `count` frontends at their target carry.
+/// Returns the load in percent of the capacity of `count` frontends at their target.
 fn percent(value: u64, limit: u64, count: u32) -> u128 {
     u128::from(value) * 100 / (u128::from(limit) * u128::from(count)).max(1)
 }

@@ -1,4 +1,4 @@
-//! The bounds of a promotion, worked out from the manifest and the frontends alone.
+//! Checks the bounds of a promotion, using only the manifest and the frontends.
 
 use std::collections::BTreeSet;
 
@@ -11,10 +11,10 @@ use fleet_model::{
     rollout::Rollout,
 };
 
-/// By no step of the planner's own are healthy frontends fewer than the minimum, or all there are
-/// more than the maximum, unless they were before.
+/// No command of the planner reduces the healthy frontends below the minimum, or increases all
+/// frontends above the maximum.
 pub(super) fn bounds_hold(before: &State, after: &State, said: &str) {
-    // A drained node is left at the cost of one frontend more, and whose node is lost is not there.
+    // A drain needs an extra frontend, so the bounds do not apply.
     let calm = |state: &State| state.nodes.values().all(|node| !node.draining);
     if !calm(before) || !calm(after) {
         return;
@@ -29,8 +29,8 @@ pub(super) fn bounds_hold(before: &State, after: &State, said: &str) {
             continue;
         };
         for (service, count) in &roll.targets {
-            // A service the outgoing release has less of, or more, is bounded by either count. What
-            // autoscaling added meanwhile is room for more, and not to be kept.
+            // If the two releases have different counts, the looser bound applies. Frontends that
+            // autoscaling added raise only the maximum.
             let began = |count: u32, grown: &imbl::OrdMap<ServiceName, u32>| {
                 count - grown.get(service).copied().unwrap_or(0)
             };
@@ -54,7 +54,7 @@ pub(super) fn bounds_hold(before: &State, after: &State, said: &str) {
                 is.healthy,
                 was.healthy
             );
-            // A release that stood before with more may have lost ones replaced.
+            // A release that was already loaded with a higher count may replace its lost frontends.
             let stood = roll.incoming.as_ref().and_then(|stood| stood.get(service));
             let maximum = bounds(deployment, high).maximum;
             let maximum = maximum.max(stood.copied().unwrap_or(0));

@@ -1,4 +1,4 @@
-//! Generates random moves.
+//! Generates random actions.
 
 use super::*;
 use crate::properties::{access, anew, certificates};
@@ -144,7 +144,7 @@ fn command() -> impl Strategy<Value = Command> {
     ]
 }
 
-/// Changes of a node beside draining and removing.
+/// Generates node changes.
 fn node_change() -> impl Strategy<Value = NodeChange> {
     let label = |zone: u8| [("zone".to_owned(), format!("z{zone}"))].into();
     prop_oneof![

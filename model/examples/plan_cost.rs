@@ -24,10 +24,10 @@ fn main() -> Result<(), &'static str> {
     };
     let mut cluster = Cluster::new(frontends);
     cluster.roll_half_way();
-    let load = cluster.load();
+    let observations = cluster.observations();
     let mut commands = 0;
     for _ in 0..rounds {
-        let planned = plan(&cluster.state, &load, cluster.state.now);
+        let planned = plan(&cluster.state, &observations, cluster.state.now);
         commands += planned.commands.len();
     }
     assert!(
@@ -88,10 +88,10 @@ impl Cluster {
     }
 
     /// Plans and simulates the workers until `max` frontends have become healthy.
-    fn settle(&mut self, most: u32) {
+    fn settle(&mut self, max: u32) {
         let mut healthy = 0;
         loop {
-            let planned = plan(&self.state, &self.load(), self.state.now);
+            let planned = plan(&self.state, &self.observations(), self.state.now);
             let stopped = self.stopped();
             let idle = planned.commands.is_empty() && stopped.is_empty();
             for command in planned.commands.into_iter().chain(stopped) {
@@ -101,11 +101,11 @@ impl Cluster {
                 continue;
             }
             let pending: Vec<Command> = self.pending();
-            let room = (most - healthy) as usize;
-            if pending.is_empty() || room == 0 {
+            let remaining = (max - healthy) as usize;
+            if pending.is_empty() || remaining == 0 {
                 return;
             }
-            for report in pending.into_iter().take(room) {
+            for report in pending.into_iter().take(remaining) {
                 self.commit(report);
                 healthy += 1;
             }
@@ -143,7 +143,7 @@ impl Cluster {
             .collect()
     }
 
-    fn load(&self) -> Observations {
+    fn observations(&self) -> Observations {
         let facts = IngressObservation {
             last_seen: self.state.now,
             applied: self.state.route_version,
@@ -170,7 +170,7 @@ impl Cluster {
             ..Service::new(Run::Argv(vec!["./web".to_owned()]))
         };
         let Ok(web) = ServiceName::parse("web") else {
-            unreachable!("a name that fits")
+            unreachable!("a valid name")
         };
         let manifest = Manifest {
             services: [(web, service)].into(),
@@ -224,6 +224,6 @@ impl Cluster {
 fn key() -> EnvironmentKey {
     match (AppName::parse("shop"), EnvironmentName::parse("prod")) {
         (Ok(app), Ok(name)) => EnvironmentKey { app, name },
-        _ => unreachable!("names that fit"),
+        _ => unreachable!("valid names"),
     }
 }

@@ -21,8 +21,8 @@ use fleet_model::{
     time::Millis,
 };
 
-const EACH: u32 = 10;
-const OF_APP: u32 = 10;
+const FRONTENDS_PER_SERVICE: u32 = 10;
+const SERVICES_PER_APP: u32 = 10;
 const NODES: u64 = 100;
 /// Enough samples for a decision.
 const SECONDS: u64 = 24;
@@ -36,20 +36,20 @@ fn main() -> Result<(), &'static str> {
     let mut cluster = Cluster::new(services);
     // All services report, often enough to leave no gap.
     for second in (0..SECONDS).step_by(8) {
-        cluster.hear(second, services);
+        cluster.report(second, services);
     }
     // Take a snapshot first, so that only the services with new samples are due.
     cluster.signals.snapshot(cluster.at(SECONDS));
-    cluster.hear(SECONDS, changed);
+    cluster.report(SECONDS, changed);
     let now = cluster.at(SECONDS);
-    let load = cluster.load(now);
+    let observations = cluster.observations(now);
     let mut commands = 0;
     for _ in 0..rounds {
-        commands += plan(&cluster.state, &load, now).commands.len();
+        commands += plan(&cluster.state, &observations, now).commands.len();
     }
     assert!(
         rounds == 0 || changed == 0 || commands > 0,
-        "nothing was asked for"
+        "no service was scaled"
     );
     Ok(())
 }
@@ -82,7 +82,7 @@ impl Cluster {
             nodes: state.nodes.keys().copied().collect(),
             state,
         };
-        for app in 0..services.div_ceil(OF_APP) {
+        for app in 0..services.div_ceil(SERVICES_PER_APP) {
             cluster.app(app);
         }
         cluster
@@ -98,7 +98,7 @@ impl Cluster {
             Command::SetLimits {
                 environment: key.clone(),
                 limits: Limits {
-                    min: EACH,
+                    min: FRONTENDS_PER_SERVICE,
                     max: 100,
                 },
             },
@@ -106,7 +106,7 @@ impl Cluster {
                 app: key.app.clone(),
                 name: "aaaa111".to_owned(),
                 message: String::new(),
-                digest: fits(digest),
+                digest: valid(digest),
                 size: 1,
                 manifest: Arc::new(manifest()),
                 replica: NodeId(1),
@@ -116,7 +116,7 @@ impl Cluster {
                 layers: Vec::new(),
             }),
             Command::RecordCopy {
-                digest: fits(Digest::parse(&format!("{number:064x}"))),
+                digest: valid(Digest::parse(&format!("{number:064x}"))),
                 node: self.nodes[1],
             },
             Command::Load {
@@ -128,7 +128,7 @@ impl Cluster {
             commit(&mut self.state, command);
         }
         let loaded = self.state.loaded_in(&key).map(|(key, _)| key.clone());
-        let loaded = fits(loaded.last());
+        let loaded = valid(loaded.last());
         self.activate(&loaded);
     }
 
@@ -141,11 +141,9 @@ impl Cluster {
         if let Some(environment) = state.environments.get_mut(&key.environment) {
             environment.active = Some(key.release.clone());
         }
-        for (service, slot) in manifest()
-            .services
-            .into_keys()
-            .flat_map(|service| (1..=EACH).map(move |slot| (service.clone(), slot)))
-        {
+        for (service, slot) in manifest().services.into_keys().flat_map(|service| {
+            (1..=FRONTENDS_PER_SERVICE).map(move |slot| (service.clone(), slot))
+        }) {
             let id = state.next_frontend;
             state.next_frontend += 1;
             state.put_frontend(Frontend {
@@ -173,9 +171,9 @@ impl Cluster {
     }
 
     /// Reports the frontends of the first `services` as saturated, so that they must be scaled.
-    fn hear(&mut self, second: u64, services: u32) {
+    fn report(&mut self, second: u64, services: u32) {
         let now = self.at(second);
-        let frontends = 1..=u64::from(services * EACH);
+        let frontends = 1..=u64::from(services * FRONTENDS_PER_SERVICE);
         let mut of_nodes: BTreeMap<NodeId, Vec<FrontendUsage>> = BTreeMap::new();
         for id in frontends.clone() {
             let node = self.nodes[id as usize % self.nodes.len()];
@@ -204,7 +202,7 @@ impl Cluster {
             .traffic(&self.state, NodeId(1), 1, now, &traffic);
     }
 
-    fn load(&mut self, now: Time) -> Observations {
+    fn observations(&mut self, now: Time) -> Observations {
         let facts = IngressObservation {
             last_seen: now,
             applied: self.state.route_version,
@@ -231,9 +229,9 @@ fn manifest() -> Manifest {
         },
         ..Service::new(Run::Argv(vec!["./web".to_owned()]))
     };
-    let services = (0..OF_APP).map(|number| {
+    let services = (0..SERVICES_PER_APP).map(|number| {
         let name = ServiceName::parse(&format!("service{number}"));
-        (fits(name.ok()), service.clone())
+        (valid(name.ok()), service.clone())
     });
     Manifest {
         services: services.collect(),
@@ -243,15 +241,15 @@ fn manifest() -> Manifest {
 
 fn key(number: u32) -> EnvironmentKey {
     EnvironmentKey {
-        app: fits(AppName::parse(&format!("app{number}")).ok()),
-        name: fits(EnvironmentName::parse("prod").ok()),
+        app: valid(AppName::parse(&format!("app{number}")).ok()),
+        name: valid(EnvironmentName::parse("prod").ok()),
     }
 }
 
-fn fits<T>(name: Option<T>) -> T {
+fn valid<T>(name: Option<T>) -> T {
     match name {
         Some(name) => name,
-        None => unreachable!("names that fit"),
+        None => unreachable!("valid names"),
     }
 }
 

@@ -220,7 +220,7 @@ impl Order {
 
 impl Managed {
     /// Returns when the current content must be replaced.
-    fn replaces(&self, certificate: &Certificate, issued: &Issued) -> Time {
+    fn replace_at(&self, certificate: &Certificate, issued: &Issued) -> Time {
         match (self.needs_reissue, self.renewal_window) {
             (true, _) => Time::default(),
             (false, Some(window)) => window.renewal(certificate, issued),
@@ -234,8 +234,9 @@ impl Managed {
     pub fn retry_at(name: &str, failures: u32, at: Time) -> Time {
         let last = RETRY_DELAYS.len() - 1;
         let step = usize::try_from(failures.saturating_sub(1)).map_or(last, |n| n.min(last));
-        let rest = RETRY_DELAYS[step];
-        at.plus(rest).plus(spread(name, at, Millis(rest.0 / 4)))
+        let delay = RETRY_DELAYS[step];
+        at.plus(delay)
+            .plus(jitter_within(name, at, Millis(delay.0 / 4)))
     }
 }
 
@@ -243,17 +244,17 @@ impl Managed {
 /// 1/24 of the lifetime. A certificate that was already old when it was stored is kept for half of
 /// its remaining time; otherwise it would be ordered again immediately.
 #[must_use]
-pub fn renewal(name: &str, issued: &Issued, came: Time) -> Time {
+pub fn renewal(name: &str, issued: &Issued, stored: Time) -> Time {
     let ends = issued.ends();
     let life = ends.since(issued.begins);
     let two_thirds = Millis(life.0 / 3 * 2);
-    let jitter = spread(name, issued.begins, Millis(life.0 / 24));
+    let jitter = jitter_within(name, issued.begins, Millis(life.0 / 24));
     let regular = issued.begins.plus(two_thirds).plus(jitter);
-    regular.max(came.plus(Millis(ends.since(came).0 / 2)))
+    regular.max(stored.plus(Millis(ends.since(stored).0 / 2)))
 }
 
 /// Returns a deterministic jitter below `width`, derived from `name` and `time` with 64-bit FNV-1a.
-fn spread(name: &str, time: Time, width: Millis) -> Millis {
+fn jitter_within(name: &str, time: Time, width: Millis) -> Millis {
     const BASIS: u64 = 0xcbf2_9ce4_8422_2325;
     const PRIME: u64 = 0x0000_0100_0000_01b3;
     let bytes = name.bytes().chain(time.0.to_le_bytes());
@@ -266,7 +267,7 @@ fn spread(name: &str, time: Time, width: Millis) -> Millis {
 
 /// Returns as many of `names` as fit in one certificate. Hosts that are already covered come first,
 /// so that a new host never displaces one.
-fn fitting(names: BTreeSet<&String>, issued: Option<&Issued>) -> BTreeSet<String> {
+fn names_that_fit(names: BTreeSet<&String>, issued: Option<&Issued>) -> BTreeSet<String> {
     let has = |name: &&String| issued.is_some_and(|issued| issued.covers(name));
     let (old, new): (Vec<_>, Vec<_>) = names.into_iter().partition(has);
     let all = old.into_iter().chain(new);
@@ -300,8 +301,8 @@ impl State {
     /// Returns the challenge responses that ingresses must serve.
     pub fn challenge_responses(&self) -> impl Iterator<Item = (Method, &ChallengeResponse)> {
         self.orders().flat_map(|(_, managed, order)| {
-            let answers = order.placed.iter().flat_map(|placed| &placed.challenges);
-            answers.map(|answer| (managed.method, answer))
+            let challenges = order.placed.iter().flat_map(|placed| &placed.challenges);
+            challenges.map(|challenge| (managed.method, challenge))
         })
     }
 
@@ -318,7 +319,7 @@ impl State {
         if let Some(named) = named.filter(|named| !named.is_empty()) {
             return named.clone();
         }
-        fitting(self.answered_names(served), certificate.issued.as_deref())
+        names_that_fit(self.active_domains(served), certificate.issued.as_deref())
     }
 
     /// Returns the last error of a certificate, or a warning if its environments have more domains
@@ -331,17 +332,17 @@ impl State {
         if !managed.problem.is_empty() || !managed.domains.is_empty() {
             return managed.problem.clone();
         }
-        let answered = self.answered_names(self.served_by(&certificate.name));
-        match answered.len().saturating_sub(MAX_NAMES) {
+        let domains = self.active_domains(self.served_by(&certificate.name));
+        match domains.len().saturating_sub(MAX_NAMES) {
             0 => String::new(),
             more => format!(
-                "a certificate names at most {MAX_NAMES} hosts: {more} more domains show the cluster's own"
+                "a certificate names at most {MAX_NAMES} hosts: {more} more domains use the self-signed certificate"
             ),
         }
     }
 
     /// Returns the domains of the active releases, without wildcards.
-    fn answered_names<'a>(
+    fn active_domains<'a>(
         &'a self,
         served: impl Iterator<Item = &'a Environment>,
     ) -> BTreeSet<&'a String> {
@@ -366,21 +367,21 @@ impl State {
             return BTreeSet::new();
         };
         let wanted = self.wanted_names(certificate, self.served_by(&certificate.name));
-        let believed = &wanted - &managed.refused;
-        if believed.is_empty() {
+        let valid = &wanted - &managed.refused;
+        if valid.is_empty() {
             return wanted;
         }
         let Some(issued) = &certificate.issued else {
-            return believed;
+            return valid;
         };
         let covers_all = |hosts: &BTreeSet<String>| hosts.iter().all(|host| issued.covers(host));
-        let renews = managed.replaces(certificate, issued) <= self.now;
-        let some_wait = renews || !covers_all(&believed);
-        let some_lose = wanted
+        let renews = managed.replace_at(certificate, issued) <= self.now;
+        let blocks_others = renews || !covers_all(&valid);
+        let drops_covered_host = wanted
             .intersection(&managed.refused)
             .any(|host| issued.covers(host));
-        match some_wait && (!some_lose || issued.expires_soon(self.now)) {
-            true => believed,
+        match blocks_others && (!drops_covered_host || issued.expires_soon(self.now)) {
+            true => valid,
             false => wanted,
         }
     }
@@ -413,7 +414,7 @@ impl State {
             .as_ref()
             .filter(covered)
             .map_or(Time::default(), |issued| {
-                managed.replaces(certificate, issued)
+                managed.replace_at(certificate, issued)
             });
         Some(
             needed

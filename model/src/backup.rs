@@ -100,15 +100,15 @@ impl Backups {
 /// before the clock was set back and count as the oldest.
 #[must_use]
 pub fn surplus<'a>(names: &'a [String], newest: &str, keep: u32) -> Vec<&'a str> {
-    let mut ours: Vec<&str> = names
+    let mut backups: Vec<&str> = names
         .iter()
         .map(String::as_str)
         .filter(|name| name.starts_with(PREFIX) && name.ends_with(SUFFIX))
         .collect();
-    ours.sort_unstable_by_key(|name| (*name <= newest, *name));
-    let kept = ours.len().min(keep as usize);
-    ours.truncate(ours.len() - kept);
-    ours
+    backups.sort_unstable_by_key(|name| (*name <= newest, *name));
+    let kept = backups.len().min(keep as usize);
+    backups.truncate(backups.len() - kept);
+    backups
 }
 
 /// Returns the file name of a scheduled backup. The time comes first, because log indexes restart
@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_is_due_at_once_and_a_failed_one_soon() {
+    fn the_first_backup_is_due_immediately_and_a_failed_one_is_retried() {
         assert_eq!(Backups::default().due(), None);
         assert_eq!(backups(None).due(), Some(Time(0)));
         assert_eq!(backups(Some((5, false))).due(), Some(Time(3_600_005)));
@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_oldest_of_our_own_files_go() {
+    fn only_the_oldest_scheduled_backups_are_deleted() {
         let mut names: Vec<String> = [9, 10, 100, 1_700_000_000_000]
             .map(|at| file_name(Time(at), 7))
             .into();

@@ -82,7 +82,7 @@ impl Build {
         self.content().chain(self.log.iter().map(Blob::parts))
     }
 
-    pub(crate) fn holders_mut(&mut self) -> impl Iterator<Item = (&Digest, &mut OrdSet<NodeId>)> {
+    pub(crate) fn replicas_mut(&mut self) -> impl Iterator<Item = (&Digest, &mut OrdSet<NodeId>)> {
         let blobs = self.layers.iter_mut().chain(&mut self.log);
         std::iter::once((&self.digest, &mut self.replicas))
             .chain(blobs.map(|blob| (&blob.digest, &mut blob.replicas)))
@@ -91,7 +91,7 @@ impl Build {
     /// The lowest number of copies of any part of its content.
     #[must_use]
     pub fn copies(&self) -> usize {
-        let copies = self.content().map(|(.., holders)| holders.len());
+        let copies = self.content().map(|(.., replicas)| replicas.len());
         copies.min().unwrap_or(0)
     }
 

@@ -175,7 +175,7 @@ impl Certificate {
         let ends = self.issued.as_ref()?.ends();
         let reached = |days: &&u32| ends <= now.plus(days_long(**days));
         let due = *WARNING_DAYS.iter().rev().find(reached)?;
-        self.warned.is_none_or(|said| due < said).then_some(due)
+        self.warned.is_none_or(|warned| due < warned).then_some(due)
     }
 
     /// Returns when the next warning will be due.
@@ -310,14 +310,14 @@ mod tests {
     }
 
     #[test]
-    fn the_first_end_of_a_chain_is_its_end() {
+    fn a_chain_expires_with_its_earliest_certificate() {
         assert_eq!(issued(&[], 9, None).ends(), Time(9));
         assert_eq!(issued(&[], 9, Some(7)).ends(), Time(7));
         assert_eq!(issued(&[], 9, Some(70)).ends(), Time(9));
     }
 
     #[test]
-    fn each_warning_comes_once_and_the_nearest_alone() {
+    fn only_the_latest_warning_is_due_and_only_once() {
         // It expires on day 100. Columns: day, last warning, due warning, day of the next warning.
         let table = [
             (69, None, None, Some(70)),
@@ -338,7 +338,7 @@ mod tests {
     }
 
     #[test]
-    fn the_next_key_of_tickets_is_known_before_it_is_used() {
+    fn the_next_ticket_key_is_distributed_before_it_is_used() {
         let key = |id| TicketKey {
             id,
             sealed: [0].into(),
@@ -362,7 +362,7 @@ mod tests {
     }
 
     #[test]
-    fn a_day_that_has_begun_counts_until_the_end_and_not_after_it() {
+    fn days_round_up_before_expiry_and_down_after_it() {
         assert_eq!(days_until(Time(DAY.0 * 3 - 1), Time(0)), 3);
         assert_eq!(days_until(Time(DAY.0 * 3), Time(0)), 3);
         assert_eq!(days_until(Time(7), Time(7)), 0);

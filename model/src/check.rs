@@ -21,31 +21,31 @@ use crate::{
 pub fn violations(state: &State) -> Vec<String> {
     let mut found = Vec::new();
     active_release_is_loaded(state, &mut found);
-    statuses_agree_with_pointers(state, &mut found);
-    frontends_belong(state, &mut found);
-    jobs_belong(state, &mut found);
+    statuses_match_active_release(state, &mut found);
+    frontends_are_consistent(state, &mut found);
+    jobs_are_consistent(state, &mut found);
     incarnations_are_unique(state, &mut found);
     counts_are_in_bounds(state, &mut found);
-    promotions_aim_within_bounds(state, &mut found);
-    indexes_are_true(state, &mut found);
+    promotion_targets_are_in_bounds(state, &mut found);
+    indexes_match_frontends(state, &mut found);
     memory_is_bounded(state, &mut found);
     log_settings_are_valid(state, &mut found);
-    build_steps_are_due(state, &mut found);
+    build_steps_are_valid(state, &mut found);
     timers_have_state(state, &mut found);
     crate::git::check(state, &mut found);
-    trust_is_of_nodes(state, &mut found);
-    certificates_are_there(state, &mut found);
-    whitelists_are_there(state, &mut found);
+    trust_is_consistent(state, &mut found);
+    certificates_are_consistent(state, &mut found);
+    whitelists_are_consistent(state, &mut found);
     crate::ssh::check(state, &mut found);
-    orders_are_few_and_known(state, &mut found);
+    acme_is_consistent(state, &mut found);
     found
 }
 
 /// Job ids are unique, and the build and node of each active job exist.
-fn jobs_belong(state: &State, found: &mut Vec<String>) {
+fn jobs_are_consistent(state: &State, found: &mut Vec<String>) {
     for job in state.jobs.all() {
         if job.id.0 >= state.next_frontend || state.frontends.contains_key(&job.id) {
-            found.push(format!("job {} has no id of its own", job.id));
+            found.push(format!("job {} has an id that is not unique", job.id));
         }
         if !state.environments.contains_key(&job.spec.environment) {
             found.push(format!("job {} has no environment", job.id));
@@ -64,7 +64,7 @@ fn jobs_belong(state: &State, found: &mut Vec<String>) {
 
 /// There are two authorities during a rotation and at most one otherwise. Node certificates belong
 /// to existing nodes.
-fn trust_is_of_nodes(state: &State, found: &mut Vec<String>) {
+fn trust_is_consistent(state: &State, found: &mut Vec<String>) {
     let trust = &state.trust;
     let authorities = trust.authorities.len();
     let expected = match (authorities, trust.rotation.is_some()) {
@@ -75,11 +75,11 @@ fn trust_is_of_nodes(state: &State, found: &mut Vec<String>) {
     if !expected {
         found.push(format!("{authorities} authorities, {:?}", trust.rotation));
     }
-    let strangers = trust
+    let unknown = trust
         .node_certificates
         .keys()
         .filter(|node| !state.nodes.contains_key(*node));
-    found.extend(strangers.map(|node| format!("{node} is no node and has a certificate")));
+    found.extend(unknown.map(|node| format!("{node} has a certificate but is not a node")));
 }
 
 /// A timer without a cursor would never run.
@@ -104,12 +104,12 @@ fn timers_have_state(state: &State, found: &mut Vec<String>) {
 }
 
 /// Environments refer to existing certificates, and every TLS change has a route version.
-fn certificates_are_there(state: &State, found: &mut Vec<String>) {
+fn certificates_are_consistent(state: &State, found: &mut Vec<String>) {
     for environment in state.environments.values() {
         let name = environment.settings.certificate.as_str();
         if !state.certificates.contains_key(name) && name != SELF_SIGNED {
             found.push(format!(
-                "{} has the certificate {name:?}, which is none",
+                "{} has the certificate {name:?}, which does not exist",
                 environment.key
             ));
         }
@@ -117,7 +117,7 @@ fn certificates_are_there(state: &State, found: &mut Vec<String>) {
     for certificate in state.certificates.values() {
         if certificate.route_version > state.tls.route_version {
             found.push(format!(
-                "certificate {} changed in silence",
+                "certificate {} changed without a new route version",
                 certificate.name
             ));
         }
@@ -125,7 +125,7 @@ fn certificates_are_there(state: &State, found: &mut Vec<String>) {
     let keys = &state.tls.tickets.keys;
     let in_order = keys.is_sorted_by(|a, b| a.id < b.id);
     if !in_order || keys.len() > TICKET_KEYS || state.tls.route_version > state.route_version {
-        found.push(format!("what ingresses need for TLS is {:?}", state.tls));
+        found.push(format!("invalid TLS state: {:?}", state.tls));
     }
     if state.certificates.len() > MAX_CERTIFICATES {
         found.push(format!(
@@ -143,12 +143,14 @@ fn log_settings_are_valid(state: &State, found: &mut Vec<String>) {
 }
 
 /// Environments refer to existing whitelists, and the built-in one is unchanged.
-fn whitelists_are_there(state: &State, found: &mut Vec<String>) {
+fn whitelists_are_consistent(state: &State, found: &mut Vec<String>) {
     for environment in state.environments.values() {
         let name = environment.settings.whitelist.as_str();
         if !state.whitelists.contains_key(name) && name != ALLOW_ALL {
             let key = &environment.key;
-            found.push(format!("{key} has the whitelist {name:?}, which is none"));
+            found.push(format!(
+                "{key} has the whitelist {name:?}, which does not exist"
+            ));
         }
     }
     let all = state.whitelists.get(ALLOW_ALL);
@@ -160,29 +162,31 @@ fn whitelists_are_there(state: &State, found: &mut Vec<String>) {
         .values()
         .find(|list| list.rules.len() > MAX_RULES);
     if long.is_some() || state.whitelists.len() > MAX_WHITELISTS {
-        found.push(format!("whitelists have grown: {long:?}"));
+        found.push(format!("whitelists exceed their limits: {long:?}"));
     }
 }
 
 /// ACME orders are within their limits and have an account, and every challenge response has a
 /// route version.
-fn orders_are_few_and_known(state: &State, found: &mut Vec<String>) {
+fn acme_is_consistent(state: &State, found: &mut Vec<String>) {
     let orders = state.orders().count();
     if orders > MAX_CONCURRENT_ORDERS || state.accounts.len() > MAX_ACCOUNTS {
         let accounts = state.accounts.len();
         found.push(format!(
-            "{orders} orders are under way, {accounts} accounts"
+            "{orders} orders are in progress, {accounts} accounts"
         ));
     }
     for (certificate, managed) in state.managed() {
         let name = &certificate.name;
         if !state.accounts.contains_key(&managed.directory) || **name == *SELF_SIGNED {
-            found.push(format!("certificate {name} comes from nobody"));
+            found.push(format!("certificate {name} has no valid ACME account"));
         }
         let order = managed.order.as_ref();
         let placed = order.and_then(|order| order.placed.as_ref());
         if placed.is_some_and(|placed| placed.route_version > state.tls.route_version) {
-            found.push(format!("answers for certificate {name} came in silence"));
+            found.push(format!(
+                "the challenges of certificate {name} have no route version"
+            ));
         }
     }
     let begun = |account: &&Account| account.orders_in_window > ORDERS_PER_WINDOW;
@@ -195,12 +199,12 @@ fn orders_are_few_and_known(state: &State, found: &mut Vec<String>) {
 }
 
 /// Only running builds have a step, and no worker exceeds its limit of steps.
-fn build_steps_are_due(state: &State, found: &mut Vec<String>) {
+fn build_steps_are_valid(state: &State, found: &mut Vec<String>) {
     let mut steps: BTreeMap<NodeId, usize> = BTreeMap::new();
     for build in state.builds.values() {
         let Some(step) = &build.step else { continue };
         if build.status != BuildStatus::Running {
-            found.push(format!("{} is over, and its step is not", build.id));
+            found.push(format!("{} has ended but still has a step", build.id));
         }
         if step.attempt > STEP_ATTEMPTS || step.node.is_some() != (step.attempt > 0) {
             found.push(format!("the step of {} is {step:?}", build.id));
@@ -233,13 +237,13 @@ fn active_release_is_loaded(state: &State, found: &mut Vec<String>) {
     }
 }
 
-fn statuses_agree_with_pointers(state: &State, found: &mut Vec<String>) {
+fn statuses_match_active_release(state: &State, found: &mut Vec<String>) {
     for (key, loaded) in &state.loaded {
         let environment = state.environments.get(&key.environment);
-        let pointed = environment.and_then(|e| e.active.as_ref()) == Some(&key.release);
-        if (loaded.status == LoadedStatus::Active) != pointed {
+        let is_active = environment.and_then(|e| e.active.as_ref()) == Some(&key.release);
+        if (loaded.status == LoadedStatus::Active) != is_active {
             found.push(format!(
-                "{key:?} is {:?}, pointed at: {pointed}",
+                "{key:?} is {:?}, active in its environment: {is_active}",
                 loaded.status
             ));
         }
@@ -260,12 +264,12 @@ fn statuses_agree_with_pointers(state: &State, found: &mut Vec<String>) {
             found.push(format!("{key:?} counts {counted} failures of {failures}"));
         }
         if environment.is_none() {
-            found.push(format!("{key:?} is loaded nowhere"));
+            found.push(format!("{key:?} has no environment"));
         }
     }
 }
 
-fn frontends_belong(state: &State, found: &mut Vec<String>) {
+fn frontends_are_consistent(state: &State, found: &mut Vec<String>) {
     for frontend in state.frontends.values() {
         if !state.loaded.contains_key(&frontend.loaded) {
             found.push(format!("{} belongs to no loaded release", frontend.name()));
@@ -274,12 +278,18 @@ fn frontends_belong(state: &State, found: &mut Vec<String>) {
             found.push(format!("{} is on no node", frontend.name()));
         }
         if frontend.id.0 >= state.next_frontend {
-            found.push(format!("{} has an id not yet given", frontend.name()));
+            found.push(format!(
+                "{} has an id that was not assigned yet",
+                frontend.name()
+            ));
         }
         let withdrawn = matches!(frontend.desired, Desired::Withdrawn { route_version }
             if route_version > state.route_version);
         if withdrawn {
-            found.push(format!("{} left with a table to come", frontend.name()));
+            found.push(format!(
+                "{} was withdrawn in a future route version",
+                frontend.name()
+            ));
         }
     }
 }
@@ -296,7 +306,7 @@ fn incarnations_are_unique(state: &State, found: &mut Vec<String>) {
             frontend.incarnation,
         );
         if !seen.insert(slot) {
-            found.push(format!("incarnation of {} is given twice", frontend.name()));
+            found.push(format!("incarnation of {} is not unique", frontend.name()));
         }
     }
 }
@@ -325,7 +335,7 @@ fn counts_are_in_bounds(state: &State, found: &mut Vec<String>) {
 }
 
 /// The target counts of a promotion are within bounds and include what autoscaling added.
-fn promotions_aim_within_bounds(state: &State, found: &mut Vec<String>) {
+fn promotion_targets_are_in_bounds(state: &State, found: &mut Vec<String>) {
     for rollout in state.rollouts.values().filter(|r| !r.phase.has_ended()) {
         let Some(roll) = rollout.roll() else { continue };
         let environment = state.environments.get(&rollout.environment);
@@ -341,17 +351,17 @@ fn promotions_aim_within_bounds(state: &State, found: &mut Vec<String>) {
                 &roll.autoscaled.outgoing,
             ),
         ];
-        for (key, counts, grown) in sides {
+        for (key, counts, autoscaled) in sides {
             let loaded = key.and_then(|key| state.loaded.get(&key));
             let (Some(environment), Some(loaded)) = (environment, loaded) else {
                 continue;
             };
             for (service, count) in counts {
                 let bounds = loaded.bounds(service, &environment.settings);
-                let grown = grown.get(service).copied().unwrap_or(0);
-                if bounds.clamp(*count) != *count || grown > *count {
+                let autoscaled = autoscaled.get(service).copied().unwrap_or(0);
+                if bounds.clamp(*count) != *count || autoscaled > *count {
                     found.push(format!(
-                        "{} aims at {count} of {service}, {grown} of them grown, within {bounds:?}",
+                        "{} targets {count} of {service}, {autoscaled} of them autoscaled, within {bounds:?}",
                         rollout.id
                     ));
                 }
@@ -360,7 +370,7 @@ fn promotions_aim_within_bounds(state: &State, found: &mut Vec<String>) {
     }
 }
 
-fn indexes_are_true(state: &State, found: &mut Vec<String>) {
+fn indexes_match_frontends(state: &State, found: &mut Vec<String>) {
     let by_loaded: BTreeSet<FrontendId> = state.by_loaded.values().flatten().copied().collect();
     let by_node: BTreeSet<FrontendId> = state.by_node.values().flatten().copied().collect();
     let all: BTreeSet<FrontendId> = state.frontends.keys().copied().collect();
@@ -372,7 +382,7 @@ fn indexes_are_true(state: &State, found: &mut Vec<String>) {
         counted.put_frontend(frontend.clone());
     }
     if counted.groups != state.groups || counted.leaving != state.leaving {
-        found.push("what is counted of frontends disagrees with the frontends".to_owned());
+        found.push("the groups disagree with the frontends".to_owned());
     }
 }
 
@@ -384,12 +394,13 @@ fn memory_is_bounded(state: &State, found: &mut Vec<String>) {
     if state.requests.len() > crate::state::MAX_CACHED_RESPONSES
         || state.requests.len() != state.request_order.len()
     {
-        found.push(format!("{} answers are remembered", state.requests.len()));
+        found.push(format!("{} responses are cached", state.requests.len()));
     }
-    let pasts = state.loaded.values().flat_map(|loaded| &loaded.scaling);
-    let long = pasts.filter(|(_, past)| past.decisions.len() > crate::scaling::KEPT_DECISIONS);
-    found.extend(long.map(|(service, past)| {
-        let kept = past.decisions.len();
+    let histories = state.loaded.values().flat_map(|loaded| &loaded.scaling);
+    let long =
+        histories.filter(|(_, history)| history.decisions.len() > crate::scaling::KEPT_DECISIONS);
+    found.extend(long.map(|(service, history)| {
+        let kept = history.decisions.len();
         format!("{kept} decisions about {service} are kept")
     }));
 }

@@ -6,7 +6,6 @@
 
 mod access;
 mod acme;
-mod anew;
 mod app;
 mod apply;
 mod backup;
@@ -26,6 +25,7 @@ mod logs;
 mod node;
 mod outcome;
 mod promotion;
+mod recovery;
 mod registry;
 mod release;
 mod rollout;
@@ -46,7 +46,6 @@ use std::{
 
 pub use access::{Change as AccessChange, LimitChange};
 pub use acme::{Change as AcmeChange, Failed as AcmeFailed, NewManaged, NewPlaced as PlacedOrder};
-pub use anew::{RECOVERY_ID_GAP, Recovered, Restored};
 pub use backup::BackupResult;
 pub use certificate::{Change as CertificateChange, NewCertificate};
 pub use environment::EnvironmentOptions;
@@ -56,6 +55,7 @@ pub use job::JobCommand;
 pub use logs::LogChange;
 pub use node::NodeChange;
 pub use outcome::{Class, Code, Detail, Outcome, Rejection};
+pub use recovery::{RECOVERY_ID_GAP, Recovered, Restored};
 pub use registry::RegistryChange;
 pub use release::KEPT_RELEASES;
 pub use scale::Scale;

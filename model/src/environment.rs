@@ -357,26 +357,26 @@ impl Loaded {
     /// environment.
     #[must_use]
     pub fn bounds(&self, service: &ServiceName, settings: &Settings) -> Limits {
-        let described = self.manifest.services.get(service);
-        if described.is_some_and(|service| service.agent) {
+        let spec = self.manifest.services.get(service);
+        if spec.is_some_and(|service| service.agent) {
             // The number of workers determines the count.
             return Limits {
                 min: 0,
                 max: MAX_FRONTENDS,
             };
         }
-        let own = match described.and_then(|service| service.scale) {
+        let own = match spec.and_then(|service| service.scale) {
             Some(scale) => Limits {
                 min: scale.min,
                 max: scale.max,
             },
             None => settings.limits,
         };
-        let by_hand = settings.scale.get(service).copied().unwrap_or_default();
-        let min = by_hand.min.unwrap_or(own.min);
+        let manual = settings.scale.get(service).copied().unwrap_or_default();
+        let min = manual.min.unwrap_or(own.min);
         Limits {
             min,
-            max: by_hand.max.unwrap_or(own.max).max(min),
+            max: manual.max.unwrap_or(own.max).max(min),
         }
     }
 
@@ -384,28 +384,26 @@ impl Loaded {
     /// of `scale` is a limit only if the manifest has a CPU limit.
     #[must_use]
     pub fn limits(&self, service: &ServiceName, settings: &Settings) -> Resources {
-        let described = self.manifest.services.get(service);
-        let own = described.map(|service| service.limits).unwrap_or_default();
-        let by_hand = settings.scale.get(service).copied().unwrap_or_default();
+        let spec = self.manifest.services.get(service);
+        let own = spec.map(|service| service.limits).unwrap_or_default();
+        let manual = settings.scale.get(service).copied().unwrap_or_default();
         Resources {
             cpu_millicores: own
                 .cpu_millicores
-                .map(|cpu| by_hand.cpu_millicores.unwrap_or(cpu)),
-            memory_bytes: by_hand.memory_bytes.or(own.memory_bytes),
+                .map(|cpu| manual.cpu_millicores.unwrap_or(cpu)),
+            memory_bytes: manual.memory_bytes.or(own.memory_bytes),
         }
     }
 
     /// Returns the resource requests of each frontend: from `scale`, else the manifest.
     #[must_use]
     pub fn requests(&self, service: &ServiceName, settings: &Settings) -> Resources {
-        let described = self.manifest.services.get(service);
-        let own = described
-            .map(|service| service.requests)
-            .unwrap_or_default();
-        let by_hand = settings.scale.get(service).copied().unwrap_or_default();
+        let spec = self.manifest.services.get(service);
+        let own = spec.map(|service| service.requests).unwrap_or_default();
+        let manual = settings.scale.get(service).copied().unwrap_or_default();
         Resources {
-            cpu_millicores: by_hand.cpu_millicores.or(own.cpu_millicores),
-            memory_bytes: by_hand.memory_bytes.or(own.memory_bytes),
+            cpu_millicores: manual.cpu_millicores.or(own.cpu_millicores),
+            memory_bytes: manual.memory_bytes.or(own.memory_bytes),
         }
     }
 
@@ -414,8 +412,8 @@ impl Loaded {
     #[must_use]
     pub fn is_elastic(&self, service: &ServiceName, settings: &Settings) -> bool {
         let Limits { min, max } = self.bounds(service, settings);
-        let described = self.manifest.services.get(service);
-        min < max && described.is_some_and(|service| !service.agent)
+        let spec = self.manifest.services.get(service);
+        min < max && spec.is_some_and(|service| !service.agent)
     }
 
     /// Whether the service uses the environment's bounds because its manifest has no `scale`.

@@ -58,14 +58,14 @@ impl Goal {
             Self::Loaded(key) => loaded(state, key),
             Self::RolloutComplete(key, id, release) => match state.rollouts.get(key) {
                 None => Progress::Failed(format!("environment {} is gone", key.name)),
-                Some(later) if later.id > *id => followed(state, later, release.as_ref()),
+                Some(later) if later.id > *id => superseded(state, later, release.as_ref()),
                 Some(found) => {
                     stopping(state, found, waiting).unwrap_or_else(|| rollout(state, found))
                 }
             },
             Self::Unloaded(key) => match state.loaded.get(key) {
                 None => Progress::Reached("unloaded".to_owned()),
-                Some(loaded) if loaded.status == LoadedStatus::Unloading => leaving(state, key),
+                Some(loaded) if loaded.status == LoadedStatus::Unloading => unloading(state, key),
                 Some(_) => Progress::Failed("the release was loaded again".to_owned()),
             },
             Self::Gone(key) => match state.environments.get(key) {
@@ -93,7 +93,7 @@ fn drained(state: &State, id: NodeId) -> Progress {
         return Progress::Reached("the node has left".to_owned());
     };
     if !node.draining {
-        return Progress::Failed(format!("node {} takes frontends again", node.name));
+        return Progress::Failed(format!("node {} is no longer being drained", node.name));
     }
     let left = drain::remaining(state, id);
     let lost = |left: &drain::Remaining| left.reason == drain::WaitReason::Lost;
@@ -133,11 +133,11 @@ fn loaded(state: &State, key: &LoadedKey) -> Progress {
     };
     match &loaded.status {
         LoadedStatus::Loading => {
-            let warmth = warm_up::of(state, key);
+            let progress = warm_up::of(state, key);
             Progress::Pending {
                 phase: "loading",
-                done: warmth.healthy,
-                total: warmth.wanted,
+                done: progress.healthy,
+                total: progress.wanted,
             }
         }
         LoadedStatus::Failed { reason } => Progress::Failed(reason.clone()),
@@ -151,7 +151,7 @@ fn loaded(state: &State, key: &LoadedKey) -> Progress {
 }
 
 /// Only the last rollout is stored. An earlier one succeeded if its release was active afterwards.
-fn followed(state: &State, later: &Rollout, release: Option<&ReleaseId>) -> Progress {
+fn superseded(state: &State, later: &Rollout, release: Option<&ReleaseId>) -> Progress {
     let environment = state.environments.get(&later.environment);
     let active = environment.and_then(|environment| environment.active.as_ref());
     match release.filter(|id| ![later.outgoing.as_ref(), active].contains(&Some(id))) {
@@ -189,8 +189,8 @@ fn rollout(state: &State, rollout: &Rollout) -> Progress {
     let name = rollout.incoming.as_ref().map(|id| state.label(id));
     match &rollout.phase {
         Phase::Warming => {
-            let warmth = incoming.map(|key| warm_up::of(state, &key));
-            let (done, total) = warmth.map_or((0, 0), |w| (w.healthy, w.wanted));
+            let progress = incoming.map(|key| warm_up::of(state, &key));
+            let (done, total) = progress.map_or((0, 0), |w| (w.healthy, w.wanted));
             Progress::Pending {
                 phase: "warming",
                 done,
@@ -236,7 +236,7 @@ fn rollout(state: &State, rollout: &Rollout) -> Progress {
     }
 }
 
-fn leaving(state: &State, key: &LoadedKey) -> Progress {
+fn unloading(state: &State, key: &LoadedKey) -> Progress {
     let left = state.frontends_of(key).count() as u32;
     Progress::Pending {
         phase: "unloading",
@@ -250,9 +250,9 @@ fn count(state: &State, key: &LoadedKey) -> Progress {
         return Progress::Failed("the release was unloaded".to_owned());
     };
     let wanted: u32 = loaded.desired.values().sum();
-    let there = state.frontends_of(key).count() as u32;
-    let warmth = warm_up::of(state, key);
-    if warmth.is_warm() && there == wanted {
+    let live = state.frontends_of(key).count() as u32;
+    let progress = warm_up::of(state, key);
+    if progress.is_warm() && live == wanted {
         return Progress::Reached(format!(
             "{wanted} frontends of {} are healthy",
             state.label(&key.release)
@@ -260,7 +260,7 @@ fn count(state: &State, key: &LoadedKey) -> Progress {
     }
     Progress::Pending {
         phase: "scaling",
-        done: warmth.healthy,
+        done: progress.healthy,
         total: wanted,
     }
 }

@@ -14,7 +14,7 @@ pub struct InvalidName {
 }
 
 macro_rules! name {
-    ($(#[$doc:meta])* $type:ident, $kind:literal, $longest:literal) => {
+    ($(#[$doc:meta])* $type:ident, $kind:literal, $max_len:literal) => {
         $(#[$doc])*
         #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
         pub struct $type(Arc<str>);
@@ -24,7 +24,7 @@ macro_rules! name {
         impl $type {
             /// Validates a name.
             pub fn parse(name: &str) -> Result<Self, InvalidName> {
-                match problem(name, $longest) {
+                match problem(name, $max_len) {
                     None => Ok(Self(name.into())),
                     Some(problem) => Err(InvalidName { kind: $kind, name: name.to_owned(), problem }),
                 }
@@ -68,7 +68,7 @@ name!(
     TimerName, "timer", 63
 );
 
-fn problem(name: &str, longest: usize) -> Option<&'static str> {
+fn problem(name: &str, max_len: usize) -> Option<&'static str> {
     let tail = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-';
     match name.chars().next() {
         None => Some("is empty"),
@@ -77,7 +77,7 @@ fn problem(name: &str, longest: usize) -> Option<&'static str> {
             Some("may hold only lowercase letters, digits and dashes")
         }
         Some(_) if name.ends_with('-') => Some("must not end with a dash"),
-        Some(_) if name.len() > longest => Some("is too long"),
+        Some(_) if name.len() > max_len => Some("is too long"),
         Some(_) => None,
     }
 }
@@ -95,7 +95,7 @@ macro_rules! letters {
             /// are unique, so ids are too.
             #[must_use]
             pub fn from_index(index: u64) -> Self {
-                Self(spell($prefix, index).into())
+                Self(encode($prefix, index).into())
             }
 
             /// The inverse of [`Self::from_index`]. It gives the order of creation without a clock.
@@ -103,7 +103,7 @@ macro_rules! letters {
             pub fn index(&self) -> u64 {
                 let digits = self.0.bytes().skip(1).map(|letter| u128::from(letter - b'A'));
                 let number = digits.fold(0, |number, digit| number * 26 + digit);
-                (number * UNSCATTER % SPELLINGS) as u64
+                (number * UNSCATTER % ID_COUNT) as u64
             }
 
             /// Returns a value that sorts before every id, for range queries.
@@ -151,16 +151,16 @@ letters!(
 );
 
 /// 26^10, the number of ids of ten letters.
-const SPELLINGS: u128 = 141_167_095_653_376;
+const ID_COUNT: u128 = 141_167_095_653_376;
 /// Odd and not a multiple of 13, hence coprime to 26^10. Multiplication by it is a bijection, so
 /// indexes below 26^10 have distinct ids, and adjacent indexes have dissimilar ones.
 const SCATTER: u128 = 87_244_560_871_353;
 
-/// The multiplicative inverse of [`SCATTER`] modulo [`SPELLINGS`].
+/// The multiplicative inverse of [`SCATTER`] modulo [`ID_COUNT`].
 const UNSCATTER: u128 = 41_917_120_787_081;
 
-fn spell(prefix: char, index: u64) -> String {
-    let mut rest = u128::from(index) * SCATTER % SPELLINGS;
+fn encode(prefix: char, index: u64) -> String {
+    let mut rest = u128::from(index) * SCATTER % ID_COUNT;
     let mut letters = ['A'; 10];
     for letter in letters.iter_mut().rev() {
         *letter = char::from(b'A' + (rest % 26) as u8);
@@ -261,14 +261,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ids_of_neighbours_differ_and_are_spelled_in_ten_letters() {
+    fn ids_are_unique_and_have_ten_letters() {
         let ids: std::collections::BTreeSet<_> = (0..50_000).map(ReleaseId::from_index).collect();
         assert_eq!(ids.len(), 50_000);
         assert!(ids.iter().all(|id| ReleaseId::parse(id.as_str()).is_some()));
         assert!(ids.iter().all(|id| id.as_str().len() == 11));
         // The multiplier must be coprime to 26^10.
         const { assert!(!SCATTER.is_multiple_of(2) && !SCATTER.is_multiple_of(13)) };
-        assert_eq!(SPELLINGS, 26_u128.pow(10));
+        assert_eq!(ID_COUNT, 26_u128.pow(10));
     }
 
     #[test]

@@ -7,11 +7,11 @@
 pub mod check;
 mod health;
 mod interpolate;
-mod later;
 mod scale;
 mod security;
 mod service;
 mod timer;
+mod unsupported;
 mod variables;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -91,17 +91,17 @@ impl FromStr for Network {
             Some((address, bits)) => (address, Some(bits)),
         };
         let address: IpAddr = address.parse().map_err(|_| form())?;
-        let most = if address.is_ipv4() { 32 } else { 128 };
+        let max_bits = if address.is_ipv4() { 32 } else { 128 };
         let digits = |bits: &&str| !bits.is_empty() && bits.bytes().all(|b| b.is_ascii_digit());
         let bits = match bits {
-            None => most,
+            None => max_bits,
             Some(bits) => Some(bits)
                 .filter(digits)
                 .and_then(|bits| bits.parse().ok())
-                .filter(|bits| *bits <= most)
+                .filter(|bits| *bits <= max_bits)
                 .ok_or_else(form)?,
         };
-        let (address, bits) = undressed(address, bits);
+        let (address, bits) = unmapped(address, bits);
         let network = Self {
             address: masked(address, bits),
             bits,
@@ -121,7 +121,7 @@ impl fmt::Display for Network {
 }
 
 /// Converts a network within `::ffff:0:0/96` to IPv4.
-fn undressed(address: IpAddr, bits: u8) -> (IpAddr, u8) {
+fn unmapped(address: IpAddr, bits: u8) -> (IpAddr, u8) {
     let mapped = match address {
         IpAddr::V6(address) => address.to_ipv4_mapped(),
         IpAddr::V4(_) => None,
@@ -150,7 +150,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_is_within() {
+    fn a_network_contains_only_its_addresses() {
         let table = [
             ("10.0.0.0/8", "10.255.0.1", true),
             ("10.0.0.0/8", "11.0.0.1", false),
@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn there_is_one_way_to_write_each() {
+    fn networks_are_printed_in_canonical_form() {
         for (typed, written) in [
             ("192.0.2.7", "192.0.2.7/32"),
             ("2001:DB8:0:0::7", "2001:db8::7/128"),
@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_network() {
+    fn invalid_networks_are_rejected() {
         for bad in [
             "",
             "10.0.0.0/33",

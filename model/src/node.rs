@@ -167,7 +167,7 @@ pub const SINGLETONS_KILLED_AFTER: Millis = Millis::seconds(13);
 const _: () = assert!(
     SINGLETONS_STOP_AFTER.0 < SINGLETONS_KILLED_AFTER.0
         && SINGLETONS_KILLED_AFTER.0 + 2_000 <= LOST_AFTER.0,
-    "a singleton must be dead well before its replacement may start"
+    "a singleton must be killed well before its replacement may start"
 );
 
 /// What a worker reports about its machine.

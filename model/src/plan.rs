@@ -93,33 +93,33 @@ const BATCH: usize = 256;
 
 /// Decides what should happen next.
 #[must_use]
-pub fn plan(state: &State, load: &Observations, now: Time) -> Plan {
+pub fn plan(state: &State, observations: &Observations, now: Time) -> Plan {
     let mut draft = Draft {
         now,
         ..Draft::default()
     };
-    let ingresses = ingress::Ingresses::of(state, load, now);
-    lease::plan(state, load, &mut draft);
+    let ingresses = ingress::Ingresses::of(state, observations, now);
+    lease::plan(state, observations, &mut draft);
     let leases = draft.commands.len();
-    slots::plan(state, &load.full_disks, &mut draft);
-    jobs::plan(state, &load.full_disks, &mut draft);
+    slots::plan(state, &observations.full_disks, &mut draft);
+    jobs::plan(state, &observations.full_disks, &mut draft);
     withdrawal::plan(state, &ingresses, &mut draft);
     loading::plan(state, &mut draft);
     // Before rollouts: a due timer belongs to the release that is active now.
-    timers::plan(state, load, &mut draft);
-    rollout::plan(state, load, &ingresses, &mut draft);
-    builds::plan(state, &load.full_disks, &mut draft);
+    timers::plan(state, observations, &mut draft);
+    rollout::plan(state, observations, &ingresses, &mut draft);
+    builds::plan(state, &observations.full_disks, &mut draft);
     copies::plan(state, &mut draft);
     git::plan(state, &mut draft);
     trust::plan(state, &mut draft);
     certificates::plan(state, &mut draft);
     acme::plan(state, &ingresses, &mut draft);
     // Rebalancing would keep trying to fill the nodes that placement avoids.
-    if !disks::any_worker_full(state, &load.full_disks) {
+    if !disks::any_worker_full(state, &observations.full_disks) {
         balance::plan(state, &mut draft);
     }
-    scaling::plan(state, load, &ingresses, &mut draft);
-    disks::report(state, &load.full_disks, &mut draft);
+    scaling::plan(state, observations, &ingresses, &mut draft);
+    disks::report(state, &observations.full_disks, &mut draft);
     if leases > 0 {
         // A lease change invalidates the other decisions, so they wait for the next plan.
         draft.commands.truncate(leases);
@@ -132,13 +132,13 @@ pub fn plan(state: &State, load: &Observations, now: Time) -> Plan {
 /// Plans only autoscaling. The leader runs this after each report; its cost is proportional to the
 /// number of services with new samples.
 #[must_use]
-pub fn rescale(state: &State, load: &Observations, now: Time) -> Vec<Command> {
+pub fn rescale(state: &State, observations: &Observations, now: Time) -> Vec<Command> {
     let mut draft = Draft {
         now,
         ..Draft::default()
     };
-    let ingresses = ingress::Ingresses::of(state, load, now);
-    scaling::plan(state, load, &ingresses, &mut draft);
+    let ingresses = ingress::Ingresses::of(state, observations, now);
+    scaling::plan(state, observations, &ingresses, &mut draft);
     draft.finish().commands
 }
 

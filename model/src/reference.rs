@@ -93,9 +93,10 @@ pub fn loaded(
                 || is_hex(reference) && stem(&loaded.name).starts_with(reference)
         })
         .collect();
-    let stays = |(_, loaded): &(&LoadedKey, &Loaded)| loaded.status != LoadedStatus::Unloading;
-    if state.is_v2() && matching.iter().any(stays) {
-        matching.retain(stays);
+    let not_unloading =
+        |(_, loaded): &(&LoadedKey, &Loaded)| loaded.status != LoadedStatus::Unloading;
+    if state.is_v2() && matching.iter().any(not_unloading) {
+        matching.retain(not_unloading);
     }
     // If `8ef9d2f` and `8ef9d2f-2` are both loaded, the bare name is ambiguous. Only a name with a
     // suffix or the release id is exact.
@@ -371,14 +372,14 @@ impl Rejection {
     }
 }
 
-/// Returns up to three names similar to `asked`: those within an edit distance of a third of its
+/// Returns up to three names similar to `requested`: those within an edit distance of a third of its
 /// length, and those that begin with it.
-pub fn nearest<'a>(asked: &str, existing: impl Iterator<Item = &'a str>) -> Vec<String> {
-    let reach = (asked.chars().count() / 3).max(1);
+pub fn nearest<'a>(requested: &str, existing: impl Iterator<Item = &'a str>) -> Vec<String> {
+    let max_distance = (requested.chars().count() / 3).max(1);
     let mut ranked: Vec<(usize, &str)> = existing
-        .map(|name| (distance(asked, name), name))
+        .map(|name| (distance(requested, name), name))
         .filter(|(distance, name)| {
-            *distance <= reach || asked.len() >= 3 && name.starts_with(asked)
+            *distance <= max_distance || requested.len() >= 3 && name.starts_with(requested)
         })
         .collect();
     ranked.sort_unstable();
@@ -415,7 +416,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nearest_names_are_near() {
+    fn similar_names_are_suggested() {
         let names = ["prod", "staging", "preview"];
         assert_eq!(nearest("prdo", names.into_iter()), ["prod"]);
         assert_eq!(nearest("prd", names.into_iter()), ["prod"]);

@@ -132,15 +132,15 @@ impl fmt::Display for Reason {
                     f,
                     "no node can take {missing} more of {service}, {placed} of {wanted} are placed"
                 )?;
-                refused(f, refusals)
+                write_refusals(f, refusals)
             }
             Self::NoNodeForJob { job, refusals } => {
                 write!(f, "no node can take job {job}")?;
-                refused(f, refusals)
+                write_refusals(f, refusals)
             }
             Self::Stuck { frontend, why } => write!(f, "{frontend} {why}"),
             Self::MassFailure { failure, held_back } => {
-                write!(f, "{failure}; {held_back} wait for their turn")
+                write!(f, "{failure}; {held_back} more are waiting")
             }
             Self::BackOff {
                 service,
@@ -173,7 +173,7 @@ impl fmt::Display for Reason {
                 cause,
             } => write!(
                 f,
-                "going back, {healthy} of {wanted} frontends are healthy again ({cause})"
+                "rolling back: {healthy} of {wanted} frontends are healthy again ({cause})"
             ),
             Self::Unconfirmed {
                 route_version,
@@ -187,8 +187,8 @@ impl fmt::Display for Reason {
             }
             Self::SilentIngress { nodes, held } => write!(
                 f,
-                "the ingress of {} is silent and may still serve its last table; \
-                 {held} frontends stay up for it",
+                "the ingress of {} does not respond and may still use its last route table; \
+                 {held} frontends keep running for it",
                 List(nodes)
             ),
             Self::InFlight {
@@ -199,12 +199,16 @@ impl fmt::Display for Reason {
                 "requests in flight on {frontends} frontends may take {remaining} more"
             ),
             Self::AwaitingReports { nodes } => {
-                write!(f, "a new leader waits to hear from {}", List(nodes))
+                write!(
+                    f,
+                    "the new leader is waiting for a report from {}",
+                    List(nodes)
+                )
             }
             Self::Building { node } => write!(f, "the build step runs on {}", node.name),
             Self::NoBuilder { refusals } => {
                 f.write_str("no worker can take the build step")?;
-                refused(f, refusals)
+                write_refusals(f, refusals)
             }
             Self::DiskFull { nodes } => write!(
                 f,
@@ -212,14 +216,14 @@ impl fmt::Display for Reason {
                 List(nodes)
             ),
             Self::Copies { have, want } => {
-                write!(f, "{have} of {want} control nodes hold the artefact")
+                write!(f, "{have} of {want} control nodes have the artefact")
             }
         }
     }
 }
 
 /// Appends the number of nodes that each filter rejected.
-pub(crate) fn refused(f: &mut fmt::Formatter<'_>, refusals: &[Refusal]) -> fmt::Result {
+pub(crate) fn write_refusals(f: &mut fmt::Formatter<'_>, refusals: &[Refusal]) -> fmt::Result {
     for (index, refusal) in refusals.iter().enumerate() {
         let lead = if index == 0 { ": " } else { ", " };
         write!(f, "{lead}{} {}", refusal.nodes, refusal.why)?;

@@ -106,12 +106,12 @@ pub fn environment(state: &State, key: &EnvironmentKey) -> Option<EnvironmentRou
             .iter()
             .filter(|(_, service)| service.public());
         for (name, service) in public {
-            let manner = TargetOptions {
+            let options = TargetOptions {
                 timeout: service.timeout,
                 sticky: service.sticky,
                 streams_requests: service.runtime.streams_requests,
                 drain: service.drain.unwrap_or(environment.settings.drain),
-                whitelists: admitted(service).into_iter().collect(),
+                whitelists: whitelist_of(service).into_iter().collect(),
             };
             let target = Target {
                 release: release.cloned(),
@@ -124,8 +124,8 @@ pub fn environment(state: &State, key: &EnvironmentKey) -> Option<EnvironmentRou
             let on_standby = sharing && standby::is_bypassed(state, loaded_key, name);
             bypassed.extend(on_standby.then_some(name));
             // A service that only the incoming release has is routed as soon as it is healthy.
-            let answers = active || !on_standby && serves(state, loaded_key, name);
-            let front = match (sharing, answers) {
+            let routed = active || !on_standby && serves(state, loaded_key, name);
+            let front = match (sharing, routed) {
                 (true, true) => Some(target.of_both()),
                 (false, _) if active => Some(target.clone()),
                 _ => None,
@@ -139,13 +139,13 @@ pub fn environment(state: &State, key: &EnvironmentKey) -> Option<EnvironmentRou
                         routes.hosts.insert(host, front.clone());
                     }
                 }
-                let decides = shared.is_none_or(|r| r.incoming.as_ref() == release);
+                let wins = shared.is_none_or(|r| r.incoming.as_ref() == release);
                 let before = routes.options.remove(&front);
-                let manner = manner.clone().beside(before, decides);
-                routes.options.insert(front.clone(), manner);
+                let options = options.clone().merge(before, wins);
+                routes.options.insert(front.clone(), options);
                 routes.backends.entry(front).or_default();
             }
-            routes.options.insert(target.clone(), manner);
+            routes.options.insert(target.clone(), options);
             routes.backends.entry(target).or_default();
         }
         for frontend in state.frontends_of(loaded_key) {
@@ -177,7 +177,7 @@ pub fn environment(state: &State, key: &EnvironmentKey) -> Option<EnvironmentRou
 
 /// Returns the whitelist in a service's manifest, if any. Invalid entries, which are rejected when
 /// the release is loaded, allow no client.
-fn admitted(service: &Service) -> Option<Vec<Network>> {
+fn whitelist_of(service: &Service) -> Option<Vec<Network>> {
     let texts = &service.whitelist;
     let networks = texts.iter().filter_map(|text| text.parse().ok());
     (!texts.is_empty()).then(|| networks.collect())
@@ -186,21 +186,17 @@ fn admitted(service: &Service) -> Option<Vec<Network>> {
 impl TargetOptions {
     /// Merges the options of two releases that share a target. `self` takes precedence if `wins` is
     /// set, and the whitelists of both apply.
-    fn beside(self, other: Option<Self>, decides: bool) -> Self {
+    fn merge(self, other: Option<Self>, wins: bool) -> Self {
         let Some(other) = other else {
             return self;
         };
-        let (mut manner, rest) = if decides {
-            (self, other)
-        } else {
-            (other, self)
-        };
-        for networks in rest.whitelists {
-            if !manner.whitelists.contains(&networks) {
-                manner.whitelists.push(networks);
+        let (mut options, overridden) = if wins { (self, other) } else { (other, self) };
+        for networks in overridden.whitelists {
+            if !options.whitelists.contains(&networks) {
+                options.whitelists.push(networks);
             }
         }
-        manner
+        options
     }
 }
 

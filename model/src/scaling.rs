@@ -17,8 +17,8 @@ mod decision;
 mod explain;
 mod line;
 mod policy;
-mod question;
 mod signals;
+mod subject;
 mod window;
 
 pub use self::{
@@ -36,5 +36,5 @@ pub use self::{
 };
 pub(crate) use self::{
     policy::policy_of,
-    question::{Subject, aims},
+    subject::{Subject, target_counts},
 };

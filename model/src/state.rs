@@ -179,7 +179,7 @@ impl State {
         state
             .whitelists
             .insert(ALLOW_ALL.into(), Whitelist::allow_all());
-        let own = Certificate {
+        let self_signed = Certificate {
             name: SELF_SIGNED.into(),
             created: Time::default(),
             uploaded: Time::default(),
@@ -188,7 +188,7 @@ impl State {
             warned: None,
             managed: None,
         };
-        state.certificates.insert(SELF_SIGNED.into(), own);
+        state.certificates.insert(SELF_SIGNED.into(), self_signed);
         state
     }
 

@@ -90,7 +90,7 @@ impl Problem {
     }
 }
 
-/// Explained in docs/monitoring.md.
+/// Explained in docs/operating.md.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ProblemKind {
     NoLeader,

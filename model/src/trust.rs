@@ -165,8 +165,8 @@ impl State {
     /// has replaced since do not count.
     #[must_use]
     pub fn may_renew_expired(&self, node: NodeId, key: &Digest) -> bool {
-        let held = self.trust.node_certificates.get(&node);
-        held.is_some_and(|held| held.key == *key)
+        let certificate = self.trust.node_certificates.get(&node);
+        certificate.is_some_and(|certificate| certificate.key == *key)
     }
 
     /// Returns the live nodes that have not confirmed the current stage of a rotation.
@@ -178,9 +178,9 @@ impl State {
         let Some((newest, _)) = self.trust.authorities.get_max() else {
             return Vec::new();
         };
-        let done = |held: &NodeCertificate| match rotation.stage {
-            Stage::Dual => held.trusted_authorities.contains(newest),
-            Stage::Reissue => held.issuer == *newest,
+        let done = |certificate: &NodeCertificate| match rotation.stage {
+            Stage::Dual => certificate.trusted_authorities.contains(newest),
+            Stage::Reissue => certificate.issuer == *newest,
         };
         self.nodes
             .values()

@@ -58,7 +58,7 @@ fn admitted(checked: &Checked, key: &str) -> Option<Vec<String>> {
 }
 
 #[test]
-fn an_environment_is_closed_from_its_first_moment_or_not_there() {
+fn an_environment_is_created_with_its_whitelist_or_not_at_all() {
     let mut checked = cluster();
     let create = |whitelist: &str| Command::CreateEnvironment {
         app: app("shop"),
@@ -83,7 +83,7 @@ fn an_environment_is_closed_from_its_first_moment_or_not_there() {
 }
 
 #[test]
-fn a_whitelist_has_fifty_rules_and_names_are_names() {
+fn whitelist_names_and_rule_counts_are_validated() {
     let mut checked = cluster();
     for name in ["", "-a", "../etc", "Office", "a b"] {
         let create = Change::Create { name: name.into() };
@@ -124,7 +124,7 @@ fn a_whitelist_has_fifty_rules_and_names_are_names() {
 }
 
 #[test]
-fn every_environment_of_a_whitelist_is_routed_anew_and_no_other() {
+fn a_whitelist_change_updates_only_the_routes_of_its_environments() {
     let mut checked = cluster();
     let create = Change::Create {
         name: "office".into(),
@@ -135,7 +135,7 @@ fn every_environment_of_a_whitelist_is_routed_anew_and_no_other() {
     assert_eq!(
         admitted(&checked, "shop/prod"),
         Some(Vec::new()),
-        "nobody yet"
+        "an empty whitelist denies all clients"
     );
     let before = checked.state.route_changes.clone();
     change(&mut checked, allow("office", "2001:db8::/32")).unwrap();
@@ -205,15 +205,15 @@ fn limits_change_one_by_one_and_have_bounds() {
     change(&mut checked, limit(in_flight(0), rate(0, 0))).unwrap();
     change(&mut checked, limit(rate(0, 0), nothing)).unwrap();
     assert_eq!(of(&checked), RequestLimits::default());
-    let said: Vec<_> = checked.state.events.values().rev().take(3).collect();
+    let events: Vec<_> = checked.state.events.values().rev().take(3).collect();
     assert_eq!(
-        said[2].message,
+        events[2].message,
         "requests at most 7 in flight and 50 a second, 50 at once, requests of each address 5 a second, 20 at once"
     );
 }
 
 #[test]
-fn bodies_have_a_limit_of_their_own() {
+fn the_body_size_has_a_separate_limit() {
     let mut checked = cluster();
     let key = environment("shop/prod");
     let of = |checked: &Checked| {
@@ -231,9 +231,9 @@ fn bodies_have_a_limit_of_their_own() {
         change(&mut checked, limit).unwrap();
         assert_eq!(of(&checked), after, "{body:?}");
     }
-    let said: Vec<_> = checked.state.events.values().rev().take(2).collect();
+    let events: Vec<_> = checked.state.events.values().rev().take(2).collect();
     assert!(
-        said[1].message.ends_with(", bodies up to 9 bytes"),
-        "{said:?}"
+        events[1].message.ends_with(", bodies up to 9 bytes"),
+        "{events:?}"
     );
 }

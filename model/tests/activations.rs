@@ -14,7 +14,7 @@ fn activating() -> (Fleet, Goal) {
     let mut fleet = Fleet::latest(2, &[("web", web())]);
     fleet.load("bbbb222", &[("web", web())]);
     fleet.activate("bbbb222").unwrap();
-    fleet.look();
+    fleet.plan();
     assert_eq!(
         (fleet.active(), fleet.phase()),
         ("aaaa111", &Phase::Warming)
@@ -41,7 +41,7 @@ fn a_release_that_is_loading_is_activated_when_it_is_ready() {
     });
     fleet.activate("bbbb222").unwrap();
     assert_eq!(fleet.checked.state.rollouts, rollouts, "both attach");
-    fleet.rest();
+    fleet.settle();
     assert_eq!(fleet.active(), "bbbb222");
     let progress = goal.progress(&fleet.checked.state, &[]);
     assert!(matches!(progress, Progress::Reached(_)), "{progress:?}");
@@ -59,7 +59,7 @@ fn the_activation_fails_with_the_load() {
 fn activating_the_active_release_stops_the_other_activation() {
     let (mut fleet, goal) = activating();
     fleet.activate("aaaa111").unwrap();
-    fleet.rest();
+    fleet.settle();
     assert_eq!(fleet.active(), "aaaa111");
     assert!(missed(&fleet, &goal).contains("replaced by the activation of"));
     fleet.load("cccc333", &[("web", web())]);
@@ -68,14 +68,14 @@ fn activating_the_active_release_stops_the_other_activation() {
 }
 
 #[test]
-fn only_the_way_back_replaces_an_activation() {
+fn only_the_outgoing_release_replaces_an_activation() {
     let (mut fleet, _) = activating();
     fleet.load("cccc333", &[("web", web())]);
     assert_eq!(
         fleet.activate("cccc333").unwrap_err().code,
         Code::RolloutInProgress
     );
-    fleet.rest();
+    fleet.settle();
     for name in ["aaaa111", "bbbb222", "aaaa111"] {
         fleet.activate(name).unwrap();
         assert!(matches!(fleet.phase(), Phase::Switching { .. }));
@@ -96,12 +96,12 @@ fn an_app_that_runs_can_be_deleted() {
     fleet.commit(Command::CancelRollout {
         environment: prod(),
     });
-    fleet.rest();
+    fleet.settle();
     fleet.commit(delete());
     let name = "shop".to_owned();
     let again = fleet.checked.commit(fleet.now, Command::CreateApp { name });
     assert_eq!(again.unwrap_err().code, Code::Destroying);
-    fleet.pass(60);
+    fleet.advance(60);
     let state = &fleet.checked.state;
     assert!(state.apps.is_empty() && state.frontends.is_empty() && state.builds.is_empty());
 }

@@ -66,8 +66,8 @@ impl Shop {
     }
 
     fn succeed(&mut self) {
-        self.0.rest();
-        self.0.pass(40);
+        self.0.settle();
+        self.0.advance(40);
     }
 
     fn fail(&mut self) {
@@ -137,11 +137,11 @@ fn code_that_failed_is_not_in_the_next_change_but_variables_set_for_it_are() {
 }
 
 #[test]
-fn a_release_that_is_reverted_during_the_guard_is_no_base() {
+fn a_release_that_is_reverted_during_the_guard_is_not_the_base() {
     let mut shop = Shop::new();
     shop.set("FAIL=1");
     let bad = shop.begin(None);
-    shop.0.rest();
+    shop.0.settle();
     assert_eq!(shop.status(&bad), Status::Active);
     shop.set("LATER=1");
     shop.0.crash_one(&bad);
@@ -206,7 +206,7 @@ fn activating_the_previous_release_makes_it_the_base() {
 }
 
 #[test]
-fn code_that_was_unloaded_destroyed_or_failed_to_load_is_no_base() {
+fn code_that_was_unloaded_destroyed_or_failed_to_load_is_not_the_base() {
     let unload = Command::Unload {
         environment: prod(),
         reference: "bbbb222".to_owned(),

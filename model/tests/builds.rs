@@ -53,8 +53,8 @@ impl Shop {
             silent: Vec::new(),
         };
         for number in 1..=3 {
-            let asked = registration(number, (number == 1).then_some(1));
-            shop.commit(Command::RegisterNode(asked));
+            let requested = registration(number, (number == 1).then_some(1));
+            shop.commit(Command::RegisterNode(requested));
         }
         shop.commit(Command::CreateApp {
             name: "shop".to_owned(),
@@ -75,11 +75,11 @@ impl Shop {
             true => (node, Time(1_000)),
             false => (node, self.now),
         });
-        let load = Observations {
+        let observations = Observations {
             workers: heard.collect(),
             ..Observations::default()
         };
-        let planned = self.checked.settle(&load, self.now);
+        let planned = self.checked.settle(&observations, self.now);
         let waits = planned.waiting.iter();
         waits.map(|waiting| waiting.reason.to_string()).collect()
     }
@@ -144,7 +144,7 @@ fn steps_are_spread_one_to_a_worker_and_the_rest_waits() {
 }
 
 #[test]
-fn a_worker_that_is_drained_is_given_none() {
+fn a_draining_worker_gets_no_step() {
     let mut shop = Shop::new();
     for node in [1, 2] {
         shop.commit(drain(NodeId(node), true));
@@ -155,7 +155,7 @@ fn a_worker_that_is_drained_is_given_none() {
 }
 
 #[test]
-fn what_a_step_made_is_copied_before_it_is_available() {
+fn the_output_of_a_step_is_replicated_before_it_is_available() {
     let mut shop = Shop::new();
     shop.commit(source("aaaa111", 1));
     shop.settle();
@@ -219,13 +219,13 @@ fn a_step_that_failed_fails_its_build_and_keeps_its_log() {
 }
 
 #[test]
-fn another_worker_takes_over_and_the_first_is_heard_no_more() {
+fn a_step_moves_from_a_lost_worker_whose_report_is_then_stale() {
     let mut shop = Shop::new();
     shop.commit(source("aaaa111", 1));
     shop.settle();
     for attempt in 1..=3 {
         let (Some(node), now) = shop.runs_on("aaaa111") else {
-            panic!("nobody runs it");
+            panic!("the step has no worker");
         };
         assert_eq!(now, attempt);
         let late = shop.report("aaaa111", made());
@@ -244,20 +244,20 @@ fn another_worker_takes_over_and_the_first_is_heard_no_more() {
         }
     }
     let BuildStatus::Failed { reason } = &shop.build("aaaa111").status else {
-        panic!("it goes on for ever");
+        panic!("the build has not failed");
     };
     assert_eq!(reason, "3 workers were lost during its step, n3 the last");
 }
 
 #[test]
-fn a_step_that_hangs_is_given_up() {
+fn a_step_times_out() {
     let mut shop = Shop::new();
     shop.commit(source("aaaa111", 1));
     shop.settle();
     shop.now = shop.now.plus(STEP_DEADLINE);
     shop.settle();
     let BuildStatus::Failed { reason } = &shop.build("aaaa111").status else {
-        panic!("it goes on for ever");
+        panic!("the build has not failed");
     };
     assert_eq!(reason, "its step had not ended on n1 after 60 min");
 }
@@ -285,7 +285,7 @@ fn two_plans_do_not_give_one_worker_two_steps() {
 }
 
 #[test]
-fn services_that_ask_for_the_same_share_a_step() {
+fn services_with_the_same_build_section_share_a_step() {
     let Command::CreateBuild(new) = source("aaaa111", 1) else {
         panic!("no build");
     };

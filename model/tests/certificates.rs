@@ -74,13 +74,13 @@ fn choose(name: &str) -> Change {
     }
 }
 
-fn shown(checked: &Checked) -> (String, bool) {
+fn served(checked: &Checked) -> (String, bool) {
     let routes = route::environment(&checked.state, &environment("shop/prod")).unwrap();
     (routes.certificate, routes.redirect)
 }
 
 #[test]
-fn what_is_not_valid_now_is_refused_by_its_block_unless_forced() {
+fn a_certificate_outside_its_validity_is_rejected_unless_forced() {
     let cases = [
         (
             issued(50, 99, None),
@@ -96,13 +96,13 @@ fn what_is_not_valid_now_is_refused_by_its_block_unless_forced() {
             "the chain block holds a certificate that expired 10 days ago",
         ),
     ];
-    for (issued, sentence) in cases {
+    for (issued, message) in cases {
         let mut checked = cluster();
         let mut wanted = new("shop", issued);
         let refused = change(&mut checked, 100, Change::Add(wanted.clone())).unwrap_err();
         assert_eq!(
             (refused.code, &*refused.message),
-            (Code::InvalidValue, sentence)
+            (Code::InvalidValue, message)
         );
         wanted.force = true;
         change(&mut checked, 100, Change::Add(wanted)).unwrap();
@@ -147,20 +147,20 @@ fn a_certificate_is_replaced_only_when_asked_to() {
 }
 
 #[test]
-fn environments_show_what_they_are_given_and_redirect_only_then() {
+fn environments_redirect_only_with_a_certificate_that_is_not_self_signed() {
     let mut checked = cluster();
-    assert_eq!(shown(&checked), (SELF_SIGNED.to_owned(), false));
+    assert_eq!(served(&checked), (SELF_SIGNED.to_owned(), false));
     let unknown = change(&mut checked, 100, choose("shpo")).unwrap_err();
     assert_eq!(unknown.code, Code::UnknownCertificate);
     change(&mut checked, 100, add("shop")).unwrap();
     change(&mut checked, 100, choose("shop")).unwrap();
-    assert_eq!(shown(&checked), ("shop".to_owned(), true));
+    assert_eq!(served(&checked), ("shop".to_owned(), true));
     let redirect = |on| Change::Redirect {
         environment: environment("shop/prod"),
         on,
     };
     change(&mut checked, 100, redirect(false)).unwrap();
-    assert_eq!(shown(&checked), ("shop".to_owned(), false));
+    assert_eq!(served(&checked), ("shop".to_owned(), false));
     change(&mut checked, 100, redirect(true)).unwrap();
     let used = change(
         &mut checked,
@@ -175,7 +175,7 @@ fn environments_show_what_they_are_given_and_redirect_only_then() {
         (Code::InUse, "certificate shop serves shop/prod")
     );
     change(&mut checked, 100, choose(SELF_SIGNED)).unwrap();
-    assert_eq!(shown(&checked), (SELF_SIGNED.to_owned(), false));
+    assert_eq!(served(&checked), (SELF_SIGNED.to_owned(), false));
     let before = checked.state.tls.route_version;
     change(
         &mut checked,
@@ -195,26 +195,26 @@ fn environments_show_what_they_are_given_and_redirect_only_then() {
 }
 
 #[test]
-fn ends_are_told_once_each() {
+fn each_expiry_warning_is_recorded_once() {
     let mut checked = cluster();
     change(&mut checked, 100, add("shop")).unwrap();
     change(&mut checked, 100, choose("shop")).unwrap();
-    let mut told = Vec::new();
+    let mut warnings = Vec::new();
     let mut day = 100;
     while day < 200 {
-        let heard = checked.state.next_event;
-        let rest = checked.settle(&Observations::default(), Time(day * DAY));
-        let said = checked.state.events.range(heard..);
-        told.extend(said.map(|(_, event)| (day, event.message.clone())));
+        let first_event = checked.state.next_event;
+        let planned = checked.settle(&Observations::default(), Time(day * DAY));
+        let events = checked.state.events.range(first_event..);
+        warnings.extend(events.map(|(_, event)| (day, event.message.clone())));
         // The plan's wake time must not miss a warning.
-        let wake = rest.next_wake.map_or(200, |at| at.0 / DAY);
+        let wake = planned.next_wake.map_or(200, |at| at.0 / DAY);
         day = wake.max(day + 1);
     }
     let of_certificate = |(day, text): &(u64, String)| {
         text.starts_with("certificate")
             .then(|| (*day, text.clone()))
     };
-    let told: Vec<_> = told.iter().filter_map(of_certificate).collect();
+    let warnings: Vec<_> = warnings.iter().filter_map(of_certificate).collect();
     let expected = [
         (
             160,
@@ -230,7 +230,7 @@ fn ends_are_told_once_each() {
         ),
         (190, "certificate shop: it has ended; it serves shop/prod"),
     ];
-    assert_eq!(told, expected.map(|(day, text)| (day, text.to_owned())));
+    assert_eq!(warnings, expected.map(|(day, text)| (day, text.to_owned())));
     // New content resets the warnings.
     let mut again = new("shop", issued(190, 195, None));
     again.replace = true;
@@ -240,7 +240,7 @@ fn ends_are_told_once_each() {
 }
 
 #[test]
-fn keys_of_tickets_rotate_and_the_oldest_goes() {
+fn ticket_keys_rotate_and_the_oldest_is_removed() {
     let mut checked = cluster();
     let ticket = |byte: u8, assumed| Change::Ticket {
         sealed: [byte].into(),
@@ -264,7 +264,7 @@ fn keys_of_tickets_rotate_and_the_oldest_goes() {
 }
 
 #[test]
-fn the_clusters_own_is_made_for_its_domain_and_made_anew_in_time() {
+fn the_self_signed_certificate_matches_the_domain_and_is_renewed() {
     let mut checked = cluster();
     let due = |checked: &Checked, day: u64| checked.state.self_signed_due(Time(day * DAY));
     assert!(due(&checked, 100));

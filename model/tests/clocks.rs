@@ -28,7 +28,7 @@ fn step(fleet: &mut Fleet, seconds: i64) {
     let to = Time(fleet.now.0.saturating_add_signed(seconds * 1_000));
     fleet.commit(Command::SetClock { to });
     fleet.now = to;
-    fleet.load.restart(to);
+    fleet.observations.restart(to);
 }
 
 fn promote(fleet: &mut Fleet, name: &str) {
@@ -37,7 +37,7 @@ fn promote(fleet: &mut Fleet, name: &str) {
 
 fn seconds_until(fleet: &mut Fleet, done: impl Fn(&Fleet) -> bool) -> u64 {
     let reached = |_: &u64| {
-        fleet.pass(1);
+        fleet.advance(1);
         done(fleet)
     };
     (1..120).find(reached).unwrap()
@@ -50,7 +50,7 @@ fn a_step_does_not_change_the_duration_of_a_promotion() {
         let duration = |seconds| {
             let mut fleet = cluster();
             promote(&mut fleet, "bbbb222");
-            fleet.pass(before);
+            fleet.advance(before);
             assert!(!fleet.phase().has_ended());
             step(&mut fleet, seconds);
             let duration = seconds_until(&mut fleet, |fleet| fleet.phase().has_ended());
@@ -66,7 +66,7 @@ fn a_step_does_not_change_when_a_failed_frontend_is_replaced() {
     let duration = |seconds| {
         let mut fleet = cluster();
         fleet.commit(report(&fleet.healthy("web")[0], Phase::Failed));
-        fleet.look();
+        fleet.plan();
         step(&mut fleet, seconds);
         seconds_until(&mut fleet, |fleet| fleet.healthy("web").len() == 3)
     };
@@ -77,9 +77,9 @@ fn a_step_does_not_change_when_a_failed_frontend_is_replaced() {
 fn a_step_restarts_the_lease_of_a_silent_worker() {
     for seconds in STEPS {
         let mut fleet = cluster();
-        fleet.pass(1);
+        fleet.advance(1);
         fleet.silence(3);
-        fleet.pass(5);
+        fleet.advance(5);
         step(&mut fleet, seconds);
         let took = seconds_until(&mut fleet, |fleet| fleet.lease(3) != Lease::Suspect);
         assert_eq!((took, fleet.lease(3)), (15, Lease::Lost), "{seconds}");
@@ -92,7 +92,7 @@ fn rollback_finds_the_previous_release_after_a_step_back() {
     for (seconds, name) in [(DAY, "bbbb222"), (-DAY, "cccc333"), (0, "dddd444")] {
         step(&mut fleet, seconds);
         promote(&mut fleet, name);
-        fleet.pass(60);
+        fleet.advance(60);
     }
     step(&mut fleet, -DAY);
     let mut builds: Vec<_> = fleet.checked.state.builds.values().collect();
@@ -103,7 +103,7 @@ fn rollback_finds_the_previous_release_after_a_step_back() {
         environment: prod(),
         reference: None,
     });
-    fleet.pass(60);
+    fleet.advance(60);
     assert_eq!(fleet.active(), "cccc333");
 }
 
@@ -149,10 +149,10 @@ fn a_step_back_does_not_delay_backups() {
     let due_in = |fleet: &Fleet| fleet.checked.state.backups.due().unwrap().since(fleet.now);
     assert_eq!(due_in(&fleet), HOUR);
     // A backup that began before the step ends after it.
-    fleet.pass(1);
+    fleet.advance(1);
     fleet.commit(record);
     assert_eq!(due_in(&fleet), HOUR);
-    assert_eq!(fleet.said("cluster time set back by 30 days"), 1);
+    assert_eq!(fleet.events_with("cluster time set back by 30 days"), 1);
 }
 
 #[test]

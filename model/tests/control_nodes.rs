@@ -70,7 +70,7 @@ fn a_node_with_the_only_copy_stays_until_there_is_another() {
 }
 
 #[test]
-fn the_only_copy_does_not_keep_a_node_that_is_lost_or_given_up() {
+fn a_node_with_the_only_copy_can_be_removed_if_lost_or_forced() {
     for force in [false, true] {
         let (mut checked, nodes) = cluster(3);
         checked.commit(NOW, build_of("aaaa111", 1)).unwrap();
@@ -84,7 +84,7 @@ fn the_only_copy_does_not_keep_a_node_that_is_lost_or_given_up() {
 }
 
 #[test]
-fn the_only_voter_hands_its_vote_over_and_leaves() {
+fn the_only_voter_transfers_its_vote_and_leaves() {
     let (mut checked, nodes) = cluster(2);
     let (first, second) = (nodes[0], nodes[1]);
     let leave = change(first, NodeChange::Leave);
@@ -114,7 +114,7 @@ fn the_only_voter_hands_its_vote_over_and_leaves() {
 }
 
 #[test]
-fn no_vote_ends_while_a_leader_that_goes_has_no_heir() {
+fn voters_stay_while_a_departing_leader_has_no_successor() {
     let (mut checked, nodes) = cluster(3);
     let leave = change(nodes[0], NodeChange::Leave);
     checked.commit(NOW, leave).unwrap();
@@ -134,8 +134,8 @@ fn one_of_two_control_nodes_is_not_removed_while_it_lives() {
     for force in [false, true] {
         let remove = change(nodes[0], NodeChange::Remove { force });
         let refusal = refused(&mut checked, remove);
-        let sentence = "node n1 may be the only one that votes";
-        assert_eq!(refusal.message, sentence);
+        let message = "node n1 may be the only one that votes";
+        assert_eq!(refusal.message, message);
     }
     mark(&mut checked, nodes[1], Lease::Ready, Lease::Suspect);
     mark(&mut checked, nodes[1], Lease::Suspect, Lease::Lost);
@@ -159,7 +159,7 @@ fn releases_become_available_while_one_of_three_is_lost() {
         build.digest = place.clone();
         checked.commit(NOW, Command::CreateBuild(build)).unwrap();
         let due = copies::to_fetch(&checked.state, nodes[1]);
-        assert!(due.contains(&place), "nobody fetches {place}");
+        assert!(due.contains(&place), "no node fetches {place}");
         copy(&mut checked, place, nodes[1]);
     }
     let mut builds = checked.state.builds.values();
@@ -167,7 +167,7 @@ fn releases_become_available_while_one_of_three_is_lost() {
 }
 
 #[test]
-fn others_fetch_what_the_next_in_line_has_not_fetched_in_time() {
+fn other_nodes_fetch_a_blob_if_the_preferred_node_times_out() {
     let (mut checked, nodes) = cluster(3);
     checked.commit(NOW, build_of("aaaa111", 1)).unwrap();
     let state = &checked.state;

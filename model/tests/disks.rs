@@ -66,7 +66,7 @@ fn a_build_expires_with_its_last_release() {
     for number in 0..=20 {
         build(&mut fleet, number, number > 0);
         assert!(expired(&mut retention, &fleet).is_empty());
-        fleet.pass(1);
+        fleet.advance(1);
     }
     build(&mut fleet, 21, true);
     // The active build and b0, which never had a release, are older.
@@ -124,13 +124,13 @@ fn a_layer_is_available_from_the_local_disk_or_a_reachable_node() {
 #[test]
 fn frontends_and_steps_avoid_a_full_disk() {
     let mut fleet = cluster(3);
-    fleet.load.full_disks.insert(fleet.node(1));
+    fleet.observations.full_disks.insert(fleet.node(1));
     fleet.promote("bbbb222", &[("web", count(4, |_| ()))]);
-    fleet.pass(600);
+    fleet.advance(600);
     assert_eq!(fleet.spread("web"), [0, 2, 2]);
-    assert_eq!(fleet.said("moves from"), 0);
+    assert_eq!(fleet.events_with("moves from"), 0);
     fleet.commit(source("step", 50));
-    fleet.look();
+    fleet.plan();
     let worker = named(&mut fleet, "step").step.unwrap().node;
     assert_eq!(worker, Some(fleet.node(2)));
 }
@@ -152,9 +152,9 @@ fn a_copy_does_not_wait_for_a_full_disk() {
 #[test]
 fn a_waiting_deploy_names_the_full_disk() {
     let mut fleet = cluster(1);
-    fleet.load.full_disks.insert(fleet.node(1));
+    fleet.observations.full_disks.insert(fleet.node(1));
     let reported = |fleet: &Fleet| {
-        let waiting = plan(&fleet.checked.state, &fleet.load, fleet.now).waiting;
+        let waiting = plan(&fleet.checked.state, &fleet.observations, fleet.now).waiting;
         waiting.iter().any(|waiting| {
             waiting.environment == Some(prod())
                 && waiting.reason.to_string().contains("disk is full on")
@@ -162,6 +162,6 @@ fn a_waiting_deploy_names_the_full_disk() {
     };
     assert!(!reported(&fleet));
     fleet.promote("bbbb222", &[("web", web())]);
-    fleet.look();
+    fleet.plan();
     assert!(reported(&fleet));
 }

@@ -66,13 +66,13 @@ impl Shop {
     fn complete(&mut self, number: u64) {
         let (digest, node) = (digest(100 + number), self.0.node(2));
         self.0.commit(Command::RecordCopy { digest, node });
-        self.0.rest();
+        self.0.settle();
     }
 
     fn finish_rollout(&mut self) {
-        self.0.rest();
-        self.0.pass(60);
-        self.0.rest();
+        self.0.settle();
+        self.0.advance(60);
+        self.0.settle();
     }
 }
 
@@ -99,7 +99,7 @@ fn only_the_newest_push_during_a_rollout_follows_it() {
     assert_eq!(shop.0.active(), "c1");
     shop.finish_rollout();
     assert_eq!(shop.0.active(), "c3");
-    assert_eq!(shop.0.said("(c2) is being promoted"), 0);
+    assert_eq!(shop.0.events_with("(c2) is being promoted"), 0);
 }
 
 #[test]
@@ -129,7 +129,7 @@ fn a_push_does_not_replace_a_later_manual_deploy() {
     shop.complete(1);
     shop.finish_rollout();
     assert_eq!(shop.0.active(), "hotfix");
-    assert_eq!(shop.0.said("a newer build is active"), 1);
+    assert_eq!(shop.0.events_with("a newer build is active"), 1);
 }
 
 #[test]

@@ -55,7 +55,7 @@ fn submit(
     let Detail::Placed(ids) = fleet.checked.commit(fleet.now, command)?.detail else {
         panic!("no id");
     };
-    fleet.look();
+    fleet.plan();
     Ok(ids[0])
 }
 
@@ -68,7 +68,7 @@ fn start(fleet: &mut Fleet, edit: impl FnOnce(&mut JobSpec)) -> FrontendId {
 
 fn report(fleet: &mut Fleet, id: FrontendId, phase: Phase, code: Option<i32>) {
     fleet.commit(observe(get(fleet, id).node.unwrap(), id, phase, code));
-    fleet.look();
+    fleet.plan();
 }
 
 fn observe(node: NodeId, frontend: FrontendId, phase: Phase, code: Option<i32>) -> Command {
@@ -98,7 +98,7 @@ fn status(fleet: &Fleet, id: FrontendId) -> Status {
 
 fn skip(fleet: &mut Fleet, time: Millis) {
     fleet.now = fleet.now.plus(time);
-    fleet.look();
+    fleet.plan();
 }
 
 fn refusal(fleet: &mut Fleet, command: Command) -> Code {
@@ -111,10 +111,10 @@ fn jobs_wait_for_capacity_and_record_their_exit_status() {
     let large = |spec: &mut JobSpec| spec.options.requests.cpu_millicores = Some(600);
     let first = start(&mut fleet, large);
     let second = submit(&mut fleet, "active", large).unwrap();
-    let plan = fleet.checked.settle(&fleet.load, fleet.now);
+    let plan = fleet.checked.settle(&fleet.observations, fleet.now);
     assert_eq!(
         plan.waiting[0].reason.to_string(),
-        "no node can take job task-2: 1 have not the cpu it requests"
+        "no node can take job task-2: 1 have too little free CPU"
     );
     let overbook = Command::Job(Box::new(JobCommand::Place(vec![(second, fleet.node(1))])));
     assert_eq!(refusal(&mut fleet, overbook), Code::Stale);
@@ -123,8 +123,8 @@ fn jobs_wait_for_capacity_and_record_their_exit_status() {
     report(&mut fleet, second, Phase::Failed, Some(3));
     assert_eq!(status(&fleet, first), Status::Complete);
     assert_eq!(status(&fleet, second), Status::Failed);
-    assert_eq!(fleet.said("job task-2 exited with status 3"), 1);
-    assert_eq!(fleet.said("s3cret"), 0);
+    assert_eq!(fleet.events_with("job task-2 exited with status 3"), 1);
+    assert_eq!(fleet.events_with("s3cret"), 0);
 }
 
 #[test]
@@ -133,7 +133,7 @@ fn an_old_worker_gets_no_jobs() {
     let id = submit(&mut fleet, "active", |_| {}).unwrap();
     assert_eq!(get(&fleet, id).node, None);
     skip(&mut fleet, job::START_DEADLINE);
-    assert_eq!(fleet.said("did not start within 15 min"), 1);
+    assert_eq!(fleet.events_with("did not start within 15 min"), 1);
 }
 
 #[test]
@@ -142,17 +142,17 @@ fn a_job_moves_only_before_it_may_start() {
     fleet.silence(1);
     let id = submit(&mut fleet, "active", |_| {}).unwrap();
     assert_eq!(get(&fleet, id).node, Some(fleet.node(1)));
-    fleet.pass(5);
-    fleet.back(1);
+    fleet.advance(5);
+    fleet.reconnect(1);
     fleet.commit(observe(fleet.node(1), id, Phase::Starting, None));
     assert_eq!(status(&fleet, id), Status::Pending);
     report(&mut fleet, id, Phase::Starting, None);
     fleet.silence(2);
-    fleet.pass(30);
+    fleet.advance(30);
     assert_eq!(status(&fleet, id), Status::Lost);
     assert_eq!(get(&fleet, id).node, Some(fleet.node(2)));
     skip(&mut fleet, job::LOST_DEADLINE);
-    assert_eq!(fleet.said("was lost with node n2"), 1);
+    assert_eq!(fleet.events_with("was lost with node n2"), 1);
 }
 
 #[test]
@@ -161,11 +161,11 @@ fn only_a_singleton_ends_when_its_node_is_lost_briefly() {
     let plain = start(&mut fleet, |_| {});
     let singleton = start(&mut fleet, |spec| spec.options.singleton = true);
     fleet.silence(1);
-    fleet.pass(14);
+    fleet.advance(14);
     assert_eq!(status(&fleet, singleton), Status::Running);
-    fleet.pass(10);
-    fleet.back(1);
-    fleet.pass(1);
+    fleet.advance(10);
+    fleet.reconnect(1);
+    fleet.advance(1);
     assert_eq!(status(&fleet, singleton), Status::Failed);
     assert_eq!(status(&fleet, plain), Status::Running);
 }
@@ -179,13 +179,13 @@ fn a_timeout_ignores_clock_steps_and_is_a_failure() {
     let to = fleet.now.plus(Millis::seconds(86_400));
     fleet.commit(Command::SetClock { to });
     fleet.now = to;
-    fleet.pass(4);
+    fleet.advance(4);
     assert_eq!(status(&fleet, id), Status::Running);
-    fleet.pass(1);
+    fleet.advance(1);
     assert_eq!(status(&fleet, id), Status::Stopping);
     report(&mut fleet, id, Phase::Stopped, Some(0));
     assert_eq!(status(&fleet, id), Status::Failed);
-    assert_eq!(fleet.said("was stopped: timed out after 5 s"), 1);
+    assert_eq!(fleet.events_with("was stopped: timed out after 5 s"), 1);
 }
 
 #[test]
@@ -194,7 +194,7 @@ fn a_drain_waits_for_jobs_until_its_deadline() {
     let id = start(&mut fleet, |_| {});
     let node = fleet.node(1);
     fleet.commit(drain(node, true));
-    fleet.pass(5);
+    fleet.advance(5);
     assert_eq!(
         fleet.left(1),
         ["task-1 of shop/prod is a job and runs until it ends"]
@@ -202,11 +202,11 @@ fn a_drain_waits_for_jobs_until_its_deadline() {
     assert_eq!(refusal(&mut fleet, removal(node)), Code::InUse);
     let deadline = Some(Millis::seconds(2));
     fleet.commit(change(node, NodeChange::Drain { deadline }));
-    fleet.pass(2);
+    fleet.advance(2);
     assert_eq!(status(&fleet, id), Status::Stopping);
-    assert_eq!(fleet.said("n1 is drained"), 0);
+    assert_eq!(fleet.events_with("n1 is drained"), 0);
     report(&mut fleet, id, Phase::Stopped, None);
-    assert_eq!(fleet.said("n1 is drained"), 1);
+    assert_eq!(fleet.events_with("n1 is drained"), 1);
 }
 
 #[test]
@@ -248,12 +248,12 @@ fn a_job_keeps_its_release_build_and_environment() {
         environment: qa.clone(),
         reference: reference(),
     });
-    fleet.look();
+    fleet.plan();
     assert_eq!(fleet.checked.state.loaded_in(&qa).count(), 0);
     let id = submit(&mut fleet, "bbbb222", |spec| spec.environment = qa.clone()).unwrap();
     report(&mut fleet, id, Phase::Starting, None);
     for number in 0..=KEPT_RELEASES {
-        fleet.pass(1);
+        fleet.advance(1);
         let change = VariableChange {
             set: [("N".into(), number.to_string().into())].into(),
             ..VariableChange::default()
@@ -272,7 +272,7 @@ fn a_job_keeps_its_release_build_and_environment() {
     fleet.commit(Command::DestroyEnvironment {
         environment: qa.clone(),
     });
-    fleet.look();
+    fleet.plan();
     assert_eq!(status(&fleet, id), Status::Stopping);
     report(&mut fleet, id, Phase::Stopped, None);
     assert!(!fleet.checked.state.environments.contains_key(&qa));
@@ -296,7 +296,7 @@ fn a_frequent_timer_displaces_only_its_own_history() {
     let kept: Vec<_> = fleet.checked.state.jobs.all().map(|job| job.id.0).collect();
     assert_eq!(kept.len(), job::KEPT_PER_GROUP + 1);
     assert_eq!(kept[..2], [1, 5]);
-    assert_eq!(fleet.said("often"), 0);
+    assert_eq!(fleet.events_with("often"), 0);
 }
 
 #[test]

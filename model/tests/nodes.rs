@@ -12,19 +12,19 @@ use fleet_model::{
 use crate::common::{Fleet, agent, change, count, drain, prod, registration, removal, singleton};
 
 #[test]
-fn a_service_of_one_is_replaced_before_it_goes() {
+fn a_single_frontend_is_replaced_before_it_stops() {
     let mut fleet = Fleet::of(2, &[("web", count(1, |_| {}))]);
     assert_eq!(fleet.spread("web"), [1, 0]);
     fleet.commit(drain(NodeId(1), true));
-    fleet.look();
-    assert_eq!(fleet.spread("web"), [1, 1], "first the second");
+    fleet.plan();
+    assert_eq!(fleet.spread("web"), [1, 1], "the replacement starts first");
     assert_eq!(
         fleet.left(1),
         ["web-1 of shop/prod waits for web-2 on n2 to be healthy"]
     );
-    fleet.rest();
+    fleet.settle();
     assert_eq!(fleet.spread("web"), [0, 1]);
-    assert_eq!(fleet.said("node n1 is drained"), 1);
+    assert_eq!(fleet.events_with("node n1 is drained"), 1);
     assert_eq!(fleet.left(1), [""; 0]);
 }
 
@@ -33,7 +33,7 @@ fn a_singleton_stops_first() {
     let mut fleet = Fleet::of(2, &[("job", singleton())]);
     fleet.commit(drain(NodeId(1), true));
     for _ in 0..20 {
-        fleet.pass(1);
+        fleet.advance(1);
         assert!(
             fleet.spread("job").iter().sum::<usize>() <= 1,
             "two at once"
@@ -43,22 +43,22 @@ fn a_singleton_stops_first() {
 }
 
 #[test]
-fn a_restarted_singleton_is_never_two_wherever_it_goes() {
+fn a_restarted_singleton_never_overlaps_with_its_replacement() {
     let mut fleet = Fleet::of(2, &[("job", singleton()), ("web", count(3, |_| {}))]);
     fleet.commit(Command::Restart {
         environment: prod(),
         service: Some("job".to_owned()),
     });
-    fleet.look();
+    fleet.plan();
     // The old frontend is still stopping, so no new one is placed.
     assert_eq!(fleet.spread("job").iter().sum::<usize>(), 1);
-    fleet.rest();
+    fleet.settle();
     assert_eq!(fleet.spread("job").iter().sum::<usize>(), 1);
-    assert!(fleet.said("it is restarted") == 1);
+    assert!(fleet.events_with("it is restarted") == 1);
 }
 
 #[test]
-fn who_cannot_move_is_named_with_what_would_help() {
+fn a_frontend_that_cannot_move_is_reported_with_a_hint() {
     let pinned = |mut service: Service| {
         service.node_selector = [("zone".to_owned(), "z1".to_owned())].into();
         service
@@ -69,8 +69,8 @@ fn who_cannot_move_is_named_with_what_would_help() {
     ];
     let mut fleet = Fleet::of(2, &services);
     fleet.commit(drain(NodeId(1), true));
-    fleet.rest();
-    let refusals = "1 are being drained, 1 lack labels it must have";
+    fleet.settle();
+    let refusals = "1 are being drained, 1 do not match its node selector";
     let help = "label another node: fleet node labels set NODE zone=z1";
     assert_eq!(
         fleet.left(1),
@@ -90,7 +90,7 @@ fn who_cannot_move_is_named_with_what_would_help() {
         unset: [].into(),
     };
     fleet.commit(change(fleet.node(2), labels));
-    fleet.rest();
+    fleet.settle();
     assert_eq!(
         (fleet.spread("job"), fleet.spread("web")),
         (vec![0, 1], vec![0, 1])
@@ -98,13 +98,13 @@ fn who_cannot_move_is_named_with_what_would_help() {
 }
 
 #[test]
-fn agents_go_last_and_no_other_agent_is_touched() {
+fn a_drain_stops_agents_last_and_only_on_its_node() {
     let mut fleet = Fleet::of(3, &[("agent", agent()), ("web", count(3, |_| {}))]);
     let others: Vec<_> = fleet.checked.state.frontends.values().cloned().collect();
     fleet.commit(drain(NodeId(1), true));
-    fleet.look();
+    fleet.plan();
     assert_eq!(fleet.spread("agent"), [1, 1, 1], "web is still there");
-    fleet.rest();
+    fleet.settle();
     assert_eq!(fleet.spread("agent"), [0, 1, 1]);
     assert_eq!(fleet.spread("web").iter().sum::<usize>(), 3);
     for agent in others.iter().filter(|f| f.service.as_str() == "agent") {
@@ -112,50 +112,50 @@ fn agents_go_last_and_no_other_agent_is_touched() {
         assert_eq!(now.is_some(), agent.node != NodeId(1), "{}", agent.name());
     }
     fleet.commit(drain(NodeId(1), false));
-    fleet.rest();
+    fleet.settle();
     assert_eq!(fleet.spread("agent"), [1, 1, 1]);
 }
 
 #[test]
-fn a_deadline_sends_away_what_is_left() {
+fn the_deadline_of_a_drain_stops_the_remaining_frontends() {
     let pinned = count(1, |web| {
         web.node_selector = [("zone".to_owned(), "z1".to_owned())].into();
     });
     let mut fleet = Fleet::of(2, &[("web", pinned)]);
     let deadline = Some(Millis::seconds(20));
     fleet.commit(change(NodeId(1), NodeChange::Drain { deadline }));
-    fleet.pass(19);
+    fleet.advance(19);
     assert_eq!(fleet.spread("web"), [1, 0]);
-    fleet.pass(3);
-    fleet.rest();
+    fleet.advance(3);
+    fleet.settle();
     assert_eq!(fleet.spread("web"), [0, 0]);
-    assert_eq!(fleet.said("the deadline for draining n1 is over"), 1);
+    assert_eq!(fleet.events_with("the deadline for draining n1 is over"), 1);
 }
 
 #[test]
-fn a_blip_moves_nothing() {
+fn a_short_outage_moves_nothing() {
     let mut fleet = Fleet::of(3, &[("web", count(3, |_| {}))]);
     let before = fleet.checked.state.frontends.clone();
     fleet.silence(2);
-    fleet.pass(10);
+    fleet.advance(10);
     assert_eq!(fleet.lease(2), Lease::Suspect);
-    fleet.back(2);
-    fleet.pass(5);
+    fleet.reconnect(2);
+    fleet.advance(5);
     assert_eq!(fleet.lease(2), Lease::Ready);
     assert_eq!(fleet.checked.state.frontends, before);
     assert_eq!(fleet.checked.state.nodes[&fleet.node(2)].flap_count, 0);
 }
 
 #[test]
-fn a_node_that_flaps_is_held_back_for_longer_each_time() {
+fn the_quarantine_of_a_flapping_node_doubles() {
     let mut fleet = Fleet::of(2, &[("web", count(1, |_| {}))]);
     let mut holds = Vec::new();
     for _ in 0..4 {
         fleet.silence(2);
-        fleet.pass(17);
+        fleet.advance(17);
         assert_eq!(fleet.lease(2), Lease::Lost);
-        fleet.back(2);
-        fleet.pass(1);
+        fleet.reconnect(2);
+        fleet.advance(1);
         let node = &fleet.checked.state.nodes[&fleet.node(2)];
         assert_eq!(node.lease, Lease::Ready);
         let until = node.quarantined_until();
@@ -164,53 +164,60 @@ fn a_node_that_flaps_is_held_back_for_longer_each_time() {
     assert_eq!(holds, [0, 30, 60, 120]);
     // The drain of the other node must wait until the quarantine ends.
     fleet.commit(drain(NodeId(1), true));
-    fleet.pass(100);
+    fleet.advance(100);
     assert_eq!(fleet.spread("web"), [1, 0]);
     assert!(
-        fleet.left(1)[0].contains("lost again and again"),
+        fleet.left(1)[0].contains("quarantined"),
         "{:?}",
         fleet.left(1)
     );
-    fleet.pass(30);
+    fleet.advance(30);
     assert_eq!(fleet.spread("web"), [0, 1]);
     // A long stable period resets the count.
     fleet.now = fleet.now.plus(fleet_model::node::FLAP_RESET_AFTER);
-    fleet.pass(1);
+    fleet.advance(1);
     fleet.silence(2);
-    fleet.pass(17);
-    fleet.back(2);
-    fleet.pass(1);
+    fleet.advance(17);
+    fleet.reconnect(2);
+    fleet.advance(1);
     assert_eq!(fleet.checked.state.nodes[&fleet.node(2)].flap_count, 1);
 }
 
 #[test]
-fn many_lost_at_once_are_replaced_a_few_at_a_time() {
+fn replacements_are_throttled_after_a_mass_failure() {
     let mut fleet = Fleet::of(6, &[("web", count(90, |_| {}))]);
     let wide = |fleet: &Fleet| fleet.spread("web").iter().sum::<usize>();
     assert_eq!(wide(&fleet), 90);
     for number in 4..=6 {
         fleet.silence(number);
     }
-    fleet.pass(16);
-    assert_eq!(fleet.said("3 of 6 workers were lost within 1 min"), 1);
+    fleet.advance(16);
+    assert_eq!(
+        fleet.events_with("3 of 6 workers were lost within 1 min"),
+        1
+    );
     let first = wide(&fleet);
     assert!((45..=55).contains(&first), "{first} run");
-    fleet.pass(5);
+    fleet.advance(5);
     assert!(wide(&fleet) <= 55, "{} run", wide(&fleet));
-    fleet.pass(60);
-    assert!(wide(&fleet) > first + 20, "it goes on: {}", wide(&fleet));
+    fleet.advance(60);
+    assert!(
+        wide(&fleet) > first + 20,
+        "replacements continue: {}",
+        wide(&fleet)
+    );
 }
 
 #[test]
 fn one_lost_node_is_replaced_at_once() {
     let mut fleet = Fleet::of(4, &[("web", count(80, |_| {}))]);
     fleet.silence(4);
-    fleet.pass(17);
+    fleet.advance(17);
     assert_eq!(fleet.spread("web").iter().sum::<usize>(), 80);
 }
 
 #[test]
-fn only_who_may_leave_leaves() {
+fn a_node_that_is_still_needed_cannot_leave() {
     let mut fleet = Fleet::of(2, &[("web", count(2, |_| {}))]);
     let refused = |fleet: &mut Fleet, command| {
         let answer = fleet.checked.commit(fleet.now, command);
@@ -223,8 +230,8 @@ fn only_who_may_leave_leaves() {
     );
     fleet.commit(change(NodeId(1), NodeChange::Vote(Vote::Never)));
     let last = "no control node but n2 may vote, and a cluster needs one that does";
-    for asked in [NodeChange::Vote(Vote::Never), NodeChange::Leave] {
-        assert_eq!(refused(&mut fleet, change(second, asked)), last);
+    for requested in [NodeChange::Vote(Vote::Never), NodeChange::Leave] {
+        assert_eq!(refused(&mut fleet, change(second, requested)), last);
     }
     fleet.commit(change(NodeId(1), NodeChange::Vote(Vote::Automatic)));
     fleet.commit(change(second, NodeChange::Leave));
@@ -233,7 +240,7 @@ fn only_who_may_leave_leaves() {
         refused(&mut fleet, change(NodeId(1), NodeChange::Leave)),
         last
     );
-    fleet.rest();
+    fleet.settle();
     fleet.commit(removal(second));
     assert!(fleet.checked.state.was_removed(second));
     assert!(!fleet.checked.state.was_removed(NodeId(1)));
@@ -250,15 +257,15 @@ fn a_node_that_joins_gets_its_share_one_move_at_a_time() {
     let mut fleet = Fleet::of(2, &[("web", count(6, |_| {}))]);
     assert_eq!(fleet.spread("web"), [3, 3]);
     fleet.commit(Command::RegisterNode(registration(4, None)));
-    fleet.pass(55);
+    fleet.advance(55);
     assert_eq!(
         fleet.spread("web"),
         [3, 3, 0],
-        "it may go as fast as it came"
+        "rebalancing waits for the settle time"
     );
     let mut widest = 0;
     for _ in 0..60 {
-        fleet.pass(1);
+        fleet.advance(1);
         widest = widest.max(fleet.spread("web").iter().sum());
         let healthy = fleet
             .checked
@@ -271,28 +278,32 @@ fn a_node_that_joins_gets_its_share_one_move_at_a_time() {
     assert_eq!(widest, 7, "one at a time");
     // The first is alone in its zone; the others share one.
     assert_eq!(fleet.spread("web"), [3, 2, 1]);
-    assert_eq!(fleet.said("to spread web better"), 1);
+    assert_eq!(fleet.events_with("to spread web better"), 1);
 }
 
 #[test]
-fn a_zone_that_comes_back_is_used_again_at_the_pace_that_was_set() {
+fn a_returning_zone_is_refilled_at_the_configured_rate() {
     let mut fleet = Fleet::of(3, &[("web", count(8, |_| {}))]);
     let before = fleet.spread("web");
     assert_eq!(before, [2, 4, 2], "the second is a zone of its own");
     fleet.silence(2);
-    fleet.pass(20);
+    fleet.advance(20);
     assert_eq!(fleet.spread("web"), [4, 0, 4]);
-    fleet.back(2);
+    fleet.reconnect(2);
     fleet.commit(Command::SetRebalanceRate { per_minute: 0 });
-    fleet.pass(100);
+    fleet.advance(100);
     assert_eq!(fleet.spread("web"), [4, 0, 4], "switched off");
     fleet.commit(Command::SetRebalanceRate { per_minute: 2 });
-    fleet.pass(61);
-    let moved = fleet.said("to spread web better");
+    fleet.advance(61);
+    let moved = fleet.events_with("to spread web better");
     assert!((2..=3).contains(&moved), "{moved} moves in a minute");
-    fleet.pass(120);
+    fleet.advance(120);
     assert_eq!(fleet.spread("web"), before);
-    let moved = fleet.said("to spread web better");
-    fleet.pass(120);
-    assert_eq!(fleet.said("to spread web better"), moved, "there is an end");
+    let moved = fleet.events_with("to spread web better");
+    fleet.advance(120);
+    assert_eq!(
+        fleet.events_with("to spread web better"),
+        moved,
+        "rebalancing ends"
+    );
 }

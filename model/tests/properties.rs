@@ -2,15 +2,15 @@
 //! retries. [`crate::common::Checked`] checks the invariants after every command.
 
 mod access;
-mod anew;
 mod certificates;
 mod moves;
+mod recovery;
 mod rolling;
 mod total;
 
 use proptest::prelude::*;
 
-use self::moves::Life;
+use self::moves::Run;
 
 proptest! {
     #![proptest_config(ProptestConfig { max_shrink_iters: 4_000, failure_persistence: None, ..ProptestConfig::default() })]
@@ -20,13 +20,13 @@ proptest! {
         moves in proptest::collection::vec(moves::one(), 1..80),
         upgrade in proptest::option::weighted(0.7, 0..10_usize),
     ) {
-        let mut life = Life::new();
+        let mut run = Run::new();
         for (number, one) in moves.into_iter().enumerate() {
             if upgrade == Some(number) {
-                life.checked.raise(life.checked.state.now);
+                run.checked.raise(run.checked.state.now);
             }
-            life.make(one);
+            run.make(one);
         }
-        life.checked.replay();
+        run.checked.replay();
     }
 }

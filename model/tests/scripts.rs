@@ -3,55 +3,55 @@
 //! rewrites the expected output; review the diff afterwards.
 
 mod orders;
+mod runner;
 mod show;
-mod stage;
 
 use std::{fs, path::Path};
 
-use self::stage::Stage;
+use self::runner::Runner;
 
 #[test]
-fn every_story_is_told_as_written() {
+fn every_script_gives_its_expected_output() {
     let folder = Path::new("tests/scripts");
-    let mut stories: Vec<_> = fs::read_dir(folder)
+    let mut scripts: Vec<_> = fs::read_dir(folder)
         .unwrap()
         .map(|entry| entry.unwrap().path())
         .filter(|path| path.extension().is_some_and(|extension| extension == "txt"))
         .collect();
-    stories.sort();
-    assert!(stories.len() > 5, "where are the stories of {folder:?}?");
-    for story in stories {
-        let written = fs::read_to_string(&story).unwrap();
-        let told = tell(&written);
+    scripts.sort();
+    assert!(scripts.len() > 5, "too few scripts in {folder:?}");
+    for path in scripts {
+        let expected = fs::read_to_string(&path).unwrap();
+        let output = run(&expected);
         if std::env::var_os("UPDATE_SCRIPTS").is_some() {
-            fs::write(&story, &told).unwrap();
+            fs::write(&path, &output).unwrap();
             continue;
         }
-        let name = story.file_name().unwrap().to_string_lossy();
-        for (number, (told, written)) in told.lines().zip(written.lines()).enumerate() {
-            assert_eq!(told, written, "{name}, line {}", number + 1);
+        let name = path.file_name().unwrap().to_string_lossy();
+        for (number, (output, expected)) in output.lines().zip(expected.lines()).enumerate() {
+            assert_eq!(output, expected, "{name}, line {}", number + 1);
         }
-        assert_eq!(told, written, "{name} is longer or shorter");
+        assert_eq!(output, expected, "{name} is longer or shorter");
     }
 }
 
-fn tell(script: &str) -> String {
-    let mut stage = Stage::new();
-    let mut told = String::new();
+fn run(script: &str) -> String {
+    let mut runner = Runner::new();
+    let mut output = String::new();
     for line in script.lines() {
         if line.starts_with('#') || line.is_empty() {
-            told.push_str(line);
-            told.push('\n');
+            output.push_str(line);
+            output.push('\n');
         } else if let Some(command) = line.strip_prefix("> ") {
-            told.push_str(line);
-            told.push('\n');
-            for said in stage.play(command) {
-                told.push_str("  ");
+            output.push_str(line);
+            output.push('\n');
+            for lines in runner.execute(command) {
+                output.push_str("  ");
                 // Indent multi-line output, such as the last output of a failed frontend.
-                told.push_str(&said.replace('\n', "\n  "));
-                told.push('\n');
+                output.push_str(&lines.replace('\n', "\n  "));
+                output.push('\n');
             }
         }
     }
-    told
+    output
 }

@@ -36,7 +36,7 @@ fn a_service_resolves_to_a_healthy_frontend_of_the_active_release() {
         environment: prod(),
         reference: "bbbb222".to_owned(),
     });
-    fleet.rest();
+    fleet.settle();
     assert_eq!(resolve(&fleet, "shop/prod", ""), Ok(admin[0].name()));
     assert_eq!(resolve(&fleet, "shop/prod", "web"), Ok(web[0].name()));
     fleet.commit(report(&web[0], Phase::Unhealthy));
@@ -102,8 +102,11 @@ fn a_retry_keeps_its_frontend_and_records_no_second_event() {
             process: frontend.id,
             action: "exec \x1b[2J".to_owned(),
         });
-        let outcome = fleet.checked.ask(fleet.now, Some("id"), command).unwrap();
+        let outcome = fleet
+            .checked
+            .request(fleet.now, Some("id"), command)
+            .unwrap();
         assert_eq!(outcome.detail, Detail::Session(web[0].id));
     }
-    assert_eq!(fleet.said(": exec ?[2J"), 1);
+    assert_eq!(fleet.events_with(": exec ?[2J"), 1);
 }

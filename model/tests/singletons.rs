@@ -56,17 +56,17 @@ fn healthy() -> (Checked, Observations, Frontend) {
     ] {
         checked.commit(Time(10), command).unwrap();
     }
-    let load = heard(&[1, 2], Time(10));
-    checked.settle(&load, Time(10));
+    let observations = reports_of(&[1, 2], Time(10));
+    checked.settle(&observations, Time(10));
     let placed = only(&checked);
     let report = observed(&placed, Phase::Healthy);
     checked.commit(Time(20), report).unwrap();
-    checked.settle(&load, Time(20));
+    checked.settle(&observations, Time(20));
     let placed = only(&checked);
-    (checked, load, placed)
+    (checked, observations, placed)
 }
 
-fn heard(nodes: &[u64], at: Time) -> Observations {
+fn reports_of(nodes: &[u64], at: Time) -> Observations {
     let facts = IngressObservation {
         last_seen: at,
         applied: u64::MAX,
@@ -111,19 +111,19 @@ fn others(checked: &Checked, not: FrontendId) -> Vec<&Frontend> {
 }
 
 #[test]
-fn a_lost_singleton_never_runs_again_and_its_place_is_taken_from_then_on() {
-    let (mut checked, mut load, first) = healthy();
+fn a_lost_singleton_is_replaced_and_never_runs_again() {
+    let (mut checked, mut observations, first) = healthy();
     let elsewhere = NodeId(if first.node == NodeId(1) { 2 } else { 1 });
     let silent_at = Time(20);
     for second in 1..15 {
         let now = Time(20 + second * 1_000);
-        load.workers.insert(elsewhere, now);
-        checked.settle(&load, now);
+        observations.workers.insert(elsewhere, now);
+        checked.settle(&observations, now);
         assert!(others(&checked, first.id).is_empty(), "after {second} s");
     }
     let lost_at = silent_at.plus(LOST_AFTER);
-    load.workers.insert(elsewhere, lost_at);
-    checked.settle(&load, lost_at);
+    observations.workers.insert(elsewhere, lost_at);
+    checked.settle(&observations, lost_at);
     let gone = &checked.state.frontends[&first.id];
     assert_eq!(
         (gone.observed.phase, gone.desired),
@@ -136,39 +136,39 @@ fn a_lost_singleton_never_runs_again_and_its_place_is_taken_from_then_on() {
 
     // The worker returns and reports the stop. Only the replacement remains.
     let second = second.id;
-    load.workers.insert(first.node, lost_at);
-    checked.settle(&load, lost_at);
+    observations.workers.insert(first.node, lost_at);
+    checked.settle(&observations, lost_at);
     let report = observed(&first, Phase::Stopped);
     checked.commit(lost_at, report).unwrap();
-    checked.settle(&load, lost_at);
+    checked.settle(&observations, lost_at);
     assert_eq!(only(&checked).id, second);
 }
 
 #[test]
-fn a_drained_singleton_is_over_before_another_is_placed() {
+fn a_drained_singleton_ends_before_its_replacement_is_placed() {
     let (mut checked, _, first) = healthy();
     // By this time, every ingress has reported to the leader.
-    let load = heard(&[1, 2], Time(16_000));
+    let observations = reports_of(&[1, 2], Time(16_000));
     let drained = drain(first.node, true);
     checked.commit(Time(16_000), drained).unwrap();
     for now in [16_000, 17_000] {
-        checked.settle(&load, Time(now));
+        checked.settle(&observations, Time(now));
         assert!(others(&checked, first.id).is_empty(), "at {now}");
     }
-    assert_eq!(only(&checked).desired, Desired::Stop, "it was let go");
+    assert_eq!(only(&checked).desired, Desired::Stop, "it is told to stop");
     for phase in [Phase::Stopping, Phase::Stopped] {
         assert!(others(&checked, first.id).is_empty(), "before {phase}");
         checked
             .commit(Time(17_100), observed(&first, phase))
             .unwrap();
-        checked.settle(&load, Time(17_100));
+        checked.settle(&observations, Time(17_100));
     }
     let second = only(&checked);
     assert_ne!((second.id, second.node), (first.id, first.node));
 }
 
 #[test]
-fn a_verdict_that_comes_late_finds_a_worker_that_was_ready_since() {
+fn a_delayed_lease_expiry_is_stale_if_the_worker_was_ready_since() {
     let (mut checked, _, first) = healthy();
     let node = first.node;
     let suspect = checked.mark(node, Lease::Ready, Lease::Suspect);
@@ -197,7 +197,7 @@ fn a_verdict_that_comes_late_finds_a_worker_that_was_ready_since() {
 /// received the last heartbeat. Both clock rates may be wrong by 5 %, a hundred times what NTP
 /// allows.
 #[test]
-fn the_worker_is_always_done_before_the_leader_begins() {
+fn a_singleton_is_killed_before_its_worker_is_marked_as_lost() {
     let silence = lost_after();
     let rates = [950, 1_000, 1_050];
     let mut smallest = i64::MAX;
@@ -210,10 +210,10 @@ fn the_worker_is_always_done_before_the_leader_begins() {
                 .map(|n| n * period)
                 .take_while(|at| *at <= cut)
                 .collect();
-            let heard = beats[beats.len() - 1] + delay;
+            let received = beats[beats.len() - 1] + delay;
             let sent = beats[beats.len().saturating_sub(1 + unconfirmed)];
             let dead = sent + SINGLETONS_KILLED_AFTER.0 * 1_000 / worker_rate;
-            let lost = heard + silence.0 * 1_000 / leader_rate;
+            let lost = received + silence.0 * 1_000 / leader_rate;
             let margin = lost.cast_signed() - dead.cast_signed();
             assert!(
                 margin > 0,
@@ -241,11 +241,11 @@ fn cuts() -> impl Iterator<Item = (u64, usize, u64)> {
 
 /// Measures the time without heartbeats after which the planner marks a worker as lost.
 fn lost_after() -> Millis {
-    let (mut checked, load, first) = healthy();
-    let (node, began) = (first.node, load.workers[&first.node]);
+    let (mut checked, observations, first) = healthy();
+    let (node, began) = (first.node, observations.workers[&first.node]);
     for silence in (0..20_000).step_by(250) {
         let now = began.plus(Millis(silence));
-        checked.settle(&load, now);
+        checked.settle(&observations, now);
         if checked.state.nodes[&node].lease == Lease::Lost {
             return Millis(silence);
         }

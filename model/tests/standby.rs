@@ -36,7 +36,7 @@ fn incoming(fleet: &Fleet) -> ReleaseId {
 fn guard(fleet: &mut Fleet, services: &[(&str, Service)]) -> Vec<FrontendId> {
     let old = ids(fleet, "web");
     fleet.promote("bbbb222", services);
-    fleet.rest();
+    fleet.settle();
     assert!(
         matches!(fleet.phase(), Phase::Guarding { .. }),
         "{:?}",
@@ -54,15 +54,17 @@ fn guarding() -> (Fleet, Vec<FrontendId>) {
 
 /// Reports one second of responses for a release, and returns whether the guard period has ended.
 fn second(fleet: &mut Fleet, release: &ReleaseId, failed: u64, all: u64) -> bool {
-    fleet.pass(1);
+    fleet.advance(1);
     let key = LoadedKey {
         environment: prod(),
         release: release.clone(),
     };
     let (state, counted) = (&fleet.checked.state, ResponseCounts { all, failed });
-    let wakes = fleet.load.count_responses(state, key, counted, fleet.now);
+    let wakes = fleet
+        .observations
+        .count_responses(state, key, counted, fleet.now);
     assert_eq!(wakes, failed > 0);
-    fleet.look();
+    fleet.plan();
     !matches!(fleet.phase(), Phase::Guarding { .. })
 }
 
@@ -79,8 +81,8 @@ fn old_frontends_run_without_traffic_until_the_guard_ends() {
         "old code must not take jobs"
     );
     assert!(routed(&fleet).len() == 2 && routed(&fleet).iter().all(|id| !old.contains(id)));
-    assert_eq!(fleet.said("standby"), 0);
-    fleet.pass(40);
+    assert_eq!(fleet.events_with("standby"), 0);
+    fleet.advance(40);
     assert_eq!(ids(&fleet, "web"), routed(&fleet));
     assert_eq!(fleet.checked.state.loaded.len(), 1);
 }
@@ -90,9 +92,9 @@ fn a_crash_routes_back_without_starting_a_frontend() {
     let (mut fleet, old) = guarding();
     let next = fleet.checked.state.next_frontend;
     fleet.crash_one(&incoming(&fleet));
-    fleet.look();
+    fleet.plan();
     assert_eq!(routed(&fleet), old);
-    fleet.rest();
+    fleet.settle();
     assert_eq!((fleet.active(), ids(&fleet, "web")), ("aaaa111", old));
     assert_eq!(fleet.checked.state.next_frontend, next);
 }
@@ -119,14 +121,14 @@ fn a_rollback_during_the_guard_is_one_entry() {
 #[test]
 fn a_later_rollback_is_complete_when_traffic_has_switched() {
     let (mut fleet, _) = guarding();
-    fleet.pass(40);
+    fleet.advance(40);
     let bad = routed(&fleet);
-    fleet.endless = true;
+    fleet.slow_stops = true;
     fleet.commit(Command::Rollback {
         environment: prod(),
         reference: None,
     });
-    fleet.rest();
+    fleet.settle();
     assert!(matches!(fleet.phase(), Phase::Complete { .. }));
     assert!(routed(&fleet).len() == 2 && routed(&fleet).iter().all(|id| !bad.contains(id)));
     // Its frontends are still stopping, but it can be promoted again.
@@ -135,8 +137,8 @@ fn a_later_rollback_is_complete_when_traffic_has_switched() {
         reference: Some("previous".to_owned()),
         force: false,
     });
-    fleet.endless = false;
-    fleet.rest();
+    fleet.slow_stops = false;
+    fleet.settle();
     assert_eq!(fleet.active(), "bbbb222");
 }
 
@@ -147,7 +149,7 @@ fn the_maximum_limits_the_standby() {
     guard(&mut fleet, &services);
     assert_eq!(ids(&fleet, "web").len(), 6);
     let warning = "2 of 4 old frontends of web stay on standby because deployment.maximum is 150 %";
-    assert_eq!(fleet.said(warning), 1);
+    assert_eq!(fleet.events_with(warning), 1);
 }
 
 #[test]
@@ -166,7 +168,7 @@ fn no_more_old_frontends_stop_than_the_capacity_requires() {
     guard(&mut fleet, &services);
     assert_eq!((ids(&fleet, "web").len(), routed(&fleet).len()), (7, 4));
     let warning = "3 of 4 old frontends of web stay on standby because the cluster has no free";
-    assert_eq!(fleet.said(warning), 1);
+    assert_eq!(fleet.events_with(warning), 1);
 }
 
 #[test]
@@ -190,7 +192,10 @@ fn sudden_errors_are_detected_by_the_second_report_however_long_it_ran_well() {
     assert!(!second(&mut fleet, &release, 9, 200));
     assert!(second(&mut fleet, &release, 200, 200));
     assert_eq!(routed(&fleet), old);
-    assert_eq!(fleet.said("209 of 400 responses were server errors"), 1);
+    assert_eq!(
+        fleet.events_with("209 of 400 responses were server errors"),
+        1
+    );
 }
 
 #[test]

@@ -49,7 +49,7 @@ pub fn cluster(frontends: u32, timers: &[(&str, Timer)]) -> Fleet {
         confirmed: fleet.nodes().into_iter().collect(),
     });
     deploy(&mut fleet, "bbbb222", with_timers(frontends, timers));
-    fleet.pass(40);
+    fleet.advance(40);
     fleet
 }
 
@@ -60,7 +60,7 @@ fn deploy(fleet: &mut Fleet, name: &str, manifest: Arc<Manifest>) {
         reference: Some(name.to_owned()),
         force: false,
     });
-    fleet.rest();
+    fleet.settle();
     assert_eq!(fleet.active(), name);
 }
 
@@ -70,7 +70,7 @@ fn every_minute() -> Fleet {
 
 fn plan_at(fleet: &mut Fleet, time: u64) {
     fleet.now = Time(time);
-    fleet.rest();
+    fleet.settle();
 }
 
 fn step_clock(fleet: &mut Fleet, to: u64) {
@@ -194,7 +194,7 @@ fn a_variable_can_supply_the_schedule() {
 fn the_planner_wakes_at_the_scheduled_time() {
     let mut fleet = every_minute();
     plan_at(&mut fleet, 2 * MINUTE - 10);
-    let plan = fleet.checked.settle(&fleet.load, fleet.now);
+    let plan = fleet.checked.settle(&fleet.observations, fleet.now);
     assert_eq!(plan.next_wake, Some(Time(2 * MINUTE)));
     assert!(minutes(&fleet).is_empty());
 }
@@ -228,13 +228,13 @@ fn only_times_at_which_the_release_is_active_run() {
         reference: "bbbb222".to_owned(),
         now: true,
     });
-    fleet.pass(60);
+    fleet.advance(60);
     deploy(&mut fleet, "cccc333", with_timers(2, &[]));
-    fleet.pass(15);
+    fleet.advance(15);
     fleet.commit(Command::CancelRollout {
         environment: prod(),
     });
-    fleet.pass(60);
+    fleet.advance(60);
     assert_eq!(minutes(&fleet), [6, 8]);
 }
 
@@ -243,7 +243,7 @@ fn after_an_outage_the_latest_time_runs() {
     let mut fleet = every_minute();
     plan_at(&mut fleet, 10 * MINUTE + 30_000);
     assert_eq!(minutes(&fleet), [10]);
-    assert_eq!(fleet.said("timer tick missed its runs for 8 min"), 1);
+    assert_eq!(fleet.events_with("timer tick missed its runs for 8 min"), 1);
 }
 
 #[test]
@@ -259,7 +259,7 @@ fn a_recovery_does_not_repeat_what_the_lost_log_may_have_run() {
         log_epoch: 1,
         survivor: fleet.node(1),
     }));
-    fleet.pass(20);
+    fleet.advance(20);
     assert_eq!(minutes(&fleet), [11]);
 }
 
@@ -268,12 +268,12 @@ fn clock_steps_repeat_no_run_and_do_not_stop_timers() {
     let mut fleet = every_minute();
     plan_at(&mut fleet, 3 * MINUTE);
     step_clock(&mut fleet, MINUTE);
-    fleet.pass(180);
+    fleet.advance(180);
     assert_eq!(minutes(&fleet), [3, 4]);
 
     step_clock(&mut fleet, DAY);
     step_clock(&mut fleet, 3 * MINUTE);
-    fleet.pass(120);
+    fleet.advance(120);
     step_clock(&mut fleet, DAY);
     assert_eq!(minutes(&fleet), [3, 4, 1440, 5]);
 }
@@ -306,7 +306,7 @@ fn a_run_beyond_the_job_limit_is_skipped_as_a_whole() {
     assert_eq!(minutes(&fleet).len(), 80);
     let wide = timer::find(&fleet.checked.state, &prod(), "wide").unwrap();
     assert_eq!(wide.state.skipped[0].scheduled, Time(4 * MINUTE));
-    assert_eq!(fleet.said("timer wide did not run"), 1);
+    assert_eq!(fleet.events_with("timer wide did not run"), 1);
 }
 
 #[test]

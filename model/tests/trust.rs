@@ -67,7 +67,7 @@ fn code(answer: Result<Outcome, Rejection>) -> Option<Code> {
 }
 
 #[test]
-fn a_token_lets_in_as_often_as_it_says() {
+fn a_token_is_limited_to_its_number_of_uses() {
     let mut checked = cluster();
     change(&mut checked, 1000, token("a", &Role::ALL, 2, 500)).unwrap();
     let joined = change(&mut checked, 1100, join(2, "a", 7)).unwrap();
@@ -82,7 +82,7 @@ fn a_token_lets_in_as_often_as_it_says() {
 }
 
 #[test]
-fn wrong_unknown_expired_and_used_up_are_one_answer() {
+fn wrong_unknown_expired_and_used_tokens_get_the_same_rejection() {
     let mut checked = cluster();
     change(&mut checked, 1000, token("once", &Role::ALL, 1, 500)).unwrap();
     change(&mut checked, 1000, token("later", &Role::ALL, 1, 500)).unwrap();
@@ -99,7 +99,7 @@ fn wrong_unknown_expired_and_used_up_are_one_answer() {
 }
 
 #[test]
-fn no_clock_that_runs_backwards_makes_a_token_live_longer() {
+fn a_clock_that_is_behind_does_not_extend_a_token() {
     let mut checked = cluster();
     change(&mut checked, 1000, token("a", &Role::ALL, 1, 500)).unwrap();
     // The next leader's clock is behind, but cluster time does not go back.
@@ -132,9 +132,9 @@ fn a_repeated_request_joins_once_and_keeps_the_first_key() {
     if let TrustChange::Join { key, .. } = &mut other {
         *key = digest(66);
     }
-    let answer = checked.ask(Time(1000), Some("join-1"), first).unwrap();
+    let answer = checked.request(Time(1000), Some("join-1"), first).unwrap();
     let again = Command::Trust(Box::new(other));
-    let repeated = checked.ask(Time(1000), Some("join-1"), again).unwrap();
+    let repeated = checked.request(Time(1000), Some("join-1"), again).unwrap();
     assert_eq!(answer, repeated);
     let held: Vec<_> = checked.state.trust.node_certificates.values().collect();
     assert!(held.iter().any(|held| held.key == digest(2)));
@@ -142,7 +142,7 @@ fn a_repeated_request_joins_once_and_keeps_the_first_key() {
 }
 
 #[test]
-fn tokens_that_make_no_sense_are_refused_and_old_ones_forgotten() {
+fn invalid_tokens_are_rejected_and_expired_ones_are_removed() {
     let mut checked = cluster();
     for odd in [
         token("a", &[], 1, 500),
@@ -216,12 +216,12 @@ fn confirm(checked: &mut Checked, node: NodeId, shown: u64, believes: &[u64]) {
 /// Plans with heartbeats from all workers, and returns the stage of the rotation.
 fn settle(checked: &mut Checked) -> Option<Stage> {
     let nodes = checked.state.nodes.keys();
-    let load = Observations {
+    let observations = Observations {
         workers: nodes.map(|id| (*id, Time(1000))).collect(),
         ..Observations::default()
     };
-    checked.settle(&load, Time(1000));
-    assert_eq!(plan(&checked.state, &load, Time(1000)).commands, []);
+    checked.settle(&observations, Time(1000));
+    assert_eq!(plan(&checked.state, &observations, Time(1000)).commands, []);
     checked
         .state
         .trust
@@ -265,7 +265,7 @@ fn an_authority_is_dropped_only_when_no_live_node_needs_it() {
 }
 
 #[test]
-fn a_lost_node_does_not_hold_a_rotation_back_and_a_silent_one_does() {
+fn a_rotation_waits_for_suspect_nodes_but_not_for_lost_ones() {
     let (mut checked, nodes) = three();
     settle(&mut checked);
     let authority = authority(2);

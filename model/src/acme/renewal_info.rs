@@ -2,7 +2,7 @@
 
 use fleet_wire::Wire;
 
-use super::{Managed, spread};
+use super::{Managed, jitter_within};
 use crate::{
     State, Time,
     certificate::{Certificate, Issued},
@@ -35,7 +35,7 @@ pub struct RenewalWindow {
 impl RenewalWindow {
     /// A time in the window that is the same on every node. A wrong window cannot let the certificate expire.
     pub(super) fn renewal(self, certificate: &Certificate, issued: &Issued) -> Time {
-        let offset = spread(&certificate.name, issued.begins, self.end.since(self.start));
+        let offset = jitter_within(&certificate.name, issued.begins, self.end.since(self.start));
         let life = issued.ends().since(issued.begins);
         let latest = issued.ends().minus(Millis(life.0 / 9));
         let earliest = certificate.uploaded.plus(MIN_AGE.min(Millis(life.0 / 24)));

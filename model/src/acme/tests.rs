@@ -16,7 +16,7 @@ fn issued(begins: u64, ends: u64) -> Issued {
 }
 
 #[test]
-fn renewals_of_what_was_issued_together_are_apart_and_none_is_early_or_late() {
+fn renewals_are_spread_within_the_jitter_range() {
     let days: BTreeSet<u64> = (0..200)
         .map(|number| {
             let at = renewal(&format!("shop-{number}"), &issued(0, 90 * DAY), Time(0)).0;
@@ -31,7 +31,7 @@ fn renewals_of_what_was_issued_together_are_apart_and_none_is_early_or_late() {
 }
 
 #[test]
-fn certificates_that_live_no_time_at_all_have_a_renewal_too() {
+fn renewal_handles_empty_and_extreme_lifetimes() {
     for (begins, ends) in [
         (0, 0),
         (5, 5),
@@ -46,7 +46,7 @@ fn certificates_that_live_no_time_at_all_have_a_renewal_too() {
 }
 
 #[test]
-fn what_came_late_in_its_life_is_kept_for_half_of_what_was_left() {
+fn an_old_certificate_is_renewed_after_half_of_its_remaining_time() {
     let late = renewal("shop", &issued(0, 90 * DAY), Time(80 * DAY));
     assert_eq!(late, Time(85 * DAY));
     let over = renewal("shop", &issued(0, 90 * DAY), Time(99 * DAY));
@@ -54,35 +54,36 @@ fn what_came_late_in_its_life_is_kept_for_half_of_what_was_left() {
 }
 
 #[test]
-fn rests_grow_and_end_at_the_longest() {
-    let rest = |failures| Managed::retry_at("shop", failures, Time(0)).0;
-    let rests: Vec<u64> = (1..=8).map(rest).collect();
-    assert!(rests.is_sorted(), "{rests:?}");
-    for (rest, expected) in rests.iter().zip(RETRY_DELAYS) {
+fn retry_delays_increase_up_to_the_maximum() {
+    let delay = |failures| Managed::retry_at("shop", failures, Time(0)).0;
+    let delays: Vec<u64> = (1..=8).map(delay).collect();
+    assert!(delays.is_sorted(), "{delays:?}");
+    for (delay, expected) in delays.iter().zip(RETRY_DELAYS) {
         assert!(
-            (expected.0..=expected.0 * 5 / 4).contains(rest),
-            "{rests:?}"
+            (expected.0..=expected.0 * 5 / 4).contains(delay),
+            "{delays:?}"
         );
     }
-    assert_eq!(rests[5], rests[7]);
-    assert_eq!(rest(u32::MAX), rests[7]);
+    assert_eq!(delays[5], delays[7]);
+    assert_eq!(delay(u32::MAX), delays[7]);
     // Let's Encrypt allows five failed validations per hour.
     assert!(
-        rests[0] + rests[1] + rests[2] >= RETRY_DELAYS[0].0 + RETRY_DELAYS[1].0 + RETRY_DELAYS[2].0
+        delays[0] + delays[1] + delays[2]
+            >= RETRY_DELAYS[0].0 + RETRY_DELAYS[1].0 + RETRY_DELAYS[2].0
     );
-    assert!(rests[..3].iter().sum::<u64>() + rests[3] > 3_600_000);
+    assert!(delays[..3].iter().sum::<u64>() + delays[3] > 3_600_000);
 }
 
 #[test]
-fn no_newcomer_takes_the_place_of_a_host_that_has_a_certificate() {
+fn a_new_host_does_not_displace_a_covered_one() {
     let names: BTreeSet<String> = (0..MAX_NAMES).map(|n| format!("m{n}.test")).collect();
     let issued = Issued {
         names: names.iter().cloned().collect(),
         ..issued(0, 90)
     };
-    let newcomers = ["a.test".to_owned(), "z.test".to_owned()];
-    let all = || names.iter().chain(&newcomers).collect();
-    assert_eq!(fitting(all(), Some(&issued)), names);
-    let first = fitting(all(), None);
+    let new_hosts = ["a.test".to_owned(), "z.test".to_owned()];
+    let all = || names.iter().chain(&new_hosts).collect();
+    assert_eq!(names_that_fit(all(), Some(&issued)), names);
+    let first = names_that_fit(all(), None);
     assert!(first.len() == MAX_NAMES && first.contains("a.test"));
 }

@@ -112,8 +112,8 @@ fn create(state: &mut State, name: &Arc<str>, actor: &Arc<str>) -> Result<Detail
         created: state.now,
     };
     state.whitelists.insert(name.clone(), whitelist);
-    let sentence = format!("whitelist {name} created");
-    state.record(Kind::Whitelist, actor, None, &**name, sentence);
+    let message = format!("whitelist {name} created");
+    state.record(Kind::Whitelist, actor, None, &**name, message);
     Ok(Detail::Done)
 }
 
@@ -128,12 +128,12 @@ fn destroy(state: &mut State, name: &str, actor: &Arc<str>) -> Result<Detail, Re
             "give it another: fleet env whitelist {} WHITELIST -a {}",
             first.name, first.app
         );
-        let sentence = format!("whitelist {name} is that of {}", users.join(", "));
-        return Err(Rejection::new(Code::InUse, sentence).hint(hint));
+        let message = format!("whitelist {name} is that of {}", users.join(", "));
+        return Err(Rejection::new(Code::InUse, message).hint(hint));
     }
     state.whitelists.remove(name);
-    let sentence = format!("whitelist {name} destroyed");
-    state.record(Kind::Whitelist, actor, None, name, sentence);
+    let message = format!("whitelist {name} destroyed");
+    state.record(Kind::Whitelist, actor, None, name, message);
     Ok(Detail::Done)
 }
 
@@ -189,11 +189,11 @@ fn revoke(
         );
     }
     let still = whitelist.rules.iter().find(|rule| rule.covers(&network));
-    let sentence = match still {
+    let message = match still {
         Some(rule) => format!("whitelist {name} has no rule {network} any more; {rule} allows it"),
         None => format!("whitelist {name} does not allow {network} any more"),
     };
-    changed(state, name, sentence, actor);
+    changed(state, name, message, actor);
     Ok(Detail::Done)
 }
 
@@ -223,12 +223,12 @@ fn known(state: &State, name: &str) -> Result<(), Rejection> {
 }
 
 /// Updates the routes of the environments that use a whitelist, and records the event.
-fn changed(state: &mut State, name: &str, sentence: String, actor: &Arc<str>) {
+fn changed(state: &mut State, name: &str, message: String, actor: &Arc<str>) {
     let users: Vec<EnvironmentKey> = state.environments_with_whitelist(name).cloned().collect();
     for key in &users {
         state.reroute(key);
     }
-    state.record(Kind::Whitelist, actor, None, name, sentence);
+    state.record(Kind::Whitelist, actor, None, name, message);
 }
 
 pub(super) fn choose(
@@ -259,13 +259,13 @@ fn limit(
     }
     settings::change(state, key, |settings| settings.requests = changed)?;
     state.reroute(key);
-    let said = [("", changed.all), (" of each address", changed.address)]
-        .map(|(whose, limit)| format!("requests{whose} {}", words(limit)));
-    let mut said = said.join(", ");
+    let parts = [("", changed.all), (" of each address", changed.address)]
+        .map(|(scope, limit)| format!("requests{scope} {}", describe_limit(limit)));
+    let mut parts = parts.join(", ");
     if let Some(bytes) = changed.body {
-        said += &format!(", bodies up to {bytes} bytes");
+        parts += &format!(", bodies up to {bytes} bytes");
     }
-    settings::record(state, key, said, actor);
+    settings::record(state, key, parts, actor);
     Ok(Detail::Done)
 }
 
@@ -291,7 +291,7 @@ fn limited(before: Limit, change: LimitChange) -> Result<Limit, Rejection> {
     Ok(Limit {
         in_flight: match in_flight {
             None => before.in_flight,
-            Some(most) => Some(most).filter(|most| *most > 0),
+            Some(max) => Some(max).filter(|max| *max > 0),
         },
         rate: match rate {
             None => before.rate,
@@ -300,15 +300,15 @@ fn limited(before: Limit, change: LimitChange) -> Result<Limit, Rejection> {
     })
 }
 
-fn words(limit: Limit) -> String {
+fn describe_limit(limit: Limit) -> String {
     match (limit.in_flight, limit.rate) {
         (None, None) => "without limit".to_owned(),
-        (Some(most), None) => format!("at most {most} in flight"),
-        (None, Some(rate)) => pace(rate),
-        (Some(most), Some(rate)) => format!("at most {most} in flight and {}", pace(rate)),
+        (Some(max), None) => format!("at most {max} in flight"),
+        (None, Some(rate)) => describe_rate(rate),
+        (Some(max), Some(rate)) => format!("at most {max} in flight and {}", describe_rate(rate)),
     }
 }
 
-fn pace(rate: Rate) -> String {
+fn describe_rate(rate: Rate) -> String {
     format!("{} a second, {} at once", rate.per_second, rate.burst)
 }

@@ -143,10 +143,10 @@ pub struct Failed {
 }
 
 /// Error messages of an ACME server are truncated to this size.
-const LONGEST_PROBLEM: usize = 500;
+const MAX_PROBLEM_BYTES: usize = 500;
 
 /// The maximum size of a URL, or of a token with its key authorization. Real ones are much smaller.
-const LONGEST_WORD: usize = 1_000;
+const MAX_FIELD_BYTES: usize = 1_000;
 
 pub(super) fn change(
     state: &mut State,
@@ -166,7 +166,7 @@ pub(super) fn change(
             order,
             placed,
         } => place(state, &name, order, placed),
-        Change::MarkReady { name, order } => open(state, &name, order),
+        Change::MarkReady { name, order } => mark_ready(state, &name, order),
         Change::Issue {
             name,
             order,
@@ -185,10 +185,10 @@ pub(super) fn change(
 fn manage(state: &mut State, new: NewManaged, actor: &Arc<str>) -> Result<Detail, Rejection> {
     certificate::check_name("certificate", &new.name)?;
     if *new.name == *SELF_SIGNED {
-        return Err(certificate::own_is_not_yours("be replaced"));
+        return Err(certificate::self_signed_is_read_only("be replaced"));
     }
-    check_wish(&new)?;
-    certificate::check_place(state, &new.name, new.replace, "--acme --replace")?;
+    validate(&new)?;
+    certificate::check_can_add(state, &new.name, new.replace, "--acme --replace")?;
     let before = state.certificates.get(&new.name).cloned();
     let elsewhere = |before: &Certificate| match before.managed.as_deref() {
         Some(managed) => managed.needs_reissue || managed.directory != new.directory,
@@ -210,8 +210,8 @@ fn manage(state: &mut State, new: NewManaged, actor: &Arc<str>) -> Result<Detail
             .as_ref()
             .and_then(|before| before.managed.as_ref()?.renewal_window),
     };
-    account::settle(state, &new)?;
-    let answered = before.as_ref().is_some_and(is_answered);
+    account::upsert(state, &new)?;
+    let had_challenges = before.as_ref().is_some_and(has_challenges);
     let certificate = Certificate {
         managed: Some(Arc::new(managed)),
         ..before.unwrap_or_else(|| Certificate {
@@ -225,32 +225,32 @@ fn manage(state: &mut State, new: NewManaged, actor: &Arc<str>) -> Result<Detail
         })
     };
     state.certificates.insert(new.name.clone(), certificate);
-    if answered {
+    if had_challenges {
         certificate::changed(state);
     }
-    let sentence = format!("certificate {} comes from {}", new.name, new.directory);
-    state.record(Kind::Certificate, actor, None, &*new.name, sentence);
+    let message = format!("certificate {} comes from {}", new.name, new.directory);
+    state.record(Kind::Certificate, actor, None, &*new.name, message);
     Ok(Detail::Done)
 }
 
 /// Whether ingresses serve challenge responses for this certificate.
-fn is_answered(certificate: &Certificate) -> bool {
+fn has_challenges(certificate: &Certificate) -> bool {
     let managed = certificate.managed.as_deref();
     let order = managed.and_then(|managed| managed.order.as_ref());
     order.is_some_and(|order| order.placed.is_some())
 }
 
-fn check_wish(new: &NewManaged) -> Result<(), Rejection> {
+fn validate(new: &NewManaged) -> Result<(), Rejection> {
     let invalid = |what: String| Err(Rejection::new(Code::InvalidValue, what));
     let directory = &*new.directory;
-    if !directory.starts_with("https://") || directory.len() > LONGEST_WORD {
+    if !directory.starts_with("https://") || directory.len() > MAX_FIELD_BYTES {
         return invalid(format!(
             "the directory {directory:?} is no address of the form https://HOST/PATH"
         ));
     }
     if let Some(email) = new.email.as_deref().filter(|email| !email.is_empty()) {
-        let odd = |c: char| c.is_whitespace() || c.is_control() || c == ',';
-        if !email.contains('@') || email.contains(odd) || email.len() > 254 {
+        let malformed = |c: char| c.is_whitespace() || c.is_control() || c == ',';
+        if !email.contains('@') || email.contains(malformed) || email.len() > 254 {
             return invalid(format!("{email:?} is no address of a mailbox"));
         }
     }
@@ -337,13 +337,13 @@ fn place(state: &mut State, name: &str, id: u64, new: NewPlaced) -> Result<Detai
     if order.placed.is_some() {
         return Err(stale(name));
     }
-    let long = |answer: &ChallengeResponse| {
-        answer.token.len() + answer.key_authorization.len() > LONGEST_WORD
+    let long = |challenge: &ChallengeResponse| {
+        challenge.token.len() + challenge.key_authorization.len() > MAX_FIELD_BYTES
     };
-    let odd = challenges
+    let malformed = challenges
         .iter()
-        .any(|answer| !order.names.contains(&answer.host) || long(answer));
-    if odd || challenges.len() > MAX_NAMES || url.len() > LONGEST_WORD {
+        .any(|challenge| !order.names.contains(&challenge.host) || long(challenge));
+    if malformed || challenges.len() > MAX_NAMES || url.len() > MAX_FIELD_BYTES {
         return Err(Rejection::new(
             Code::InvalidValue,
             "the authority asks for what was not ordered",
@@ -360,7 +360,7 @@ fn place(state: &mut State, name: &str, id: u64, new: NewPlaced) -> Result<Detai
     Ok(Detail::Done)
 }
 
-fn open(state: &mut State, name: &str, id: u64) -> Result<Detail, Rejection> {
+fn mark_ready(state: &mut State, name: &str, id: u64) -> Result<Detail, Rejection> {
     let placed = order(state, name, id)?.placed.as_mut();
     let placed = placed
         .filter(|placed| !placed.ready)
@@ -404,14 +404,14 @@ fn issue(state: &mut State, name: &Arc<str>, id: u64, issued: Issued) -> Result<
     let first = certificate::has_no_content(state, name);
     let verb = if first { "issued" } else { "renewed" };
     let days = crate::certificate::days_until(issued.ends(), now);
-    let lasting = certificate::lasting(days);
-    let sentence = format!("certificate {name} {verb}{without}: {lasting}");
+    let describe_expiry = certificate::describe_expiry(days);
+    let message = format!("certificate {name} {verb}{without}: {describe_expiry}");
     certificate::put(state, name, issued);
     *managed_of(state, name)? = Some(Arc::new(ended));
     if first {
-        certificate::shown_at_last(state, name);
+        certificate::reroute_users(state, name);
     }
-    state.record(Kind::Certificate, &system_actor(), None, &**name, sentence);
+    state.record(Kind::Certificate, &system_actor(), None, &**name, message);
     Ok(Detail::Done)
 }
 
@@ -443,11 +443,11 @@ fn fail(state: &mut State, failed: Failed) -> Result<Detail, Rejection> {
     }
     managed.failures = managed.failures.saturating_add(1);
     managed.problem = shortened(&problem);
-    let asked = not_before.map_or(now, |at| at.min(now.plus(MAX_RETRY_AFTER)));
-    managed.not_before = Managed::retry_at(&name, managed.failures, now).max(asked);
-    let rest = spoken(managed.not_before.since(now));
-    let sentence = format!(
-        "certificate {name} was not issued: {}; the next attempt is in {rest}",
+    let requested = not_before.map_or(now, |at| at.min(now.plus(MAX_RETRY_AFTER)));
+    managed.not_before = Managed::retry_at(&name, managed.failures, now).max(requested);
+    let delay = format_delay(managed.not_before.since(now));
+    let message = format!(
+        "certificate {name} was not issued: {}; the next attempt is in {delay}",
         managed.problem
     );
     let directory = managed.directory.clone();
@@ -455,16 +455,16 @@ fn fail(state: &mut State, failed: Failed) -> Result<Detail, Rejection> {
         certificate::changed(state);
     }
     if unknown_account {
-        account::let_go(state, &directory);
+        account::reset(state, &directory);
     }
-    state.record(Kind::Certificate, &system_actor(), None, &*name, sentence);
+    state.record(Kind::Certificate, &system_actor(), None, &*name, message);
     Ok(Detail::Done)
 }
 
 fn set_renewal_window(
     state: &mut State,
     name: &str,
-    generation: u64,
+    route_version: u64,
     window: RenewalWindow,
     explanation: &str,
 ) -> Result<Detail, Rejection> {
@@ -475,7 +475,7 @@ fn set_renewal_window(
         ));
     }
     let certificate = state.certificates.get(name);
-    if certificate.is_none_or(|certificate| certificate.route_version != generation) {
+    if certificate.is_none_or(|certificate| certificate.route_version != route_version) {
         return Err(Rejection::stale(format_args!("certificate {name}")));
     }
     managed(state, name)?.renewal_window = Some(window);
@@ -489,15 +489,15 @@ fn set_renewal_window(
 }
 
 /// Formats a retry delay in minutes or hours.
-fn spoken(rest: Millis) -> String {
-    match rest.0 / 60_000 {
+fn format_delay(delay: Millis) -> String {
+    match delay.0 / 60_000 {
         minutes @ 0..120 => format!("{minutes} min"),
         minutes => format!("{} h", minutes / 60),
     }
 }
 
 fn shortened(problem: &str) -> String {
-    let end = problem.floor_char_boundary(LONGEST_PROBLEM);
+    let end = problem.floor_char_boundary(MAX_PROBLEM_BYTES);
     let kept = &problem[..end];
     let printable = |c: char| if c.is_control() { ' ' } else { c };
     kept.chars().map(printable).collect()
@@ -505,9 +505,9 @@ fn shortened(problem: &str) -> String {
 
 /// Resets accounts and orders after a restore, because their keys may be encrypted with a lost
 /// cluster key.
-pub(super) fn begin_anew(state: &mut State) {
+pub(super) fn reset_after_restore(state: &mut State) {
     let directories: Vec<_> = state.accounts.keys().cloned().collect();
     for directory in directories {
-        account::let_go(state, &directory);
+        account::reset(state, &directory);
     }
 }

@@ -96,8 +96,8 @@ pub(super) fn delete(
     for key in &keys {
         environment::unload_all(state, key, actor);
     }
-    let sentence = format!("app {name} is being deleted");
-    state.record_for_app(Kind::App, actor, name, name.as_str(), sentence);
+    let message = format!("app {name} is being deleted");
+    state.record_for_app(Kind::App, actor, name, name.as_str(), message);
     Ok(Detail::Done)
 }
 
@@ -149,8 +149,8 @@ pub(super) fn lock(
     };
     app.locked = on;
     app.revision = index;
-    let sentence = format!("app {name} {}", if on { "locked" } else { "unlocked" });
-    state.record_for_app(Kind::App, actor, name, name.as_str(), sentence);
+    let message = format!("app {name} {}", if on { "locked" } else { "unlocked" });
+    state.record_for_app(Kind::App, actor, name, name.as_str(), message);
     Ok(Detail::Done)
 }
 
@@ -166,8 +166,8 @@ pub(super) fn set_default_environment(
         app.default_environment = name.clone();
         app.revision = index;
     }
-    let sentence = format!("{name} is the default environment of {app}");
-    state.record_for_app(Kind::App, actor, app, app.as_str(), sentence);
+    let message = format!("{name} is the default environment of {app}");
+    state.record_for_app(Kind::App, actor, app, app.as_str(), message);
     Ok(Detail::Done)
 }
 

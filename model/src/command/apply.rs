@@ -1,8 +1,8 @@
 //! Applies commands: returns the cached response to a retry, or dispatches to the command's module.
 
 use super::{
-    Command, Detail, Entry, Outcome, Rejection, access, anew, app, backup, build, certificate,
-    clock, cluster, environment, frontend, load, node, promotion, registry, release, rollout,
+    Command, Detail, Entry, Outcome, Rejection, access, app, backup, build, certificate, clock,
+    cluster, environment, frontend, load, node, promotion, recovery, registry, release, rollout,
     scale, scaling, settings, source, trust, variables,
 };
 use crate::{State, state::RequestFingerprint};
@@ -57,8 +57,8 @@ impl State {
         let actor = &entry.actor;
         match entry.command {
             Command::InitCluster { id, name, domain } => cluster::init(self, id, name, domain),
-            Command::RestoreCluster(restored) => anew::restore(self, restored),
-            Command::RecoverCluster(recovered) => anew::recover(self, &recovered, actor),
+            Command::RestoreCluster(restored) => recovery::restore(self, restored),
+            Command::RecoverCluster(recovered) => recovery::recover(self, &recovered, actor),
             Command::RaiseFormatLevel { level, confirmed } => {
                 cluster::raise_format_level(self, level, &confirmed, actor)
             }

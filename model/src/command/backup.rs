@@ -33,14 +33,14 @@ pub enum BackupResult {
 }
 
 /// `PATH_MAX` on Linux.
-const LONGEST_PATH: usize = 4_096;
+const MAX_PATH_BYTES: usize = 4_096;
 
 pub(super) fn schedule(
     state: &mut State,
     schedule: Option<Schedule>,
     actor: &Arc<str>,
 ) -> Result<Detail, Rejection> {
-    let sentence = match &schedule {
+    let message = match &schedule {
         Some(schedule) => {
             check(schedule)?;
             format!(
@@ -54,7 +54,7 @@ pub(super) fn schedule(
     // The first backup runs immediately, so that the operator sees whether it works.
     state.backups.last = None;
     trim(state);
-    state.record(Kind::Cluster, actor, None, "backup", sentence);
+    state.record(Kind::Cluster, actor, None, "backup", message);
     Ok(Detail::Done)
 }
 
@@ -71,7 +71,7 @@ fn check(schedule: &Schedule) -> Result<(), Rejection> {
         return invalid(text, "--keep 1 to 1000");
     }
     if let Some(directory) = &schedule.directory
-        && (!directory.starts_with('/') || directory.len() > LONGEST_PATH)
+        && (!directory.starts_with('/') || directory.len() > MAX_PATH_BYTES)
     {
         let text = format!("{directory:?} is no absolute path");
         return invalid(text, "--dir /mnt/backups: the same on every control node");
@@ -102,14 +102,14 @@ pub(super) fn record(
     let Some(name) = state.nodes.get(&node).map(|node| node.name.clone()) else {
         return Err(super::build::unknown_node(node));
     };
-    let (sentence, failure) = match result {
+    let (message, failure) = match result {
         BackupResult::Taken {
             index,
             path,
             bytes,
             hash,
         } => {
-            let sentence = format!("backup of index {index} taken on node {name}: {path}");
+            let message = format!("backup of index {index} taken on node {name}: {path}");
             state.backups.taken.push(BackupFile {
                 index,
                 at,
@@ -118,7 +118,7 @@ pub(super) fn record(
                 bytes,
                 hash,
             });
-            (sentence, None)
+            (message, None)
         }
         BackupResult::Failed { reason } => (
             format!("backup failed on node {name}: {reason}"),
@@ -127,7 +127,7 @@ pub(super) fn record(
     };
     state.backups.last = Some(Attempt { at, node, failure });
     trim(state);
-    state.record(Kind::Cluster, &system_actor(), None, "backup", sentence);
+    state.record(Kind::Cluster, &system_actor(), None, "backup", message);
     Ok(Detail::Done)
 }
 

@@ -65,8 +65,8 @@ pub(super) fn create(
         updated: state.now,
         revision: state.index,
     };
-    let sentence = format!("release {} created from {} bytes", build.name, build.size);
-    state.record_for_app(Kind::Build, actor, &build.app, new.name.clone(), sentence);
+    let message = format!("release {} created from {} bytes", build.name, build.size);
+    state.record_for_app(Kind::Build, actor, &build.app, new.name.clone(), message);
     let digest = build.digest.clone();
     state.builds.insert(id.clone(), build);
     complete(state, &id);
@@ -96,7 +96,7 @@ pub(super) fn layers_of(
     state: &State,
     images: &[BuildImage],
     new: &[(Digest, u64)],
-    holder: NodeId,
+    replica: NodeId,
 ) -> Result<Vec<Blob>, Rejection> {
     if images.is_empty() {
         return Ok(Vec::new());
@@ -114,7 +114,7 @@ pub(super) fn layers_of(
             (None, Some((_, size))) => Blob {
                 digest: digest.clone(),
                 size: *size,
-                replicas: imbl::OrdSet::unit(holder),
+                replicas: imbl::OrdSet::unit(replica),
             },
             (None, None) => {
                 let message = format!("layer {digest} is no longer in the cluster; build again");
@@ -167,7 +167,7 @@ pub(super) fn complete(state: &mut State, id: &BuildId) {
 }
 
 /// Restores the builds that had lost this blob. They then wait for more replicas.
-fn revive(state: &mut State, digest: &Digest, holder: NodeId) {
+fn revive(state: &mut State, digest: &Digest, replica: NodeId) {
     let lost = |build: &&Build| {
         build.content().any(|(part, ..)| part == digest)
             && build.pending_images().next().is_none()
@@ -181,7 +181,7 @@ fn revive(state: &mut State, digest: &Digest, holder: NodeId) {
         .collect();
     for id in &ids {
         if let Some(build) = state.builds.get_mut(id) {
-            add_holder(build, digest, holder);
+            add_replica(build, digest, replica);
             if build.copies() > 0 {
                 build.status = BuildStatus::Running;
             }
@@ -216,7 +216,7 @@ pub(super) fn add_copy(state: &mut State, digest: &Digest, node: NodeId) -> u32 
     revive(state, digest, node);
     for id in &ids {
         if let Some(build) = state.builds.get_mut(id) {
-            add_holder(build, digest, node);
+            add_replica(build, digest, node);
             build.revision = state.index;
         }
         complete(state, id);
@@ -224,22 +224,22 @@ pub(super) fn add_copy(state: &mut State, digest: &Digest, node: NodeId) -> u32 
     ids.len() as u32
 }
 
-fn add_holder(build: &mut Build, digest: &Digest, node: NodeId) {
-    for (_, holders) in build.holders_mut().filter(|(kept, _)| *kept == digest) {
-        holders.insert(node);
+fn add_replica(build: &mut Build, digest: &Digest, node: NodeId) {
+    for (_, replicas) in build.replicas_mut().filter(|(kept, _)| *kept == digest) {
+        replicas.insert(node);
     }
 }
 
 pub(super) fn destroy(
     state: &mut State,
     app: &AppName,
-    asked: &str,
+    requested: &str,
     actor: &Arc<str>,
 ) -> Result<Detail, Rejection> {
     if !state.apps.contains_key(app) {
         return Err(unknown_app(state, app.as_str()));
     }
-    let build = reference::only_build(state, app, asked)?.clone();
+    let build = reference::only_build(state, app, requested)?.clone();
     refuse_if_loaded(state, &build)?;
     let jobs = state.jobs.active();
     let users = jobs.filter(|job| job.build(state).is_some_and(|used| used.id == build.id));

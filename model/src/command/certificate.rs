@@ -103,7 +103,7 @@ pub(super) fn change(
             domain,
             issued,
             assumed,
-        } => own(state, &domain, issued, assumed),
+        } => self_signed(state, &domain, issued, assumed),
         Change::Ticket { sealed, assumed } => ticket(state, sealed, assumed),
         Change::Warn {
             name,
@@ -118,34 +118,34 @@ fn add(state: &mut State, new: NewCertificate, actor: &Arc<str>) -> Result<Detai
     let name = new.name;
     check_name("certificate", &name)?;
     if *name == *SELF_SIGNED {
-        return Err(own_is_not_yours("be replaced"));
+        return Err(self_signed_is_read_only("be replaced"));
     }
     check_content(state, &new.issued, new.force)?;
-    check_place(state, &name, new.replace, "--replace")?;
+    check_can_add(state, &name, new.replace, "--replace")?;
     let verb = match state.certificates.contains_key(&name) {
         true => "replaced",
         false => "added",
     };
     let days = days_until(new.issued.ends(), state.now);
-    let sentence = format!("certificate {name} {verb}: {}", lasting(days));
+    let message = format!("certificate {name} {verb}: {}", describe_expiry(days));
     let first = has_no_content(state, &name);
     put(state, &name, new.issued);
     if first {
-        shown_at_last(state, &name);
+        reroute_users(state, &name);
     }
-    state.record(Kind::Certificate, actor, None, &*name, sentence);
+    state.record(Kind::Certificate, actor, None, &*name, message);
     Ok(Detail::Done)
 }
 
 /// Checks the limit on certificates, and that an existing one is overwritten only with `replace`.
-pub(super) fn check_place(
+pub(super) fn check_can_add(
     state: &State,
     name: &str,
     replace: bool,
     flags: &str,
 ) -> Result<(), Rejection> {
-    let there = state.certificates.contains_key(name);
-    if there && !replace {
+    let exists = state.certificates.contains_key(name);
+    if exists && !replace {
         return Err(Rejection::new(
             Code::AlreadyExists,
             format!("there is a certificate {name}"),
@@ -154,7 +154,7 @@ pub(super) fn check_place(
             "put this one in its place: fleet cert add {name} {flags}"
         )));
     }
-    if !there && state.certificates.len() >= MAX_CERTIFICATES {
+    if !exists && state.certificates.len() >= MAX_CERTIFICATES {
         return Err(Rejection::new(
             Code::LimitReached,
             format!("there are {MAX_CERTIFICATES} certificates"),
@@ -166,13 +166,13 @@ pub(super) fn check_place(
 
 /// Whether a certificate exists but has not been issued yet.
 pub(super) fn has_no_content(state: &State, name: &str) -> bool {
-    let there = state.certificates.get(name);
-    there.is_some_and(|certificate| certificate.issued.is_none())
+    let exists = state.certificates.get(name);
+    exists.is_some_and(|certificate| certificate.issued.is_none())
 }
 
 /// Updates the routes of the environments that used the self-signed certificate until this one was
 /// issued.
-pub(super) fn shown_at_last(state: &mut State, name: &str) {
+pub(super) fn reroute_users(state: &mut State, name: &str) {
     let users: Vec<_> = state.served_by(name).map(|e| e.key.clone()).collect();
     for key in users {
         state.reroute(&key);
@@ -203,9 +203,9 @@ pub(super) fn check_name(kind: &str, name: &str) -> Result<(), Rejection> {
 pub(super) fn check_content(state: &State, issued: &Issued, force: bool) -> Result<(), Rejection> {
     let invalid = |what: String| Rejection::new(Code::InvalidValue, what);
     if issued.size() > MAX_CHAIN_BYTES {
-        let (size, most) = (issued.size(), MAX_CHAIN_BYTES);
+        let (size, max) = (issued.size(), MAX_CHAIN_BYTES);
         return Err(invalid(format!(
-            "the certificate and its chain have {size} bytes, allowed are {most}"
+            "the certificate and its chain have {size} bytes, allowed are {max}"
         )));
     }
     if issued.chain.is_empty() || issued.names.is_empty() {
@@ -215,7 +215,7 @@ pub(super) fn check_content(state: &State, issued: &Issued, force: bool) -> Resu
         return Ok(());
     }
     let now = state.now;
-    let doubt = if issued.expires <= now {
+    let problem = if issued.expires <= now {
         Some((
             "certificate",
             format!("expired {}", ago(issued.expires, now)),
@@ -238,7 +238,7 @@ pub(super) fn check_content(state: &State, issued: &Issued, force: bool) -> Resu
             )
         })
     };
-    match doubt {
+    match problem {
         None => Ok(()),
         Some((block, what)) => {
             Err(invalid(format!("the {block} block {what}")).hint("take it all the same: --force"))
@@ -254,7 +254,7 @@ fn ago(then: Time, now: Time) -> String {
     }
 }
 
-pub(super) fn lasting(days: i64) -> String {
+pub(super) fn describe_expiry(days: i64) -> String {
     match days {
         i64::MIN..=0 => "it has ended".to_owned(),
         1 => "it ends in a day".to_owned(),
@@ -286,7 +286,7 @@ pub(super) fn changed(state: &mut State) -> u64 {
 
 fn remove(state: &mut State, name: &str, actor: &Arc<str>) -> Result<Detail, Rejection> {
     if name == SELF_SIGNED {
-        return Err(own_is_not_yours("be removed"));
+        return Err(self_signed_is_read_only("be removed"));
     }
     known(state, name)?;
     let users: Vec<String> = state.served_by(name).map(|e| e.key.to_string()).collect();
@@ -304,8 +304,8 @@ fn remove(state: &mut State, name: &str, actor: &Arc<str>) -> Result<Detail, Rej
     }
     state.certificates.remove(name);
     changed(state);
-    let sentence = format!("certificate {name} removed");
-    state.record(Kind::Certificate, actor, None, name, sentence);
+    let message = format!("certificate {name} removed");
+    state.record(Kind::Certificate, actor, None, name, message);
     Ok(Detail::Done)
 }
 
@@ -322,17 +322,22 @@ fn known(state: &State, name: &str) -> Result<(), Rejection> {
     ))
 }
 
-pub(super) fn own_is_not_yours(what: &str) -> Rejection {
+pub(super) fn self_signed_is_read_only(what: &str) -> Rejection {
     Rejection::new(
         Code::InvalidName,
         format!("{SELF_SIGNED} is the cluster's own certificate and cannot {what}"),
     )
 }
 
-fn own(state: &mut State, domain: &str, issued: Issued, assumed: u64) -> Result<Detail, Rejection> {
+fn self_signed(
+    state: &mut State,
+    domain: &str,
+    issued: Issued,
+    assumed: u64,
+) -> Result<Detail, Rejection> {
     let before = state.certificates.get(SELF_SIGNED);
-    let generation = before.map_or(0, |before| before.route_version);
-    if generation != assumed || state.cluster.domain != domain {
+    let route_version = before.map_or(0, |before| before.route_version);
+    if route_version != assumed || state.cluster.domain != domain {
         return Err(Rejection::stale("the cluster's own certificate"));
     }
     put(state, &SELF_SIGNED.into(), issued);
@@ -360,33 +365,33 @@ fn ticket(state: &mut State, sealed: Arc<[u8]>, assumed: u64) -> Result<Detail, 
 fn warn(state: &mut State, name: &str, days: u32, assumed: u64) -> Result<Detail, Rejection> {
     let stale = || Rejection::stale(format_args!("certificate {name}"));
     let certificate = state.certificates.get_mut(name).ok_or_else(stale)?;
-    let said = certificate.warned.is_some_and(|said| said <= days);
+    let warned = certificate.warned.is_some_and(|warned| warned <= days);
     let Some(issued) = certificate.issued.clone() else {
         return Err(stale());
     };
-    if certificate.route_version != assumed || said {
+    if certificate.route_version != assumed || warned {
         return Err(stale());
     }
     certificate.warned = Some(days);
     let users: Vec<String> = state.served_by(name).map(|e| e.key.to_string()).collect();
-    let left = lasting(days_until(issued.ends(), state.now));
-    let sentence = match users.is_empty() {
+    let left = describe_expiry(days_until(issued.ends(), state.now));
+    let message = match users.is_empty() {
         true => format!("certificate {name}: {left}; it serves no environment"),
         false => format!("certificate {name}: {left}; it serves {}", users.join(", ")),
     };
-    state.record(Kind::Certificate, &system_actor(), None, name, sentence);
+    state.record(Kind::Certificate, &system_actor(), None, name, message);
     Ok(Detail::Done)
 }
 
 /// Resets the generated keys after a restore, because they may be encrypted with a lost cluster
 /// key. Uploaded certificates stay.
-pub(super) fn begin_anew(state: &mut State) {
-    acme::begin_anew(state);
+pub(super) fn reset_after_restore(state: &mut State) {
+    acme::reset_after_restore(state);
     state.tls.tickets.keys.clear();
-    let generation = changed(state);
-    if let Some(own) = state.certificates.get_mut(SELF_SIGNED) {
-        own.issued = None;
-        own.route_version = generation;
+    let route_version = changed(state);
+    if let Some(self_signed) = state.certificates.get_mut(SELF_SIGNED) {
+        self_signed.issued = None;
+        self_signed.route_version = route_version;
     }
 }
 

@@ -93,11 +93,16 @@ fn shift_loaded(loaded: &mut Loaded, shift: Shift) {
     update(&mut loaded.slots, |slot| {
         shift.apply(slot.last_failure.as_mut().map(|failure| &mut failure.at));
     });
-    update(&mut loaded.scaling, |past| {
-        shift.apply(&mut past.grew);
-        shift.apply(&mut past.shrank);
-        shift.apply(&mut past.set);
-        shift.apply(past.decisions.iter_mut().map(|decision| &mut decision.at));
+    update(&mut loaded.scaling, |history| {
+        shift.apply(&mut history.grew);
+        shift.apply(&mut history.shrank);
+        shift.apply(&mut history.set);
+        shift.apply(
+            history
+                .decisions
+                .iter_mut()
+                .map(|decision| &mut decision.at),
+        );
     });
 }
 

@@ -68,26 +68,26 @@ pub(super) fn raise_format_level(
 }
 
 /// The maximum rebalancing rate per minute. A larger value is probably a typo.
-const MOST_MOVES: u32 = 600;
+const MAX_MOVES_PER_MINUTE: u32 = 600;
 
 pub(super) fn set_moves(
     state: &mut State,
     per_minute: u32,
     actor: &Arc<str>,
 ) -> Result<Detail, Rejection> {
-    if per_minute > MOST_MOVES {
+    if per_minute > MAX_MOVES_PER_MINUTE {
         return Err(Rejection::new(
             Code::InvalidValue,
-            format!("{per_minute} moves a minute are too many: {MOST_MOVES} at most"),
+            format!("{per_minute} moves a minute are too many: {MAX_MOVES_PER_MINUTE} at most"),
         )
         .hint("0 switches moving off"));
     }
     state.balance.per_minute = per_minute;
-    let sentence = match per_minute {
+    let message = match per_minute {
         0 => "frontends do not move to spread better".to_owned(),
         moves => format!("at most {moves} frontends a minute move to spread better"),
     };
     let name = state.cluster.name.clone();
-    state.record(Kind::Cluster, actor, None, name, sentence);
+    state.record(Kind::Cluster, actor, None, name, message);
     Ok(Detail::Done)
 }

@@ -18,35 +18,35 @@ pub(super) fn refuse_if_taken(
 ) -> Result<(), Rejection> {
     let wanted: Vec<_> = domains(manifest).collect();
     for (index, (service, domain)) in wanted.iter().enumerate() {
-        let twin = wanted[..index]
+        let duplicate = wanted[..index]
             .iter()
             .find(|(_, earlier)| earlier == domain);
-        if let Some((first, _)) = twin.filter(|(first, _)| first != service) {
-            let sentence = format!("domain {domain} is that of service {first} and of {service}");
-            return Err(Rejection::new(Code::InvalidValue, sentence)
+        if let Some((first, _)) = duplicate.filter(|(first, _)| first != service) {
+            let message = format!("domain {domain} is that of service {first} and of {service}");
+            return Err(Rejection::new(Code::InvalidValue, message)
                 .hint("give it to one of them in the manifest"));
         }
         if state.is_under_cluster_domain(domain) {
-            let ours = &state.cluster.domain;
-            let sentence = format!(
-                "domain {domain} of service {service} is {ours} or lies below it, where fleet \
+            let cluster_domain = &state.cluster.domain;
+            let message = format!(
+                "domain {domain} of service {service} is {cluster_domain} or lies below it, where fleet \
                  itself gives the names"
             );
             let hint = format!(
                 "leave it out, for each service has a name there already, or choose one outside \
-                 {ours}"
+                 {cluster_domain}"
             );
-            return Err(Rejection::new(Code::InvalidValue, sentence).hint(hint));
+            return Err(Rejection::new(Code::InvalidValue, message).hint(hint));
         }
-        if let Some(holder) = holder(state, key, domain) {
-            return Err(taken(domain, service, holder));
+        if let Some(owner) = owner(state, key, domain) {
+            return Err(taken(domain, service, owner));
         }
     }
     Ok(())
 }
 
-fn taken(domain: &str, service: &ServiceName, holder: &EnvironmentKey) -> Rejection {
-    let EnvironmentKey { app, name } = holder;
+fn taken(domain: &str, service: &ServiceName, owner: &EnvironmentKey) -> Rejection {
+    let EnvironmentKey { app, name } = owner;
     Rejection::new(
         Code::InUse,
         format!("domain {domain} of service {service} belongs to environment {name} of {app}"),
@@ -58,7 +58,7 @@ fn taken(domain: &str, service: &ServiceName, holder: &EnvironmentKey) -> Reject
 }
 
 /// Returns the other environment that owns a domain.
-fn holder<'a>(state: &'a State, key: &EnvironmentKey, domain: &str) -> Option<&'a EnvironmentKey> {
+fn owner<'a>(state: &'a State, key: &EnvironmentKey, domain: &str) -> Option<&'a EnvironmentKey> {
     let others = state
         .environments
         .values()
@@ -69,13 +69,13 @@ fn holder<'a>(state: &'a State, key: &EnvironmentKey, domain: &str) -> Option<&'
             let rolling = rollout
                 .into_iter()
                 .filter(|rollout| !rollout.phase.has_ended());
-            let standing: Vec<&ReleaseId> = rolling
+            let releases: Vec<&ReleaseId> = rolling
                 .flat_map(|rollout| rollout.incoming.iter().chain(&rollout.outgoing))
                 .chain(&other.active)
                 .collect();
             state
                 .loaded_in(&other.key)
-                .filter(|(loaded, _)| standing.contains(&&loaded.release))
+                .filter(|(loaded, _)| releases.contains(&&loaded.release))
                 .any(|(_, loaded)| domains(&loaded.manifest).any(|(_, theirs)| theirs == domain))
         })
         .map(|other| &other.key)

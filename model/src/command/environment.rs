@@ -32,7 +32,7 @@ pub(super) fn create(
     state: &mut State,
     app: &AppName,
     name: &str,
-    wishes: &EnvironmentOptions,
+    options: &EnvironmentOptions,
     actor: &Arc<str>,
 ) -> Result<Detail, Rejection> {
     if !state.apps.contains_key(app) {
@@ -57,7 +57,7 @@ pub(super) fn create(
         protected,
         certificate,
         whitelist,
-    } = wishes;
+    } = options;
     if *protected {
         settings::protected(state, &key, true, actor)?;
     }

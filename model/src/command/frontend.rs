@@ -88,7 +88,7 @@ impl Report {
 pub(super) fn place(state: &mut State, placements: Vec<Placement>) -> Result<Detail, Rejection> {
     let mut placed = Vec::new();
     for placement in placements {
-        if let Some(frontend) = fits(state, &placement) {
+        if let Some(frontend) = new_frontend(state, &placement) {
             placed.push(frontend.id);
             state.next_frontend += 1;
             let slot = (placement.service, placement.slot);
@@ -99,7 +99,7 @@ pub(super) fn place(state: &mut State, placements: Vec<Placement>) -> Result<Det
                 .nodes
                 .get(&frontend.node)
                 .map(|node| node.name.clone());
-            let sentence = format!(
+            let message = format!(
                 "{} placed on {} (slot {}, incarnation {})",
                 frontend.name(),
                 node.unwrap_or_default(),
@@ -112,7 +112,7 @@ pub(super) fn place(state: &mut State, placements: Vec<Placement>) -> Result<Det
                 &system_actor(),
                 Some(&environment),
                 frontend.name(),
-                sentence,
+                message,
             );
             state.put_frontend(frontend);
         }
@@ -124,13 +124,13 @@ pub(super) fn place(state: &mut State, placements: Vec<Placement>) -> Result<Det
 }
 
 /// Returns the frontend for a placement, or `None` if the placement is stale.
-fn fits(state: &State, placement: &Placement) -> Option<Frontend> {
+fn new_frontend(state: &State, placement: &Placement) -> Option<Frontend> {
     let loaded: &Loaded = state.loaded.get(&placement.loaded)?;
     let wanted = loaded.desired.get(&placement.service).copied().unwrap_or(0);
     let fresh = loaded.revision == placement.assumed && loaded.status.wants_frontends();
     let in_range = (1..=wanted).contains(&placement.slot);
     let restarted = loaded.restarts.get(&placement.service);
-    let going = |frontend: &Frontend| {
+    let being_replaced = |frontend: &Frontend| {
         let node = state.nodes.get(&frontend.node);
         node.is_none_or(|node| node.draining)
             || state.is_moving(frontend)
@@ -144,10 +144,10 @@ fn fits(state: &State, placement: &Placement) -> Option<Frontend> {
         .into_iter()
         .flat_map(|group| group.in_slot(placement.slot))
         .filter_map(|id| state.frontends.get(&id))
-        .any(|frontend| frontend.holds_slot() && !going(frontend));
-    let alone =
+        .any(|frontend| frontend.holds_slot() && !being_replaced(frontend));
+    let blocked =
         placement::singleton_is_live(state, &placement.loaded, &placement.service, placement.slot);
-    if !fresh || !in_range || held || alone || !admits {
+    if !fresh || !in_range || held || blocked || !admits {
         return None;
     }
     let slot = loaded
@@ -187,13 +187,13 @@ pub(super) fn relocate(
     state.balance.moving = Some(id);
     state.balance.not_before = state.now.plus(interval);
     let node = state.nodes.get(&frontend.node).map(|node| &*node.name);
-    let sentence = format!(
+    let message = format!(
         "{} moves from {}, to spread {} better",
         frontend.name(),
         node.unwrap_or_default(),
         frontend.service
     );
-    say(state, &frontend, sentence);
+    record(state, &frontend, message);
     Ok(Detail::Done)
 }
 
@@ -223,28 +223,28 @@ pub(super) fn step(state: &mut State, steps: Vec<Step>) -> Result<Detail, Reject
                     rerouted.push(current.loaded.environment.clone());
                 }
                 withdrawn.push(frontend);
-                let sentence = match state.is_v2() {
+                let message = match state.is_v2() {
                     true => format!("{} no longer gets requests ({why})", current.name()),
                     false => format!("{} leaves routing: {why}", current.name()),
                 };
-                say(state, &current, sentence);
+                record(state, &current, message);
                 true
             }
             Action::Stop { why } if current.desired < Desired::Stop => {
                 if current.routable() {
                     rerouted.push(current.loaded.environment.clone());
                 }
-                let sentence = match state.is_v2() {
+                let message = match state.is_v2() {
                     true => format!("{} is stopping ({why})", current.name()),
                     false => format!("{} is being stopped: {why}", current.name()),
                 };
-                say(state, &current, sentence);
+                record(state, &current, message);
                 set_desired(state, frontend, Desired::Stop);
                 true
             }
             Action::Forget if current.observed.phase.has_ended() => {
                 state.remove_frontend(frontend);
-                say_if_drained(state, current.node);
+                record_if_drained(state, current.node);
                 true
             }
             Action::Withdraw { .. } | Action::Stop { .. } | Action::Forget => false,
@@ -256,15 +256,9 @@ pub(super) fn step(state: &mut State, steps: Vec<Step>) -> Result<Detail, Reject
     for environment in &rerouted {
         state.reroute(environment);
     }
-    let generation = state.route_version;
+    let route_version = state.route_version;
     for frontend in withdrawn {
-        set_desired(
-            state,
-            frontend,
-            Desired::Withdrawn {
-                route_version: generation,
-            },
-        );
+        set_desired(state, frontend, Desired::Withdrawn { route_version });
     }
     if applied == 0 {
         return Err(Rejection::stale("every frontend that was to move"));
@@ -272,14 +266,14 @@ pub(super) fn step(state: &mut State, steps: Vec<Step>) -> Result<Detail, Reject
     Ok(Detail::Batch { applied, stale })
 }
 
-pub(super) fn say_if_drained(state: &mut State, node: NodeId) {
+pub(super) fn record_if_drained(state: &mut State, node: NodeId) {
     let drained = state.nodes.get(&node).filter(|node| node.draining);
     let Some(name) = drained.map(|node| node.name.clone()) else {
         return;
     };
     if state.frontends_on(node).next().is_none() && state.jobs.active_on(node).next().is_none() {
-        let sentence = format!("node {name} is drained: nothing is left on it");
-        state.record(Kind::Node, &system_actor(), None, name, sentence);
+        let message = format!("node {name} is drained: nothing is left on it");
+        state.record(Kind::Node, &system_actor(), None, name, message);
     }
 }
 
@@ -295,14 +289,14 @@ fn set_desired(state: &mut State, id: FrontendId, desired: Desired) {
     }
 }
 
-fn say(state: &mut State, frontend: &Frontend, sentence: String) {
+fn record(state: &mut State, frontend: &Frontend, message: String) {
     let environment = frontend.loaded.environment.clone();
     state.record(
         Kind::Frontend,
         &system_actor(),
         Some(&environment),
         frontend.name(),
-        sentence,
+        message,
     );
 }
 
@@ -345,7 +339,7 @@ pub(super) fn observe(
         {
             rerouted.insert(current.loaded.environment.clone());
         }
-        tell(state, &current, &next);
+        record_phase_change(state, &current, &next);
         state.put_frontend(next);
     }
     for environment in &rerouted {
@@ -386,13 +380,13 @@ fn observed(state: &State, current: &Frontend, report: Report) -> Option<Fronten
 }
 
 /// Records a phase change as an event, and a failure in the frontend's slot.
-fn tell(state: &mut State, before: &Frontend, after: &Frontend) {
+fn record_phase_change(state: &mut State, before: &Frontend, after: &Frontend) {
     if before.observed.phase == after.observed.phase {
         return;
     }
     let name = after.name();
     let reason = &after.observed.reason;
-    let sentence = match (after.observed.phase, after.desired) {
+    let message = match (after.observed.phase, after.desired) {
         (Phase::Healthy, _) => format!("{name} is healthy"),
         (Phase::Unhealthy, _) => format!("{name} is unhealthy and leaves routing: {reason}"),
         (Phase::Starting, _)
@@ -409,19 +403,20 @@ fn tell(state: &mut State, before: &Frontend, after: &Frontend) {
         (Phase::Stopped, _) => format!("{name} stopped"),
         _ => return,
     };
-    say(state, after, sentence);
+    record(state, after, message);
     if after.desired != Desired::Run {
         return;
     }
     // During a promotion, a new frontend that becomes unhealthy counts as a failure.
-    let relapsed = after.observed.phase == Phase::Unhealthy && on_trial(state, after);
-    if after.observed.phase == Phase::Failed || relapsed {
-        remember_failure(state, before, after);
+    let became_unhealthy =
+        after.observed.phase == Phase::Unhealthy && is_being_promoted(state, after);
+    if after.observed.phase == Phase::Failed || became_unhealthy {
+        record_failure(state, before, after);
     }
 }
 
 /// Whether the frontend belongs to a release that is being promoted.
-fn on_trial(state: &State, frontend: &Frontend) -> bool {
+fn is_being_promoted(state: &State, frontend: &Frontend) -> bool {
     let rollout = state.rollouts.get(&frontend.loaded.environment);
     rollout.is_some_and(|rollout| {
         matches!(
@@ -431,9 +426,9 @@ fn on_trial(state: &State, frontend: &Frontend) -> bool {
     })
 }
 
-fn remember_failure(state: &mut State, before: &Frontend, after: &Frontend) {
+fn record_failure(state: &mut State, before: &Frontend, after: &Frontend) {
     let now = state.now;
-    let proven =
+    let stable =
         before.observed.phase == Phase::Healthy && now.since(before.observed.since) >= STABLE_AFTER;
     let Some(loaded) = state.loaded.get_mut(&after.loaded) else {
         return;
@@ -443,7 +438,7 @@ fn remember_failure(state: &mut State, before: &Frontend, after: &Frontend) {
         .entry((after.service.clone(), after.slot))
         .or_default();
     let before = slot.failures;
-    slot.failures = if proven { 1 } else { before.saturating_add(1) };
+    slot.failures = if stable { 1 } else { before.saturating_add(1) };
     loaded.failures = loaded.failures.saturating_sub(before) + slot.failures;
     let reason = &after.observed.reason;
     slot.last_failure = Some(Failure {
@@ -477,8 +472,8 @@ pub(super) fn lose(state: &mut State, id: FrontendId, node: &str) {
         return;
     };
     let was_routable = frontend.routable();
-    let over = state.is_singleton(&frontend.loaded, &frontend.service);
-    let (desired, desired_since) = match over {
+    let singleton = state.is_singleton(&frontend.loaded, &frontend.service);
+    let (desired, desired_since) = match singleton {
         true if frontend.desired < Desired::Stop => (Desired::Stop, now),
         _ => (frontend.desired, frontend.desired_since),
     };

@@ -102,7 +102,7 @@ pub(super) fn create(
     };
     let loaded = match state.loaded.get(&key) {
         Some(loaded) => loaded,
-        None => &load::first_time(state, environment, release)?,
+        None => &load::prepare(state, environment, release)?,
     };
     spec.inherit(loaded, &environment.settings)?;
     check_count(state, &spec.environment)?;
@@ -295,7 +295,7 @@ fn end(state: &mut State, mut job: Job, exit: Option<Exit>, reason: String) {
     let node = job.node;
     state.jobs.archive(job);
     if let Some(node) = node {
-        frontend::say_if_drained(state, node);
+        frontend::record_if_drained(state, node);
     }
 }
 

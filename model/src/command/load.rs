@@ -25,12 +25,12 @@ type Slots = imbl::OrdMap<(ServiceName, u32), Slot>;
 pub(super) fn load(
     state: &mut State,
     key: &EnvironmentKey,
-    asked: &str,
+    requested: &str,
     actor: &Arc<str>,
 ) -> Result<Detail, Rejection> {
     let environment = reference::environment(state, key)?.clone();
     refuse_if_destroying(&environment)?;
-    let release = match reference::loadable(state, &environment, asked)? {
+    let release = match reference::loadable(state, &environment, requested)? {
         Loadable::Release(id) => id,
         Loadable::Build(build) => {
             let build = build.clone();
@@ -46,14 +46,14 @@ pub(super) fn load(
             let name = loaded.name.clone();
             return Ok(Detail::Loaded { release, name });
         }
-        Some(loaded) => again(state, loaded, key)?,
-        None => first_time(state, &environment, &release)?,
+        Some(loaded) => reload(state, loaded, key)?,
+        None => prepare(state, &environment, &release)?,
     };
     let name = loaded.name.clone();
     let fresh = Loaded {
         desired: first_counts(state, &loaded, &environment),
         status: LoadedStatus::Loading,
-        slots: forgiven(&loaded.slots),
+        slots: without_failures(&loaded.slots),
         failures: 0,
         since: state.now,
         updated: state.now,
@@ -64,8 +64,8 @@ pub(super) fn load(
     touch(state, key);
     state.reroute(key);
     let label = state.stored_label(&release, &name);
-    let sentence = format!("release {label} is being loaded into {}", key.name);
-    state.record(Kind::Release, actor, Some(key), name.clone(), sentence);
+    let message = format!("release {label} is being loaded into {}", key.name);
+    state.record(Kind::Release, actor, Some(key), name.clone(), message);
     Ok(Detail::Loaded { release, name })
 }
 
@@ -77,7 +77,7 @@ pub(super) fn release_of(
     build: &Build,
     actor: &Arc<str>,
 ) -> ReleaseId {
-    let twin = state
+    let existing = state
         .releases
         .values()
         .filter(|release| {
@@ -86,7 +86,7 @@ pub(super) fn release_of(
                 && release.variables == environment.variables
         })
         .max_by_key(|release| (release.created, release.id.clone()));
-    if let Some(release) = twin {
+    if let Some(release) = existing {
         return release.id.clone();
     }
     let description = super::build::describe(&build.name, &build.message);
@@ -102,7 +102,7 @@ pub(super) fn release_of(
 }
 
 /// Returns the entry for a release that is not loaded yet, without counts.
-pub(super) fn first_time(
+pub(super) fn prepare(
     state: &State,
     environment: &Environment,
     id: &ReleaseId,
@@ -156,9 +156,9 @@ fn manifest_of(
 ) -> Result<Manifest, Rejection> {
     if level == FormatLevel::V1
         && build.images.is_empty()
-        && let Some(sentence) = build.manifest.unsupported_service_at_v1()
+        && let Some(message) = build.manifest.unsupported_service_at_v1()
     {
-        return Err(Rejection::new(Code::Unsupported, sentence));
+        return Err(Rejection::new(Code::Unsupported, message));
     }
     // Builds of stored format 1 may name an image or a Dockerfile, and have no images.
     for (name, service) in &build.manifest.services {
@@ -177,8 +177,8 @@ fn manifest_of(
         );
         return Err(Rejection::new(Code::Unsupported, message).hint("build it again: fleet build"));
     }
-    if let Some(sentence) = build.manifest.unsupported() {
-        return Err(Rejection::new(Code::Unsupported, sentence));
+    if let Some(message) = build.manifest.unsupported() {
+        return Err(Rejection::new(Code::Unsupported, message));
     }
     let missing = build.manifest.missing(&release.variables);
     if let Some(first) = missing.first() {
@@ -200,11 +200,11 @@ fn manifest_of(
     build
         .manifest
         .interpolate(&release.variables)
-        .map_err(|sentence| Rejection::new(Code::InvalidValue, sentence))
+        .map_err(|message| Rejection::new(Code::InvalidValue, message))
 }
 
 /// A loaded release can be loaded again only if it failed or is being unloaded.
-fn again(state: &State, loaded: &Loaded, key: &EnvironmentKey) -> Result<Loaded, Rejection> {
+fn reload(state: &State, loaded: &Loaded, key: &EnvironmentKey) -> Result<Loaded, Rejection> {
     let label = state.stored_label(&loaded.release, &loaded.name);
     let already = Rejection::new(
         Code::AlreadyLoaded,
@@ -238,7 +238,7 @@ fn free_name(state: &State, key: &EnvironmentKey, build: &str) -> String {
 
 /// Clears the failures of slots. Incarnations are kept, because a frontend of the previous attempt
 /// may still be stopping.
-pub(super) fn forgiven(slots: &Slots) -> Slots {
+pub(super) fn without_failures(slots: &Slots) -> Slots {
     let forget_failures = |slot: &Slot| Slot {
         incarnation: slot.incarnation,
         ..Slot::default()
@@ -288,13 +288,13 @@ pub(super) fn recount(
         return Err(Rejection::stale(format_args!("release {}", key.release)));
     };
     let before = std::mem::replace(current, count);
-    let sentence = format!("{service} runs on {count} nodes, {before} before");
+    let message = format!("{service} runs on {count} nodes, {before} before");
     state.record(
         Kind::Scaling,
         &system_actor(),
         Some(&key.environment),
         service.as_str(),
-        sentence,
+        message,
     );
     Ok(Detail::Done)
 }
@@ -302,12 +302,12 @@ pub(super) fn recount(
 pub(super) fn unload(
     state: &mut State,
     key: &EnvironmentKey,
-    asked: &str,
+    requested: &str,
     actor: &Arc<str>,
 ) -> Result<Detail, Rejection> {
     let environment = reference::environment(state, key)?.clone();
     refuse_if_destroying(&environment)?;
-    let loaded_key = reference::loaded(state, &environment, asked)?;
+    let loaded_key = reference::loaded(state, &environment, requested)?;
     let active = environment.active.as_ref() == Some(&loaded_key.release);
     let rolling = state.rollouts.get(key).is_some_and(|rollout| {
         let release = Some(&loaded_key.release);
@@ -336,7 +336,7 @@ pub(super) fn unload(
     if status == Some(LoadedStatus::Unloading) {
         return Err(Rejection::new(
             Code::InUse,
-            format!("release {asked} is already being unloaded"),
+            format!("release {requested} is already being unloaded"),
         ));
     }
     set_status(state, &loaded_key, LoadedStatus::Unloading);
@@ -348,8 +348,8 @@ pub(super) fn unload(
     // Code that was only tried out must not be deployed by the next change of a variable.
     base::remove_build(state, key, &build);
     let label = state.stored_label(&loaded_key.release, &name);
-    let sentence = format!("release {label} is being unloaded from {}", key.name);
-    state.record(Kind::Release, actor, Some(key), name.clone(), sentence);
+    let message = format!("release {label} is being unloaded from {}", key.name);
+    state.record(Kind::Release, actor, Some(key), name.clone(), message);
     Ok(Detail::Loaded {
         release: loaded_key.release,
         name,
@@ -380,7 +380,7 @@ pub(super) fn settle(
         return Err(Rejection::stale(format_args!("release {name}")));
     }
     let label = state.stored_label(&key.release, &name);
-    let sentence = match verdict {
+    let message = match verdict {
         LoadResult::Gone => {
             state.loaded.remove(key);
             state.reroute(environment);
@@ -392,13 +392,13 @@ pub(super) fn settle(
             format!("release {label} is RUNNING in {}", environment.name)
         }
         LoadResult::Failed { reason } => {
-            let sentence = format!(
+            let message = format!(
                 "release {label} FAILED to load into {}: {reason}",
                 environment.name
             );
             change_status(state, key, LoadedStatus::Failed { reason })?;
             base::discard(state, &key.release, Outcome::Failed);
-            sentence
+            message
         }
     };
     touch(state, environment);
@@ -407,7 +407,7 @@ pub(super) fn settle(
         &system_actor(),
         Some(environment),
         name,
-        sentence,
+        message,
     );
     rollout::loading_ended(state, key)?;
     Ok(Detail::Done)

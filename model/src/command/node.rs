@@ -20,33 +20,40 @@ use crate::{
 
 pub(super) fn register(
     state: &mut State,
-    asked: Registration,
+    requested: Registration,
     actor: &Arc<str>,
 ) -> Result<Detail, Rejection> {
-    refuse_if_nameless(&asked)?;
-    if let Some(twin) = state.nodes.values().find(|node| node.name == asked.name) {
+    validate(&requested)?;
+    if let Some(existing) = state
+        .nodes
+        .values()
+        .find(|node| node.name == requested.name)
+    {
         return Err(Rejection::new(
             Code::AlreadyExists,
             format!(
                 "a node named {:?} is already here, with id {}",
-                twin.name, twin.id
+                existing.name, existing.id
             ),
         )
         .hint("give this one another name: fleetd --name NAME"));
     }
-    if let Some(twin) = state
+    if let Some(existing) = state
         .nodes
         .values()
-        .find(|node| node.address == asked.address)
+        .find(|node| node.address == requested.address)
     {
         return Err(Rejection::new(
             Code::AlreadyExists,
-            format!("node {} already answers at {}", twin.name, twin.address),
+            format!(
+                "node {} already answers at {}",
+                existing.name, existing.address
+            ),
         )
         .hint("remove it first if its disk is gone: fleet node remove NAME"));
     }
     // Only the first node chooses its id, because its Raft identity exists before the log.
-    let id = match asked.id {
+    let id = match requested.id {
         // The id must not be a future log index, which another node could get.
         Some(id) if state.nodes.is_empty() && id.0 <= state.index => id,
         Some(_) => return Err(Rejection::stale("the cluster")),
@@ -56,16 +63,19 @@ pub(super) fn register(
         Kind::Node,
         actor,
         None,
-        asked.name.clone(),
-        format!("node {} joined as {id} at {}", asked.name, asked.address),
+        requested.name.clone(),
+        format!(
+            "node {} joined as {id} at {}",
+            requested.name, requested.address
+        ),
     );
     let node = Node {
         id,
-        name: asked.name,
-        address: asked.address,
-        roles: asked.roles,
-        labels: asked.labels,
-        architecture: asked.architecture,
+        name: requested.name,
+        address: requested.address,
+        roles: requested.roles,
+        labels: requested.labels,
+        architecture: requested.architecture,
         joined: state.now,
         lease: Lease::New,
         lease_since: state.now,
@@ -85,11 +95,11 @@ pub(super) fn register(
 }
 
 /// Checks that the name and address are printable and have no spaces.
-fn refuse_if_nameless(asked: &Registration) -> Result<(), Rejection> {
+fn validate(requested: &Registration) -> Result<(), Rejection> {
     let fits = |text: &str| plain(text, 253);
-    let (what, text, flag) = match (fits(&asked.name), fits(&asked.address)) {
-        (false, _) => ("name", &asked.name, "--name NAME"),
-        (_, false) => ("address", &asked.address, "--advertise HOST:PORT"),
+    let (what, text, flag) = match (fits(&requested.name), fits(&requested.address)) {
+        (false, _) => ("name", &requested.name, "--name NAME"),
+        (_, false) => ("address", &requested.address, "--advertise HOST:PORT"),
         (true, true) => return Ok(()),
     };
     Err(Rejection::new(
@@ -118,12 +128,12 @@ pub(super) fn mark(
         )));
     }
     let name = node.name.clone();
-    let storm = MassFailure::of(state, now);
+    let failure = MassFailure::of(state, now);
     if let Some(node) = state.nodes.get_mut(&id) {
         node.lease = to;
         node.lease_since = now;
         node.revision = index;
-        count_relapse(node, from, now);
+        count_flap(node, from, now);
     }
     if to == Lease::Ready && from != Lease::Suspect {
         state.settle_balance();
@@ -135,7 +145,7 @@ pub(super) fn mark(
         }
     }
     let held = state.nodes.get(&id).and_then(Node::quarantined_until);
-    let sentence = match (to, held.filter(|until| *until > now)) {
+    let message = match (to, held.filter(|until| *until > now)) {
         (Lease::New, _) => format!("node {name} is new"),
         (Lease::Ready, Some(until)) if from == Lease::Lost => format!(
             "node {name} is ready; it was lost again and again, and gets nothing new for {}",
@@ -145,21 +155,21 @@ pub(super) fn mark(
         (Lease::Suspect, _) => format!("node {name} is silent; nothing moves yet"),
         (Lease::Lost, _) => format!("node {name} is lost; its frontends are replaced elsewhere"),
     };
-    state.record(Kind::Node, &system_actor(), None, name, sentence);
-    if let (None, Some(storm)) = (storm, MassFailure::of(state, now)) {
+    state.record(Kind::Node, &system_actor(), None, name, message);
+    if let (None, Some(failure)) = (failure, MassFailure::of(state, now)) {
         state.record(
             Kind::Cluster,
             &system_actor(),
             None,
             "workers",
-            storm.to_string(),
+            failure.to_string(),
         );
     }
     Ok(Detail::Done)
 }
 
 /// Counts the returns of a lost node, and resets the count after a stable period.
-fn count_relapse(node: &mut Node, from: Lease, now: Time) {
+fn count_flap(node: &mut Node, from: Lease, now: Time) {
     match (from, node.lease) {
         (Lease::Lost, Lease::Ready) => {
             node.flap_count = node.flap_count.saturating_add(1);
@@ -190,8 +200,8 @@ pub(super) fn record_facts(
 }
 
 /// Whether `text` is one word of printable ASCII.
-fn plain(text: &str, longest: usize) -> bool {
-    (1..=longest).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_graphic())
+fn plain(text: &str, max_len: usize) -> bool {
+    (1..=max_len).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_graphic())
 }
 
 fn find(state: &State, id: NodeId) -> Result<&Node, Rejection> {

@@ -142,13 +142,13 @@ impl Rejection {
     pub fn unknown<'a>(
         code: Code,
         kind: &str,
-        asked: &str,
+        requested: &str,
         existing: impl Iterator<Item = &'a str>,
     ) -> Self {
-        let candidates = nearest(asked, existing);
+        let candidates = nearest(requested, existing);
         let message = match kind.split_once(" of ") {
-            Some((kind, whole)) => format!("there is no {kind} {asked:?} of {whole}"),
-            None => format!("there is no {kind} {asked:?}"),
+            Some((kind, whole)) => format!("there is no {kind} {requested:?} of {whole}"),
+            None => format!("there is no {kind} {requested:?}"),
         };
         let rejection = Self::new(code, message);
         match candidates.first() {

@@ -15,7 +15,7 @@ use super::{
     Code, Detail, Rejection,
     domain::refuse_if_taken,
     environment::{refuse_if_destroying, refuse_if_rolling},
-    load::{first_counts, first_time, forgiven, release_of, touch},
+    load::{first_counts, prepare, release_of, touch, without_failures},
     release,
     rollout::begin,
     system_actor, variables,
@@ -38,19 +38,19 @@ use crate::{
 pub(super) fn promote(
     state: &mut State,
     key: &EnvironmentKey,
-    asked: Option<&str>,
+    requested: Option<&str>,
     force: bool,
     actor: &Arc<str>,
 ) -> Result<Detail, Rejection> {
     let environment = reference::environment(state, key)?.clone();
     refuse_if_destroying(&environment)?;
-    let release = wanted(state, &environment, asked, actor)?;
-    if let Some(under_way) = under_way(state, &environment, &release) {
-        return Ok(under_way);
+    let release = wanted(state, &environment, requested, actor)?;
+    if let Some(in_progress) = in_progress(state, &environment, &release) {
+        return Ok(in_progress);
     }
     refuse_if_rolling(state, key)?;
     if environment.active.as_ref() == Some(&release) {
-        return again(state, &environment, &release, force, actor);
+        return promote_active(state, &environment, &release, force, actor);
     }
     start(state, &environment, &release, actor)
 }
@@ -60,11 +60,11 @@ pub(super) fn promote(
 fn wanted(
     state: &mut State,
     environment: &Environment,
-    asked: Option<&str>,
+    requested: Option<&str>,
     actor: &Arc<str>,
 ) -> Result<ReleaseId, Rejection> {
     let key = &environment.key;
-    match asked {
+    match requested {
         None => pending(state, environment, actor).ok_or_else(|| {
             Rejection::new(
                 Code::UnknownRelease,
@@ -73,9 +73,9 @@ fn wanted(
             .hint(format!("make one: fleet build -a {}", key.app))
         }),
         Some("active" | "previous") => {
-            reference::release(state, environment, asked.unwrap_or_default())
+            reference::release(state, environment, requested.unwrap_or_default())
         }
-        Some(asked) => match reference::loadable(state, environment, asked)? {
+        Some(requested) => match reference::loadable(state, environment, requested)? {
             Loadable::Release(id) => Ok(id),
             Loadable::Build(build) => {
                 let build = build.clone();
@@ -102,7 +102,7 @@ fn pending(state: &mut State, environment: &Environment, actor: &Arc<str>) -> Op
 }
 
 /// Returns the promotion in progress if it is for the same release, so that a client can reattach.
-fn under_way(state: &State, environment: &Environment, release: &ReleaseId) -> Option<Detail> {
+fn in_progress(state: &State, environment: &Environment, release: &ReleaseId) -> Option<Detail> {
     let rollout = state.rollouts.get(&environment.key)?;
     let ahead = matches!(rollout.phase, Phase::Rolling | Phase::Guarding { .. });
     let same = rollout.is_promotion_of(release, environment.active.as_ref());
@@ -114,7 +114,7 @@ fn under_way(state: &State, environment: &Environment, release: &ReleaseId) -> O
     })
 }
 
-fn again(
+fn promote_active(
     state: &mut State,
     environment: &Environment,
     release: &ReleaseId,
@@ -150,14 +150,14 @@ fn start(
         release: release.clone(),
     };
     let before = state.loaded.get(&incoming);
-    let (loaded, stood) = match before.map(|loaded| (&loaded.status, loaded)) {
-        None => (first_time(state, environment, release)?, None),
+    let (loaded, previous_counts) = match before.map(|loaded| (&loaded.status, loaded)) {
+        None => (prepare(state, environment, release)?, None),
         Some((LoadedStatus::Failed { .. }, loaded)) => (loaded.clone(), None),
         Some((LoadedStatus::Unloading, loaded)) if state.is_v2() => (loaded.clone(), None),
         Some((LoadedStatus::Running, loaded)) => (loaded.clone(), Some(loaded.desired.clone())),
         Some((status, loaded)) => {
             let label = state.stored_label(release, &loaded.name);
-            return Err(not_now(&label, status, key));
+            return Err(not_ready(&label, status, key));
         }
     };
     refuse_if_taken(state, key, &loaded.manifest)?;
@@ -172,22 +172,22 @@ fn start(
     if let Some(outgoing) = outgoing {
         refuse_if_stuck(&loaded, &targets, outgoing)?;
     }
-    let ends = longest_end(&loaded, &targets, outgoing, &environment.settings);
+    let stop_time = max_stop_time(&loaded, &targets, outgoing, &environment.settings);
     let roll = Roll {
         outgoing: outgoing.map(|o| o.desired.clone()).unwrap_or_default(),
-        incoming: stood.clone(),
+        incoming: previous_counts.clone(),
         previous: environment.previous.clone(),
         tolerated_failures: outgoing.map_or(0, |o| recent_failures(state, o, environment)),
         standby: outgoing
             .filter(|_| state.is_v2())
             .map(|outgoing| standby::services(outgoing, &targets))
             .unwrap_or_default(),
-        known_good: is_proven(state, release),
+        known_good: is_known_good(state, release),
         targets,
         autoscaled: AutoscaledCounts::default(),
     };
     let services: Vec<ServiceName> = roll.targets.keys().cloned().collect();
-    let nothing = || {
+    let zeros = || {
         services
             .into_iter()
             .map(|service| (service, 0_u32))
@@ -195,11 +195,11 @@ fn start(
     };
     let name = loaded.name.clone();
     let fresh = Loaded {
-        desired: stood.unwrap_or_else(nothing),
+        desired: previous_counts.unwrap_or_else(zeros),
         status: LoadedStatus::Activating,
-        slots: forgiven(&loaded.slots),
+        slots: without_failures(&loaded.slots),
         failures: 0,
-        scaling: carried(&loaded, outgoing),
+        scaling: inherited_history(&loaded, outgoing),
         since: state.now,
         updated: state.now,
         revision: state.index,
@@ -215,15 +215,15 @@ fn start(
         actor,
     );
     if let Some(rollout) = state.rollouts.get_mut(key) {
-        rollout.deadline = rollout.deadline.plus(ends);
+        rollout.deadline = rollout.deadline.plus(stop_time);
     }
     touch(state, key);
     state.reroute(key);
-    let sentence = format!(
+    let message = format!(
         "release {release} ({name}) is being promoted in {}",
         key.name
     );
-    state.record(Kind::Rollout, actor, Some(key), release.as_str(), sentence);
+    state.record(Kind::Rollout, actor, Some(key), release.as_str(), message);
     status(state, key, "Running", "Pending");
     Ok(Detail::Rollout {
         id,
@@ -233,7 +233,7 @@ fn start(
 }
 
 /// Whether the release is the copy that a rollback made of one that ran well.
-fn is_proven(state: &State, release: &ReleaseId) -> bool {
+fn is_known_good(state: &State, release: &ReleaseId) -> bool {
     let source = state.releases.get(release);
     let source = source.and_then(|copy| state.releases.get(copy.rollback_of.as_ref()?));
     source.is_some_and(|source| source.served.is_some() && source.outcome.is_none())
@@ -241,20 +241,23 @@ fn is_proven(state: &State, release: &ReleaseId) -> bool {
 
 /// Copies the times of the last scaling changes from the outgoing release, so that a promotion does
 /// not reset the grace period.
-fn carried(loaded: &Loaded, outgoing: Option<&Loaded>) -> OrdMap<ServiceName, ScalingHistory> {
+fn inherited_history(
+    loaded: &Loaded,
+    outgoing: Option<&Loaded>,
+) -> OrdMap<ServiceName, ScalingHistory> {
     let mut scaling = loaded.scaling.clone();
-    for (service, past) in outgoing.into_iter().flat_map(|outgoing| &outgoing.scaling) {
+    for (service, history) in outgoing.into_iter().flat_map(|outgoing| &outgoing.scaling) {
         if loaded.manifest.services.contains_key(service) {
             let own = scaling.entry(service.clone()).or_default();
-            own.grew = own.grew.max(past.grew);
-            own.shrank = own.shrank.max(past.shrank);
-            own.set = own.set.max(past.set);
+            own.grew = own.grew.max(history.grew);
+            own.shrank = own.shrank.max(history.shrank);
+            own.set = own.set.max(history.set);
         }
     }
     scaling
 }
 
-fn not_now(name: &str, status: &LoadedStatus, key: &EnvironmentKey) -> Rejection {
+fn not_ready(name: &str, status: &LoadedStatus, key: &EnvironmentKey) -> Rejection {
     Rejection::new(
         Code::NotReady,
         format!("release {name} is {} in {}", status.as_str(), key.name),
@@ -271,12 +274,12 @@ fn refuse_if_stuck(
     targets: &OrdMap<ServiceName, u32>,
     outgoing: &Loaded,
 ) -> Result<(), Rejection> {
-    let stands = |name: &ServiceName| outgoing.desired.get(name).is_some_and(|count| *count > 0);
+    let runs = |name: &ServiceName| outgoing.desired.get(name).is_some_and(|count| *count > 0);
     let replaced = incoming
         .manifest
         .services
         .iter()
-        .filter(|(name, _)| stands(name));
+        .filter(|(name, _)| runs(name));
     for (name, service) in replaced {
         let count = targets.get(name).copied().unwrap_or(0);
         let deployment = service.deployment;
@@ -302,7 +305,7 @@ fn refuse_if_stuck(
 /// Returns the longest time that replacements may wait for frontends of the `ending` release to
 /// stop. It is added to the deadline. The percentages are those of the incoming release, also in a
 /// rollback.
-fn longest_end(
+fn max_stop_time(
     incoming: &Loaded,
     targets: &OrdMap<ServiceName, u32>,
     ending: Option<&Loaded>,
@@ -313,8 +316,8 @@ fn longest_end(
         let deployment = incoming.manifest.services.get(name)?.deployment;
         let drain = old.drain.unwrap_or(settings.drain);
         let each = drain.0.saturating_add(old.termination_grace.0);
-        let ends = bounds(deployment, *count).stop_rounds();
-        Some(Millis(each.saturating_mul(u64::from(ends))))
+        let stop_time = bounds(deployment, *count).stop_rounds();
+        Some(Millis(each.saturating_mul(u64::from(stop_time))))
     };
     targets.iter().filter_map(of).max().unwrap_or_default()
 }
@@ -331,6 +334,6 @@ fn recent_failures(state: &State, loaded: &Loaded, environment: &Environment) ->
 
 /// Records a status change of the app in Convox's format.
 fn status(state: &mut State, key: &EnvironmentKey, from: &str, to: &str) {
-    let sentence = format!("Status: {from} => {to}");
-    state.record(Kind::Rollout, &system_actor(), Some(key), "app", sentence);
+    let message = format!("Status: {from} => {to}");
+    state.record(Kind::Rollout, &system_actor(), Some(key), "app", message);
 }

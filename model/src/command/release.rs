@@ -125,8 +125,8 @@ pub(super) fn copy(
         copy.rollback_of = Some(source.clone());
     }
     collect(state, key);
-    let sentence = format!("release {copy} is a copy of {label}");
-    state.record(Kind::Release, actor, Some(key), copy.as_str(), sentence);
+    let message = format!("release {copy} is a copy of {label}");
+    state.record(Kind::Release, actor, Some(key), copy.as_str(), message);
     Ok(copy)
 }
 

@@ -23,13 +23,13 @@ use crate::{
 pub(super) fn activate(
     state: &mut State,
     key: &EnvironmentKey,
-    asked: &str,
+    requested: &str,
     now: bool,
     actor: &Arc<str>,
 ) -> Result<Detail, Rejection> {
     let environment = reference::environment(state, key)?.clone();
     refuse_if_destroying(&environment)?;
-    let incoming = reference::loaded(state, &environment, asked)?;
+    let incoming = reference::loaded(state, &environment, requested)?;
     if let Some(detail) = join_or_replace(state, &incoming, now)? {
         return Ok(detail);
     }
@@ -56,8 +56,8 @@ pub(super) fn activate(
         actor,
     );
     let label = state.stored_label(&incoming.release, &name);
-    let sentence = format!("release {label} is being activated in {}", key.name);
-    state.record(Kind::Rollout, actor, Some(key), name.clone(), sentence);
+    let message = format!("release {label} is being activated in {}", key.name);
+    state.record(Kind::Rollout, actor, Some(key), name.clone(), message);
     // A warm release is switched to in this log entry. One that is loading continues in
     // `loading_ended`.
     if !loading && (now || warm_up::of(state, &incoming).is_warm()) {
@@ -98,14 +98,8 @@ fn join_or_replace(
         return Ok(None);
     }
     match earlier.phase.route_version() {
-        Some(generation) => {
-            set_phase(
-                state,
-                key,
-                Phase::Complete {
-                    route_version: generation,
-                },
-            )?;
+        Some(route_version) => {
+            set_phase(state, key, Phase::Complete { route_version })?;
             complete(state, key, &earlier);
         }
         None => {
@@ -240,8 +234,8 @@ pub(super) fn deactivate(
         },
         actor,
     );
-    let sentence = format!("release {label} is being deactivated in {}", key.name);
-    state.record(Kind::Rollout, actor, Some(key), name.clone(), sentence);
+    let message = format!("release {label} is being deactivated in {}", key.name);
+    state.record(Kind::Rollout, actor, Some(key), name.clone(), message);
     switch(state, key)?;
     Ok(Detail::Rollout {
         id,
@@ -257,16 +251,10 @@ fn switch(state: &mut State, key: &EnvironmentKey) -> Result<(), Rejection> {
     };
     move_pointer(state, key, &rollout)?;
     touch(state, key);
-    let generation = state.reroute(key);
-    set_phase(
-        state,
-        key,
-        Phase::Switching {
-            route_version: generation,
-        },
-    )?;
-    let sentence = format!(
-        "traffic of {} switches with route table {generation}",
+    let route_version = state.reroute(key);
+    set_phase(state, key, Phase::Switching { route_version })?;
+    let message = format!(
+        "traffic of {} switches with route table {route_version}",
         key.name
     );
     state.record(
@@ -274,7 +262,7 @@ fn switch(state: &mut State, key: &EnvironmentKey) -> Result<(), Rejection> {
         &system_actor(),
         Some(key),
         rollout.id.to_string(),
-        sentence,
+        message,
     );
     Ok(())
 }
@@ -323,7 +311,7 @@ pub(super) fn advance(
         .filter(|rollout| rollout.id == id && rollout.revision == assumed)
         .cloned()
         .ok_or_else(|| Rejection::stale(format_args!("the rollout of {key}")))?;
-    let generation = rollout.phase.route_version().unwrap_or_default();
+    let route_version = rollout.phase.route_version().unwrap_or_default();
     match step {
         _ if rollout.roll().is_some() => promotion::advance(state, key, &rollout, step)?,
         Advance::Switch => {
@@ -333,21 +321,9 @@ pub(super) fn advance(
             }
             switch(state, key)?;
         }
-        Advance::Confirmed => set_phase(
-            state,
-            key,
-            Phase::Draining {
-                route_version: generation,
-            },
-        )?,
+        Advance::Confirmed => set_phase(state, key, Phase::Draining { route_version })?,
         Advance::Drained => {
-            set_phase(
-                state,
-                key,
-                Phase::Complete {
-                    route_version: generation,
-                },
-            )?;
+            set_phase(state, key, Phase::Complete { route_version })?;
             complete(state, key, &rollout);
         }
         Advance::Fail { reason } => fail(state, key, &rollout, &reason, Outcome::Failed)?,
@@ -372,7 +348,7 @@ fn complete(state: &mut State, key: &EnvironmentKey, rollout: &Rollout) {
         }
     }
     release::served(state, rollout.incoming.as_ref());
-    let sentence = match name {
+    let message = match name {
         Some(name) => format!("release {name} is ACTIVE in {}", key.name),
         None => format!("no release is active in {}", key.name),
     };
@@ -382,7 +358,7 @@ fn complete(state: &mut State, key: &EnvironmentKey, rollout: &Rollout) {
         &system_actor(),
         Some(key),
         rollout.id.to_string(),
-        sentence,
+        message,
     );
 }
 
@@ -415,13 +391,13 @@ pub(super) fn fail(
         base::discard(state, &incoming.release, outcome);
     }
     touch(state, key);
-    let sentence = format!("activation in {} failed: {reason}", key.name);
+    let message = format!("activation in {} failed: {reason}", key.name);
     state.record(
         Kind::Rollout,
         &system_actor(),
         Some(key),
         rollout.id.to_string(),
-        sentence,
+        message,
     );
     Ok(())
 }

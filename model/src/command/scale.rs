@@ -38,7 +38,7 @@ pub struct Scale {
 }
 
 /// The minimum memory of a frontend. No process starts with less.
-pub(super) const LEAST_MEMORY: u64 = 4 << 20;
+pub(super) const MIN_MEMORY: u64 = 4 << 20;
 
 pub(super) fn scale(
     state: &mut State,
@@ -58,29 +58,29 @@ pub(super) fn scale(
     refuse_if_agent_is_counted(loaded, &service, &scale)?;
     let before = environment.settings.scale.get(&service).copied();
     let bounds = loaded.bounds(&service, &environment.settings);
-    let wish = wish(&scale, before.unwrap_or_default(), bounds)?;
+    let scaling = new_scaling(&scale, before.unwrap_or_default(), bounds)?;
     let resized = before.map_or((None, None), |b| (b.cpu_millicores, b.memory_bytes))
-        != (wish.cpu_millicores, wish.memory_bytes);
+        != (scaling.cpu_millicores, scaling.memory_bytes);
     let (now, index) = (state.now, state.index);
     if let Some(environment) = state.environments.get_mut(key) {
-        environment.settings.scale.insert(service.clone(), wish);
+        environment.settings.scale.insert(service.clone(), scaling);
         environment.updated = now;
         environment.revision = index;
     }
     let Some(settings) = state.environments.get(key).map(|e| e.settings.clone()) else {
         return Err(Rejection::stale("the environment"));
     };
-    let stands: Vec<LoadedKey> = state.loaded_in(key).map(|(key, _)| key.clone()).collect();
-    for loaded_key in stands {
+    let loaded_keys: Vec<LoadedKey> = state.loaded_in(key).map(|(key, _)| key.clone()).collect();
+    for loaded_key in loaded_keys {
         let Some(loaded) = state.loaded.get_mut(&loaded_key) else {
             continue;
         };
         let bounds = loaded.bounds(&service, &settings);
-        let asked = scale.count.filter(|_| loaded_key == active);
+        let requested = scale.count.filter(|_| loaded_key == active);
         if let Some(count) = loaded.desired.get_mut(&service) {
-            *count = bounds.clamp(asked.unwrap_or(*count));
+            *count = bounds.clamp(requested.unwrap_or(*count));
             loaded.revision = index;
-            if asked.is_some() {
+            if requested.is_some() {
                 loaded.scaling.entry(service.clone()).or_default().set = Some(now);
             }
         }
@@ -94,7 +94,7 @@ pub(super) fn scale(
         actor,
         Some(key),
         service.as_str(),
-        sentence(&service, &scale),
+        event_message(&service, &scale),
     );
     Ok(Detail::Done)
 }
@@ -104,9 +104,9 @@ fn refuse_if_agent_is_counted(
     service: &ServiceName,
     scale: &Scale,
 ) -> Result<(), Rejection> {
-    let described = loaded.manifest.services.get(service);
+    let spec = loaded.manifest.services.get(service);
     let counted = scale.count.or(scale.min).or(scale.max).is_some();
-    if !(counted && described.is_some_and(|service| service.agent)) {
+    if !(counted && spec.is_some_and(|service| service.agent)) {
         return Ok(());
     }
     Err(Rejection::new(
@@ -119,25 +119,25 @@ fn refuse_if_agent_is_counted(
 }
 
 /// Validates and returns the new bounds and resources.
-fn wish(scale: &Scale, before: Scaling, bounds: Limits) -> Result<Scaling, Rejection> {
-    let mut wish = Scaling {
+fn new_scaling(scale: &Scale, before: Scaling, bounds: Limits) -> Result<Scaling, Rejection> {
+    let mut scaling = Scaling {
         min: scale.min.or(before.min),
         max: scale.max.or(before.max),
         cpu_millicores: scale.cpu_millicores.or(before.cpu_millicores),
         memory_bytes: scale.memory_bytes.or(before.memory_bytes),
     };
-    let refuse = |sentence: String, hint: &str| {
-        Err(Rejection::new(Code::InvalidValue, sentence).hint(hint.to_owned()))
+    let refuse = |message: String, hint: &str| {
+        Err(Rejection::new(Code::InvalidValue, message).hint(hint.to_owned()))
     };
     if let (Some(count), None, None, true) =
         (scale.count, scale.min, scale.max, bounds.min == bounds.max)
     {
         // With equal bounds, a new count moves both bounds.
-        (wish.min, wish.max) = (Some(count), Some(count));
+        (scaling.min, scaling.max) = (Some(count), Some(count));
     }
     let limits = Limits {
-        min: wish.min.unwrap_or(bounds.min),
-        max: wish.max.unwrap_or(bounds.max),
+        min: scaling.min.unwrap_or(bounds.min),
+        max: scaling.max.unwrap_or(bounds.max),
     };
     let service = &scale.service;
     if limits.min > limits.max || limits.max > MAX_FRONTENDS {
@@ -167,17 +167,17 @@ fn wish(scale: &Scale, before: Scaling, bounds: Limits) -> Result<Scaling, Rejec
             "change them too: fleet scale SERVICE --count N --min N --max N",
         );
     }
-    if wish.cpu_millicores == Some(0) || wish.memory_bytes.is_some_and(|m| m < LEAST_MEMORY) {
+    if scaling.cpu_millicores == Some(0) || scaling.memory_bytes.is_some_and(|m| m < MIN_MEMORY) {
         return refuse(
             format!("a frontend of {service} cannot run with so little"),
             "at least 1 thousandth of a core and 4 MB",
         );
     }
-    Ok(wish)
+    Ok(scaling)
 }
 
-fn sentence(service: &ServiceName, scale: &Scale) -> String {
-    let mut sentence = format!("{service} scaled by hand:");
+fn event_message(service: &ServiceName, scale: &Scale) -> String {
+    let mut message = format!("{service} scaled by hand:");
     let counts = [
         ("count", scale.count),
         ("min", scale.min),
@@ -185,16 +185,16 @@ fn sentence(service: &ServiceName, scale: &Scale) -> String {
     ];
     for (word, number) in counts {
         if let Some(number) = number {
-            sentence.push_str(&format!(" {word} {number}"));
+            message.push_str(&format!(" {word} {number}"));
         }
     }
     if let Some(cpu) = scale.cpu_millicores {
-        sentence.push_str(&format!(" cpu {cpu}m"));
+        message.push_str(&format!(" cpu {cpu}m"));
     }
     if let Some(memory) = scale.memory_bytes {
-        sentence.push_str(&format!(" memory {} MB", memory >> 20));
+        message.push_str(&format!(" memory {} MB", memory >> 20));
     }
-    sentence
+    message
 }
 
 /// Replaces all frontends placed before now, one at a time.
@@ -213,7 +213,7 @@ pub(super) fn restart(
         return Err(Rejection::stale("the release"));
     };
     let services: Vec<ServiceName> = match service {
-        Some(asked) => vec![service_of(loaded, asked)?],
+        Some(requested) => vec![service_of(loaded, requested)?],
         None => loaded.manifest.services.keys().cloned().collect(),
     };
     for service in &services {
@@ -221,21 +221,21 @@ pub(super) fn restart(
     }
     loaded.revision = index;
     for service in services {
-        let sentence = format!("frontends of {service} are being replaced, one at a time");
-        state.record(Kind::Scaling, actor, Some(key), service.as_str(), sentence);
+        let message = format!("frontends of {service} are being replaced, one at a time");
+        state.record(Kind::Scaling, actor, Some(key), service.as_str(), message);
     }
     Ok(Detail::Done)
 }
 
-pub(super) fn service_of(loaded: &Loaded, asked: &str) -> Result<ServiceName, Rejection> {
+pub(super) fn service_of(loaded: &Loaded, requested: &str) -> Result<ServiceName, Rejection> {
     let services = &loaded.manifest.services;
     services
         .keys()
-        .find(|name| name.as_str() == asked)
+        .find(|name| name.as_str() == requested)
         .cloned()
         .ok_or_else(|| {
             let existing = services.keys().map(ServiceName::as_str);
             let kind = format!("service of release {}", loaded.name);
-            Rejection::unknown(Code::UnknownService, &kind, asked, existing)
+            Rejection::unknown(Code::UnknownService, &kind, requested, existing)
         })
 }

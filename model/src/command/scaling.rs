@@ -11,7 +11,9 @@ use crate::{
     event::Kind,
     ids::{EnvironmentKey, LoadedKey, ServiceName},
     rollout::{Phase, Strategy},
-    scaling::{Autoscaling, Decision, MAX_COOLDOWN, MIN_GRACE, PolicyKind, Step, Target, aims},
+    scaling::{
+        Autoscaling, Decision, MAX_COOLDOWN, MIN_GRACE, PolicyKind, Step, Target, target_counts,
+    },
     time::Millis,
 };
 
@@ -71,25 +73,25 @@ pub struct Rescale {
 pub(super) fn set(
     state: &mut State,
     key: &EnvironmentKey,
-    asked: AutoscalingChange,
+    requested: AutoscalingChange,
     actor: &Arc<str>,
 ) -> Result<Detail, Rejection> {
     let mut next = current(state, key)?.autoscaling;
-    let mut sentence = apply(&mut next, asked, key)?;
+    let mut message = apply(&mut next, requested, key)?;
     let before = next.policy;
-    next.policy = rule_of(asked);
+    next.policy = policy_for(requested);
     if next.policy != before {
-        sentence.push_str(&format!(", and the policy {before} -> {}", next.policy));
+        message.push_str(&format!(", and the policy {before} -> {}", next.policy));
     }
     change(state, key, |settings| settings.autoscaling = next)?;
-    state.record(Kind::Scaling, actor, Some(key), key.name.as_str(), sentence);
+    state.record(Kind::Scaling, actor, Some(key), key.name.as_str(), message);
     Ok(Detail::Done)
 }
 
 /// Returns the policy that a setting belongs to. Changing the setting also selects that policy,
 /// because it would otherwise have no effect and users may not know that there are two.
-fn rule_of(asked: AutoscalingChange) -> PolicyKind {
-    match asked {
+fn policy_for(requested: AutoscalingChange) -> PolicyKind {
+    match requested {
         AutoscalingChange::Thresholds { .. }
         | AutoscalingChange::Rates { .. }
         | AutoscalingChange::GracePeriod(_) => PolicyKind::Step,
@@ -105,29 +107,29 @@ fn current<'a>(state: &'a State, key: &EnvironmentKey) -> Result<&'a Settings, R
 /// Validates and applies a change, and returns the event message.
 fn apply(
     next: &mut Autoscaling,
-    asked: AutoscalingChange,
+    requested: AutoscalingChange,
     key: &EnvironmentKey,
 ) -> Result<String, Rejection> {
     let verb =
         |usage: &str| format!("fleet env autoscaling {usage}").replace("ENV", key.name.as_str());
-    let refuse = |sentence: String, usage: &str| {
-        Err(Rejection::new(Code::InvalidValue, sentence).hint(verb(usage)))
+    let refuse = |message: String, usage: &str| {
+        Err(Rejection::new(Code::InvalidValue, message).hint(verb(usage)))
     };
     let Autoscaling {
         policy,
         step,
         target,
     } = next;
-    Ok(match asked {
+    Ok(match requested {
         AutoscalingChange::Thresholds {
             down_percent: down,
             up_percent: up,
         } => {
-            if down >= up || up > MOST_PERCENT {
+            if down >= up || up > MAX_PERCENT {
                 return refuse(
                     format!(
                         "thresholds {down} % and {up} % do not keep apart: the first must be below \
-                         the second, and that at most {MOST_PERCENT} %"
+                         the second, and that at most {MAX_PERCENT} %"
                     ),
                     "thresholds ENV DOWN UP",
                 );
@@ -144,11 +146,11 @@ fn apply(
             remove: less,
             add_percent: more,
         } => {
-            if less == 0 || more == 0 || more > MOST_PERCENT {
+            if less == 0 || more == 0 || more > MAX_PERCENT {
                 return refuse(
                     format!(
                         "rates of {less} frontends and {more} % do nothing: the first must be at \
-                         least 1, the second 1 to {MOST_PERCENT}"
+                         least 1, the second 1 to {MAX_PERCENT}"
                     ),
                     "rates ENV REMOVE ADD",
                 );
@@ -191,13 +193,13 @@ fn apply(
 }
 
 /// More than ten times the request is probably a typo.
-const MOST_PERCENT: u32 = 1000;
+const MAX_PERCENT: u32 = 1000;
 /// A higher request rate or concurrency per frontend is probably a typo.
-const MOST_REQUESTS: u32 = 1_000_000;
+const MAX_REQUESTS: u32 = 1_000_000;
 
 fn retarget(
     target: &mut Target,
-    asked: TargetsChange,
+    requested: TargetsChange,
     verb: &dyn Fn(&str) -> String,
 ) -> Result<String, Rejection> {
     let TargetsChange {
@@ -205,36 +207,36 @@ fn retarget(
         memory_percent,
         rps,
         concurrency,
-    } = asked;
+    } = requested;
     let mut next = *target;
     let changes = [
-        ("cpu", &mut next.cpu_percent, cpu_percent, MOST_PERCENT),
+        ("cpu", &mut next.cpu_percent, cpu_percent, MAX_PERCENT),
         (
             "memory",
             &mut next.memory_percent,
             memory_percent,
-            MOST_PERCENT,
+            MAX_PERCENT,
         ),
-        ("rps", &mut next.rps, rps, MOST_REQUESTS),
+        ("rps", &mut next.rps, rps, MAX_REQUESTS),
         (
             "concurrency",
             &mut next.concurrency,
             concurrency,
-            MOST_REQUESTS,
+            MAX_REQUESTS,
         ),
     ];
-    let mut said = Vec::new();
-    for (name, value, change, most) in changes {
+    let mut parts = Vec::new();
+    for (name, value, change, max) in changes {
         let Some(change) = change else { continue };
-        if change.is_some_and(|value| !(1..=most).contains(&value)) {
+        if change.is_some_and(|value| !(1..=max).contains(&value)) {
             let value = change.unwrap_or_default();
             return Err(Rejection::new(
                 Code::InvalidValue,
-                format!("a {name} target of {value} is not within 1 to {most}"),
+                format!("a {name} target of {value} is not within 1 to {max}"),
             ));
         }
         let spell = |value: Option<u32>| value.map_or("none".to_owned(), |v| v.to_string());
-        said.push(format!("{name} {} -> {}", spell(*value), spell(change)));
+        parts.push(format!("{name} {} -> {}", spell(*value), spell(change)));
         *value = change;
     }
     let left = [
@@ -248,13 +250,13 @@ fn retarget(
             "choose the other policy instead: {}",
             verb("policy ENV step")
         );
-        let sentence = "there would be no target left for a count to follow";
-        return Err(Rejection::new(Code::InvalidValue, sentence).hint(hint));
+        let message = "there would be no target left for a count to follow";
+        return Err(Rejection::new(Code::InvalidValue, message).hint(hint));
     }
     *target = next;
-    Ok(match said.is_empty() {
+    Ok(match parts.is_empty() {
         true => "autoscaling targets stay as they are".to_owned(),
-        false => format!("autoscaling targets: {}", said.join(", ")),
+        false => format!("autoscaling targets: {}", parts.join(", ")),
     })
 }
 
@@ -286,7 +288,7 @@ fn rescale_one(state: &mut State, item: Rescale) -> Option<()> {
     let promotion = rollout.filter(|rollout| rollout.concerns(&key.release));
     let count = match promotion {
         Some(promotion) if promotion.shrinking_release() == Some(&key.release) => return None,
-        Some(promotion) => aims(promotion)?.get(&service),
+        Some(promotion) => target_counts(promotion)?.get(&service),
         None => loaded.desired.get(&service),
     };
     let rolling = rollout.is_some();
@@ -303,7 +305,7 @@ fn rescale_one(state: &mut State, item: Rescale) -> Option<()> {
         loaded.desired.insert(service.clone(), to);
         loaded.revision = index;
     }
-    let sentence = format!("{service} {}", decision.line());
+    let message = format!("{service} {}", decision.line());
     let past = state.loaded.get_mut(&key)?.scaling.entry(service);
     past.or_default().record(decision);
     let environment = key.environment;
@@ -312,7 +314,7 @@ fn rescale_one(state: &mut State, item: Rescale) -> Option<()> {
         &system_actor(),
         Some(&environment),
         name,
-        sentence,
+        message,
     );
     Some(())
 }
@@ -325,9 +327,9 @@ fn grow_promotion(state: &mut State, key: &LoadedKey, service: &ServiceName, mor
         return;
     };
     // Each release has its own bounds.
-    let most = |key: Option<LoadedKey>| most_of(state, &key?, service);
-    let incoming = most(rollout.incoming_key()).unwrap_or(0);
-    let outgoing = most(rollout.outgoing_key()).unwrap_or(0);
+    let max = |key: Option<LoadedKey>| max_count(state, &key?, service);
+    let incoming = max(rollout.incoming_key()).unwrap_or(0);
+    let outgoing = max(rollout.outgoing_key()).unwrap_or(0);
     let Some(rollout) = state.rollouts.get_mut(&key.environment) else {
         return;
     };
@@ -339,28 +341,28 @@ fn grow_promotion(state: &mut State, key: &LoadedKey, service: &ServiceName, mor
         (&mut roll.targets, &mut roll.autoscaled.targets, incoming),
         (&mut roll.outgoing, &mut roll.autoscaled.outgoing, outgoing),
     ];
-    for (counts, grown, most) in sides {
+    for (counts, autoscaled, max) in sides {
         let Some(count) = counts.get_mut(service) else {
             continue;
         };
-        let added = more.min(most.saturating_sub(*count));
+        let added = more.min(max.saturating_sub(*count));
         *count += added;
-        let grown = grown.entry(service.clone()).or_default();
-        *grown = grown.saturating_add(added);
+        let autoscaled = autoscaled.entry(service.clone()).or_default();
+        *autoscaled = autoscaled.saturating_add(added);
     }
-    let aim = roll.targets.get(service).copied();
+    let target = roll.targets.get(service).copied();
     rollout.revision = index;
     // The guard period has no rolling steps, so set the count directly.
     if guarding
         && let Some(loaded) = state.loaded.get_mut(key)
-        && let (Some(count), Some(aim)) = (loaded.desired.get_mut(service), aim)
+        && let (Some(count), Some(target)) = (loaded.desired.get_mut(service), target)
     {
-        *count = aim;
+        *count = target;
         loaded.revision = index;
     }
 }
 
-fn most_of(state: &State, key: &LoadedKey, service: &ServiceName) -> Option<u32> {
+fn max_count(state: &State, key: &LoadedKey, service: &ServiceName) -> Option<u32> {
     let settings = &state.environments.get(&key.environment)?.settings;
     Some(state.loaded.get(key)?.bounds(service, settings).max)
 }

@@ -92,7 +92,8 @@ fn clamp_targets(state: &mut State, key: &EnvironmentKey) {
     let of = |key: Option<LoadedKey>| key.and_then(|key| state.loaded.get(&key));
     if let Some(incoming) = of(rollout.incoming_key()) {
         let targets = clamped(incoming, &settings, &roll.targets);
-        roll.autoscaled.targets = rest_of(&roll.autoscaled.targets, &roll.targets, &targets);
+        roll.autoscaled.targets =
+            autoscaled_part(&roll.autoscaled.targets, &roll.targets, &targets);
         roll.targets = targets;
         roll.incoming = roll
             .incoming
@@ -100,7 +101,8 @@ fn clamp_targets(state: &mut State, key: &EnvironmentKey) {
     }
     if let Some(outgoing) = of(rollout.outgoing_key()) {
         let counts = clamped(outgoing, &settings, &roll.outgoing);
-        roll.autoscaled.outgoing = rest_of(&roll.autoscaled.outgoing, &roll.outgoing, &counts);
+        roll.autoscaled.outgoing =
+            autoscaled_part(&roll.autoscaled.outgoing, &roll.outgoing, &counts);
         roll.outgoing = counts;
     }
     let index = state.index;
@@ -111,20 +113,20 @@ fn clamp_targets(state: &mut State, key: &EnvironmentKey) {
 }
 
 /// Returns the autoscaled part of counts after clamping. That part is removed first.
-fn rest_of(
-    grown: &OrdMap<ServiceName, u32>,
+fn autoscaled_part(
+    autoscaled: &OrdMap<ServiceName, u32>,
     before: &OrdMap<ServiceName, u32>,
     after: &OrdMap<ServiceName, u32>,
 ) -> OrdMap<ServiceName, u32> {
     let of = |counts: &OrdMap<ServiceName, u32>, service: &ServiceName| {
         counts.get(service).copied().unwrap_or(0)
     };
-    let rest = |(service, grown): (&ServiceName, &u32)| {
-        let began = of(before, service).saturating_sub(*grown);
-        let rest = of(after, service).saturating_sub(began).min(*grown);
+    let rest = |(service, autoscaled): (&ServiceName, &u32)| {
+        let began = of(before, service).saturating_sub(*autoscaled);
+        let rest = of(after, service).saturating_sub(began).min(*autoscaled);
         (service.clone(), rest)
     };
-    grown.iter().map(rest).collect()
+    autoscaled.iter().map(rest).collect()
 }
 
 fn clamped(
@@ -142,14 +144,14 @@ fn clamped(
 pub(super) fn desired(
     state: &mut State,
     key: &EnvironmentKey,
-    asked: Option<&str>,
+    requested: Option<&str>,
     count: u32,
     actor: &Arc<str>,
 ) -> Result<Detail, Rejection> {
     let environment = reference::environment(state, key)?;
     refuse_if_destroying(environment)?;
     refuse_if_promoting(state, key)?;
-    let loaded_key = reference::loaded(state, environment, asked.unwrap_or("active"))?;
+    let loaded_key = reference::loaded(state, environment, requested.unwrap_or("active"))?;
     let Limits { min, max } = environment.settings.limits;
     if !(min..=max).contains(&count) {
         return Err(Rejection::new(
@@ -213,20 +215,20 @@ pub(super) fn guard(
     guard: Millis,
     actor: &Arc<str>,
 ) -> Result<Detail, Rejection> {
-    if guard > LONGEST_GUARD {
+    if guard > MAX_GUARD {
         return Err(Rejection::new(
             Code::InvalidValue,
-            format!("a guard of {guard} is longer than {LONGEST_GUARD}"),
+            format!("a guard of {guard} is longer than {MAX_GUARD}"),
         ));
     }
     change(state, key, |settings| settings.guard = guard)?;
-    let sentence = format!("promoted releases are watched for {guard}");
-    record(state, key, sentence, actor);
+    let message = format!("promoted releases are watched for {guard}");
+    record(state, key, message, actor);
     Ok(Detail::Done)
 }
 
 /// The guard period is limited because it blocks other rollouts.
-const LONGEST_GUARD: Millis = Millis::seconds(3600);
+const MAX_GUARD: Millis = Millis::seconds(3600);
 
 pub(super) fn protected(
     state: &mut State,
@@ -266,8 +268,8 @@ pub(super) fn switched(
     on: bool,
     actor: &Arc<str>,
 ) -> Result<Detail, Rejection> {
-    let sentence = format!("{what} {}", if on { "ON" } else { "OFF" });
-    record(state, key, sentence, actor);
+    let message = format!("{what} {}", if on { "ON" } else { "OFF" });
+    record(state, key, message, actor);
     Ok(Detail::Done)
 }
 
@@ -286,9 +288,9 @@ pub(super) fn choose(
 }
 
 /// Records an event about an environment.
-pub(super) fn record(state: &mut State, key: &EnvironmentKey, sentence: String, actor: &Arc<str>) {
+pub(super) fn record(state: &mut State, key: &EnvironmentKey, message: String, actor: &Arc<str>) {
     let about = key.name.as_str();
-    state.record(Kind::Environment, actor, Some(key), about, sentence);
+    state.record(Kind::Environment, actor, Some(key), about, message);
 }
 
 /// Changes the settings and returns the previous ones.

@@ -2,7 +2,7 @@
 
 use fleet_wire::Wire;
 
-use super::{Detail, Rejection, build as library, system_actor};
+use super::{Detail, Rejection, build as builds, system_actor};
 use crate::{
     State,
     build::{Blob, Build, BuildStatus, BuildStep, STEP_ATTEMPTS, STEPS_PER_NODE},
@@ -87,8 +87,8 @@ pub(super) fn assign(
     }
     let lost = step.node.map(|node| name_of(state, node));
     let again = lost.map_or_else(String::new, |lost| format!(", because {lost} was lost"));
-    let sentence = format!("build step of {} runs on {}{again}", build.name, fit.name);
-    change(state, id, sentence, |build, now| {
+    let message = format!("build step of {} runs on {}{again}", build.name, fit.name);
+    change(state, id, message, |build, now| {
         build.builder = build.needs(BUILDER).then_some(node);
         build.step = Some(BuildStep {
             node: Some(node),
@@ -109,8 +109,8 @@ pub(super) fn fail(
     if build.revision != assumed {
         return Err(stale(build));
     }
-    let sentence = format!("build of {} failed: {reason}", build.name);
-    change(state, id, sentence, |build, _| give_up(build, reason));
+    let message = format!("build of {} failed: {reason}", build.name);
+    change(state, id, message, |build, _| mark_failed(build, reason));
     super::base::discard_build(state, id);
     Ok(Detail::Done)
 }
@@ -131,7 +131,7 @@ pub(super) fn report(state: &mut State, report: BuildReport) -> Result<Detail, R
         return Err(stale(build));
     }
     if !state.nodes.contains_key(&replica) {
-        return Err(library::unknown_node(replica));
+        return Err(builds::unknown_node(replica));
     }
     let mut made = None;
     if !matches!(end, Built::Failed { .. }) {
@@ -143,7 +143,7 @@ pub(super) fn report(state: &mut State, report: BuildReport) -> Result<Detail, R
             }
         }
     }
-    let sentence = match &end {
+    let message = match &end {
         Built::Images => {
             let bytes = layers
                 .iter()
@@ -162,7 +162,7 @@ pub(super) fn report(state: &mut State, report: BuildReport) -> Result<Detail, R
     if matches!(end, Built::Failed { .. }) {
         super::base::discard_build(state, &id);
     }
-    change(state, &id, sentence, |build, _| {
+    change(state, &id, message, |build, _| {
         build.log = log.map(|(digest, size)| Blob {
             digest,
             size,
@@ -179,13 +179,13 @@ pub(super) fn report(state: &mut State, report: BuildReport) -> Result<Detail, R
                 build.size = size;
                 build.replicas = imbl::OrdSet::unit(replica);
             }
-            Built::Failed { reason, output } => give_up(build, &with_output(reason, &output)),
+            Built::Failed { reason, output } => mark_failed(build, &with_output(reason, &output)),
         }
     });
     for (layer, _) in &layers {
-        library::add_copy(state, layer, replica);
+        builds::add_copy(state, layer, replica);
     }
-    library::complete(state, &id);
+    builds::complete(state, &id);
     Ok(Detail::Done)
 }
 
@@ -195,7 +195,7 @@ fn with_images(
     build: &Build,
     made: Vec<Image>,
     layers: &[(Digest, u64)],
-    holder: NodeId,
+    replica: NodeId,
 ) -> Result<(Vec<BuildImage>, Vec<Blob>), String> {
     let mut images = build.images.clone();
     let mut made = made.into_iter();
@@ -203,11 +203,11 @@ fn with_images(
         let missing = || format!("the worker reported no image for {}", pending.source);
         pending.image = Some(made.next().ok_or_else(missing)?);
     }
-    let layers = library::layers_of(state, &images, layers, holder);
+    let layers = builds::layers_of(state, &images, layers, replica);
     Ok((images, layers.map_err(|missing| missing.message)?))
 }
 
-fn give_up(build: &mut Build, reason: &str) {
+fn mark_failed(build: &mut Build, reason: &str) {
     build.step = None;
     build.status = BuildStatus::Failed {
         reason: reason.to_owned(),
@@ -237,7 +237,7 @@ fn due<'a>(state: &'a State, id: &BuildId) -> Result<(&'a Build, BuildStep), Rej
 fn change(
     state: &mut State,
     id: &BuildId,
-    sentence: String,
+    message: String,
     how: impl FnOnce(&mut Build, crate::Time),
 ) {
     let (now, index) = (state.now, state.index);
@@ -248,7 +248,7 @@ fn change(
     build.updated = now;
     build.revision = index;
     let (app, name) = (build.app.clone(), build.name.clone());
-    state.record_for_app(Kind::Build, &system_actor(), &app, name, sentence);
+    state.record_for_app(Kind::Build, &system_actor(), &app, name, message);
 }
 
 fn stale(build: &Build) -> Rejection {

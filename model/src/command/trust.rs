@@ -148,7 +148,7 @@ pub(super) fn change(
         Change::Init {
             authority,
             operator,
-        } => found(state, authority, operator),
+        } => init(state, authority, operator),
         Change::CreateToken(token) => create_token(state, token, actor),
         Change::RevokeToken { id } => revoke_token(state, &id, actor),
         Change::Join {
@@ -168,11 +168,7 @@ pub(super) fn change(
     }
 }
 
-fn found(
-    state: &mut State,
-    authority: NewAuthority,
-    operator: Digest,
-) -> Result<Detail, Rejection> {
+fn init(state: &mut State, authority: NewAuthority, operator: Digest) -> Result<Detail, Rejection> {
     if !state.trust.authorities.is_empty() {
         return Err(Rejection::new(
             Code::AlreadyInitialised,
@@ -184,11 +180,11 @@ fn found(
     Ok(Detail::Done)
 }
 
-fn add_authority(state: &mut State, asked: NewAuthority) {
+fn add_authority(state: &mut State, requested: NewAuthority) {
     let NewAuthority {
         certificate,
         sealed_key,
-    } = asked;
+    } = requested;
     let authority = Authority {
         certificate,
         sealed_key,
@@ -197,15 +193,19 @@ fn add_authority(state: &mut State, asked: NewAuthority) {
     state.trust.authorities.insert(state.index, authority);
 }
 
-fn create_token(state: &mut State, asked: NewToken, actor: &Arc<str>) -> Result<Detail, Rejection> {
+fn create_token(
+    state: &mut State,
+    requested: NewToken,
+    actor: &Arc<str>,
+) -> Result<Detail, Rejection> {
     let invalid = |what: String| Err(Rejection::new(Code::InvalidValue, what));
-    if asked.roles.is_empty() {
+    if requested.roles.is_empty() {
         return invalid("a join token needs at least one role".to_owned());
     }
-    if !(1..=MAX_TOKEN_USES).contains(&asked.uses) {
+    if !(1..=MAX_TOKEN_USES).contains(&requested.uses) {
         return invalid(format!("a join token has 1 to {MAX_TOKEN_USES} uses"));
     }
-    if asked.ttl.0 == 0 || asked.ttl > MAX_TOKEN_TTL {
+    if requested.ttl.0 == 0 || requested.ttl > MAX_TOKEN_TTL {
         return invalid("a join token lives at most 168h".to_owned());
     }
     forget_old_tokens(state);
@@ -216,23 +216,23 @@ fn create_token(state: &mut State, asked: NewToken, actor: &Arc<str>) -> Result<
         )
         .hint("revoke some: fleet node token list, fleet node token revoke ID"));
     }
-    if state.trust.tokens.contains_key(&asked.id) {
+    if state.trust.tokens.contains_key(&requested.id) {
         return Err(Rejection::new(
             Code::AlreadyExists,
-            format!("there is a join token {}", asked.id),
+            format!("there is a join token {}", requested.id),
         ));
     }
-    let roles: Vec<_> = asked.roles.iter().map(|role| role.as_str()).collect();
-    let sentence = format!("join token {} made for {}", asked.id, roles.join(", "));
-    state.record(Kind::Node, actor, None, &*asked.id, sentence);
+    let roles: Vec<_> = requested.roles.iter().map(|role| role.as_str()).collect();
+    let message = format!("join token {} made for {}", requested.id, roles.join(", "));
+    state.record(Kind::Node, actor, None, &*requested.id, message);
     let token = Token {
-        digest: asked.digest,
-        roles: asked.roles,
-        uses: asked.uses,
-        expires: state.now.plus(asked.ttl),
+        digest: requested.digest,
+        roles: requested.roles,
+        uses: requested.uses,
+        expires: state.now.plus(requested.ttl),
         created: state.now,
     };
-    state.trust.tokens.insert(asked.id, token);
+    state.trust.tokens.insert(requested.id, token);
     Ok(Detail::Done)
 }
 
@@ -260,8 +260,8 @@ fn revoke_token(state: &mut State, id: &str, actor: &Arc<str>) -> Result<Detail,
             known,
         ));
     }
-    let sentence = format!("join token {id} revoked");
-    state.record(Kind::Node, actor, None, id, sentence);
+    let message = format!("join token {id} revoked");
+    state.record(Kind::Node, actor, None, id, message);
     Ok(Detail::Done)
 }
 
@@ -321,29 +321,29 @@ fn spend(
 
 fn issue(state: &mut State, node: NodeId, key: Digest, expires: Time) -> Result<Detail, Rejection> {
     known(state, node)?;
-    let held = state.trust.node_certificates.get(&node);
-    let held = NodeCertificate {
+    let certificate = state.trust.node_certificates.get(&node);
+    let certificate = NodeCertificate {
         key,
         expires,
-        issuer: held.map_or(0, |held| held.issuer),
-        trusted_authorities: held
-            .map(|held| held.trusted_authorities.clone())
+        issuer: certificate.map_or(0, |certificate| certificate.issuer),
+        trusted_authorities: certificate
+            .map(|certificate| certificate.trusted_authorities.clone())
             .unwrap_or_default(),
     };
-    state.trust.node_certificates.insert(node, held);
+    state.trust.node_certificates.insert(node, certificate);
     Ok(Detail::Done)
 }
 
 fn confirm(
     state: &mut State,
     node: NodeId,
-    shown: u64,
-    believes: BTreeSet<u64>,
+    issuer: u64,
+    trusted_authorities: BTreeSet<u64>,
 ) -> Result<Detail, Rejection> {
     known(state, node)?;
-    if let Some(held) = state.trust.node_certificates.get_mut(&node) {
-        held.issuer = shown;
-        held.trusted_authorities = believes;
+    if let Some(certificate) = state.trust.node_certificates.get_mut(&node) {
+        certificate.issuer = issuer;
+        certificate.trusted_authorities = trusted_authorities;
     }
     Ok(Detail::Done)
 }
@@ -381,8 +381,8 @@ fn rotate(
         stage: Stage::Dual,
         since: state.now,
     });
-    let sentence = "a new authority: nodes learn to believe it";
-    state.record(Kind::Cluster, actor, None, "authority", sentence);
+    let message = "a new authority: nodes learn to believe it";
+    state.record(Kind::Cluster, actor, None, "authority", message);
     Ok(Detail::Done)
 }
 
@@ -392,7 +392,7 @@ fn advance(state: &mut State, from: Stage) -> Result<Detail, Rejection> {
     if stage != Some(from) || !state.rotation_awaits().is_empty() {
         return Err(Rejection::stale("the rotation of the authority"));
     }
-    let sentence = match from {
+    let message = match from {
         Stage::Dual => {
             state.trust.rotation = Some(Rotation {
                 stage: Stage::Reissue,
@@ -408,6 +408,6 @@ fn advance(state: &mut State, from: Stage) -> Result<Detail, Rejection> {
             "the authority is replaced: the old one is believed no more"
         }
     };
-    state.record(Kind::Cluster, &system_actor(), None, "authority", sentence);
+    state.record(Kind::Cluster, &system_actor(), None, "authority", message);
     Ok(Detail::Done)
 }

@@ -20,7 +20,7 @@ pub const MAX_VALUE_BYTES: usize = 64 * 1024;
 const MAX_TOTAL_BYTES: usize = 500 * 1024;
 
 /// The maximum number of masked names.
-const MOST_MASKED: usize = 500;
+const MAX_MASKED: usize = 500;
 
 pub(super) fn set(
     state: &mut State,
@@ -177,10 +177,10 @@ pub(super) fn mask(
             ));
         }
     }
-    if masked.len() > MOST_MASKED {
+    if masked.len() > MAX_MASKED {
         return Err(Rejection::new(
             Code::LimitReached,
-            format!("{} masked names are more than {MOST_MASKED}", masked.len()),
+            format!("{} masked names are more than {MAX_MASKED}", masked.len()),
         ));
     }
     let index = state.index;
@@ -295,7 +295,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_may_hold_dots_and_dashes() {
+    fn names_may_contain_dots_and_dashes() {
         for name in ["A", "_a1", "spring.profiles.active", "FOO-BAR"] {
             assert_eq!(name_problem(name), None, "{name}");
         }

@@ -79,7 +79,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_address_is_no_domain() {
+    fn an_ip_address_is_not_a_domain() {
         for good in ["shop.test", "*.shop.test", "10.0.0.1.shop.test", "4.x1"] {
             assert_eq!(domain(good), Ok(()), "{good}");
         }
@@ -96,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn domains_of_clusters() {
+    fn cluster_domains_are_validated_and_normalised() {
         assert_eq!(cluster_domain("localhost").as_deref(), Ok("localhost"));
         assert_eq!(
             cluster_domain("Apps.Example.org.").as_deref(),

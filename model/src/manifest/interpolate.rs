@@ -24,7 +24,7 @@ impl Manifest {
         for (name, timer) in &mut manifest.timers {
             let written = timer.schedule.as_str();
             if names_in(written).next().is_some() {
-                timer.schedule = Schedule::parse(&with(written, variables)).map_err(|error| {
+                timer.schedule = Schedule::parse(&substitute(written, variables)).map_err(|error| {
                     format!(
                         "with the variables of this release, schedule {written:?} of timer {name} \
                          {error}"
@@ -68,8 +68,8 @@ fn next(text: &str) -> Option<(&str, &str, &str)> {
         let inner = &text[begin + 2..];
         let end = inner.find(|c: char| !(c.is_ascii_alphanumeric() || c == '_'));
         match end.map(|end| inner.split_at(end)) {
-            Some((name, behind)) if is_name(name) && behind.starts_with('}') => {
-                return Some((&text[..begin], name, &behind[1..]));
+            Some((name, suffix)) if is_name(name) && suffix.starts_with('}') => {
+                return Some((&text[..begin], name, &suffix[1..]));
             }
             _ => from = begin + 2,
         }
@@ -115,7 +115,7 @@ fn interpolate(service: &mut Service, variables: &Variables) -> Result<(), Strin
         .and_then(|check| check.path.as_mut());
     path("startupProbe.path", startup, variables)?;
     list("domain", &mut service.domains, variables, check::domain)?;
-    let closed = !service.whitelist.is_empty();
+    let restricted = !service.whitelist.is_empty();
     let written = service.whitelist.join(", ");
     list(
         "whitelist",
@@ -124,7 +124,7 @@ fn interpolate(service: &mut Service, variables: &Variables) -> Result<(), Strin
         check::network,
     )?;
     // An empty whitelist would allow all clients.
-    if closed && service.whitelist.is_empty() {
+    if restricted && service.whitelist.is_empty() {
         return Err(format!(
             "whitelist {written:?} names no network with the variables of this release"
         ));
@@ -141,12 +141,12 @@ fn interpolate(service: &mut Service, variables: &Variables) -> Result<(), Strin
         .flat_map(|a| [&mut a.label, &mut a.value]);
     let selector = service.node_selector.values_mut();
     for text in image.chain(build).chain(labels).chain(selector) {
-        *text = with(text, variables);
+        *text = substitute(text, variables);
     }
     Ok(())
 }
 
-fn with(text: &str, variables: &Variables) -> String {
+fn substitute(text: &str, variables: &Variables) -> String {
     interpolated(text, |name| variables.get(name).map(|value| &**value))
 }
 
@@ -156,14 +156,14 @@ fn defaults(declared: &mut Declared, variables: &Variables) {
         .iter_mut()
         .filter_map(|v| v.default.as_mut())
     {
-        *default = with(default, variables);
+        *default = substitute(default, variables);
     }
 }
 
 fn path(key: &str, path: Option<&mut String>, variables: &Variables) -> Result<(), String> {
     let Some(written) = path else { return Ok(()) };
-    let text = with(written, variables);
-    check::health_path(&text).map_err(|doubt| of_no_use(key, written, doubt))?;
+    let text = substitute(written, variables);
+    check::health_path(&text).map_err(|requirement| invalid(key, written, requirement))?;
     *written = text;
     Ok(())
 }
@@ -177,13 +177,13 @@ fn list(
 ) -> Result<(), String> {
     let mut result = Vec::with_capacity(items.len());
     for written in &*items {
-        let text = with(written, variables);
+        let text = substitute(written, variables);
         for item in text
             .split(',')
             .map(str::trim)
             .filter(|item| !item.is_empty())
         {
-            check(item).map_err(|doubt| of_no_use(key, written, doubt))?;
+            check(item).map_err(|requirement| invalid(key, written, requirement))?;
             result.push(item.to_owned());
         }
     }
@@ -191,8 +191,8 @@ fn list(
     Ok(())
 }
 
-fn of_no_use(key: &str, written: &str, doubt: Requirement) -> String {
-    format!("with the variables of this release, {key} {written:?} is of no use: it {doubt}")
+fn invalid(key: &str, written: &str, requirement: Requirement) -> String {
+    format!("with the variables of this release, {key} {written:?} is of no use: it {requirement}")
 }
 
 #[cfg(test)]
@@ -225,7 +225,7 @@ mod tests {
             ("$${A}", "$1"),
         ];
         for (text, expected) in cases {
-            assert_eq!(with(text, &set), expected, "{text}");
+            assert_eq!(substitute(text, &set), expected, "{text}");
         }
         let names: Vec<_> = names_in("${A} ${B:-c} ${A}${D}").collect();
         assert_eq!(names, ["A", "A", "D"]);
@@ -253,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn a_release_fills_a_manifest() {
+    fn variables_are_substituted_in_a_manifest() {
         let set = variables(&[
             ("UP", "up"),
             ("HOSTS", "a.org, b.org"),
@@ -271,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_of_no_use_is_named_without_its_value() {
+    fn errors_do_not_quote_variable_values() {
         let cases = [
             (
                 ("UP", "/secret"),
@@ -292,13 +292,13 @@ mod tests {
             ),
         ];
         for ((name, value), expected) in cases {
-            let said = manifest(service())
+            let error = manifest(service())
                 .interpolate(&variables(&[(name, value)]))
                 .unwrap_err();
-            assert!(said.contains(expected), "{said}");
+            assert!(error.contains(expected), "{error}");
             assert!(
-                said.ends_with("(service web)") && !said.contains("secret"),
-                "{said}"
+                error.ends_with("(service web)") && !error.contains("secret"),
+                "{error}"
             );
         }
     }

@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_is_declared_reaches_a_service() {
+    fn a_service_receives_only_declared_variables() {
         let set = [("A", "1"), ("B", "2"), ("C", "3")];
         /// The declarations (top level, web, job), and the expected variables (web, job).
         type Case = ([&'static [&'static str]; 3], [&'static str; 2]);
@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_neither_set_nor_defaulted_is_missing() {
+    fn a_variable_without_value_or_default_is_missing() {
         let manifest = manifest(&["A", "B=1", "PORT"], &["B", "*"], &["C", "A=2"]);
         // B has a default for job, but web declares it again without one.
         assert_eq!(manifest.missing(&variables(&[])), ["A", "B", "C"]);

@@ -20,12 +20,12 @@ pub(super) fn plan(state: &State, ingresses: &Ingresses<'_>, draft: &mut Draft) 
     }
     let served = served(state);
     let mut due: Vec<(Time, &Certificate)> = Vec::new();
-    let mut under_way = 0;
+    let mut in_progress = 0;
     for (certificate, managed) in state.managed() {
         match &managed.order {
             Some(order) => {
-                under_way += 1;
-                go_on(certificate, managed, order, ingresses, draft);
+                in_progress += 1;
+                advance(certificate, managed, order, ingresses, draft);
             }
             None => {
                 let served = served.get(&*certificate.name).into_iter().flatten();
@@ -35,9 +35,9 @@ pub(super) fn plan(state: &State, ingresses: &Ingresses<'_>, draft: &mut Draft) 
         }
     }
     due.sort_by_key(|(at, certificate)| (*at, certificate.name.clone()));
-    let (now, room) = (draft.now, MAX_CONCURRENT_ORDERS.saturating_sub(under_way));
-    let ripe = due.iter().take_while(|(at, _)| *at <= now).take(room);
-    draft.commands.extend(ripe.map(|(_, certificate)| {
+    let (now, capacity) = (draft.now, MAX_CONCURRENT_ORDERS.saturating_sub(in_progress));
+    let ready = due.iter().take_while(|(at, _)| *at <= now).take(capacity);
+    draft.commands.extend(ready.map(|(_, certificate)| {
         command(AcmeChange::Begin {
             name: certificate.name.clone(),
         })
@@ -60,7 +60,7 @@ fn served(state: &State) -> BTreeMap<&str, Vec<&Environment>> {
     served
 }
 
-fn go_on(
+fn advance(
     certificate: &Certificate,
     managed: &Managed,
     order: &Order,

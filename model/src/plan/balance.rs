@@ -17,7 +17,7 @@ use crate::{
 };
 
 /// The next move may begin if the current one has not finished after this time.
-const PATIENCE: Millis = Millis::seconds(300);
+const MOVE_TIMEOUT: Millis = Millis::seconds(300);
 
 pub(super) fn plan(state: &State, draft: &mut Draft) {
     let balance = &state.balance;
@@ -42,7 +42,7 @@ pub(super) fn plan(state: &State, draft: &mut Draft) {
     }
     let moving = balance.moving.and_then(|id| state.frontends.get(&id));
     if moving.is_some_and(|frontend| state.is_moving(frontend)) {
-        let until = balance.not_before.plus(PATIENCE);
+        let until = balance.not_before.plus(MOVE_TIMEOUT);
         if draft.now < until {
             draft.wake(until);
             return;
@@ -92,7 +92,7 @@ struct Spread<'a> {
 }
 
 /// The score of a node for a frontend; lower is better. The criteria are those of placement.
-type Seat = (std::cmp::Reverse<u32>, u32, u32, u32);
+type Score = (std::cmp::Reverse<u32>, u32, u32, u32);
 
 impl<'a> Spread<'a> {
     fn of(state: &'a State) -> Self {
@@ -123,7 +123,7 @@ impl<'a> Spread<'a> {
             *zones.entry(node.zone().unwrap_or_default()).or_default() += 1;
         }
         // Scores `node` without counting the frontend itself, which is on `from`.
-        let seat = |node: &Node, from: &Node| -> Seat {
+        let score = |node: &Node, from: &Node| -> Score {
             let same = u32::from(node.id == from.id);
             let at = on.get(&node.id).copied().unwrap_or(0) - same;
             let in_zone = match node.zone() {
@@ -142,9 +142,11 @@ impl<'a> Spread<'a> {
         let source = sources.iter().find(|source| {
             let from = state.nodes.get(*source);
             from.is_some_and(|from| {
-                let now = seat(from, from);
+                let now = score(from, from);
                 let others = targets.iter().filter(|node| node.id != from.id);
-                others.map(|node| seat(node, from)).any(|seat| seat < now)
+                others
+                    .map(|node| score(node, from))
+                    .any(|score| score < now)
             })
         })?;
         here.into_iter().rev().find(|f| f.node == *source)

@@ -47,9 +47,9 @@ pub fn wanted(state: &State) -> usize {
 #[must_use]
 pub fn to_fetch(state: &State, node: NodeId) -> BTreeSet<Digest> {
     let wanted = wanted(state);
-    let is_next = |(digest, holders): &(&Digest, &OrdSet<NodeId>)| {
-        let lacks = wanted.saturating_sub(holders.len());
-        let mut next = next_in_line(state, digest, holders).take(lacks);
+    let is_next = |(digest, replicas): &(&Digest, &OrdSet<NodeId>)| {
+        let lacks = wanted.saturating_sub(replicas.len());
+        let mut next = preferred_replicas(state, digest, replicas).take(lacks);
         next.any(|next| next == node)
     };
     let due = lacking(state, node).filter(is_next);
@@ -96,7 +96,7 @@ impl MissingCopies {
 /// Returns the blobs that the state lists for `node`. Its disk may have lost some.
 #[must_use]
 pub fn stored_on(state: &State, node: NodeId) -> BTreeSet<Digest> {
-    let held = of_use(state).filter(|(_, holders)| holders.contains(&node));
+    let held = needed(state).filter(|(_, replicas)| replicas.contains(&node));
     held.map(|(digest, _)| digest.clone()).collect()
 }
 
@@ -105,24 +105,24 @@ pub fn only_on(state: &State, node: NodeId) -> impl Iterator<Item = &Build> {
     let failed = |build: &Build| matches!(build.status, BuildStatus::Failed { .. });
     let only = OrdSet::unit(node);
     let builds = state.builds.values().filter(move |build| !failed(build));
-    builds.filter(move |build| build.blobs().any(|(.., holders)| *holders == only))
+    builds.filter(move |build| build.blobs().any(|(.., replicas)| *replicas == only))
 }
 
 /// Returns the under-replicated blobs that `node` lacks, with their replicas.
 fn lacking(state: &State, node: NodeId) -> impl Iterator<Item = (&Digest, &OrdSet<NodeId>)> {
     let wanted = wanted(state);
-    of_use(state).filter(move |(_, holders)| holders.len() < wanted && !holders.contains(&node))
+    needed(state).filter(move |(_, replicas)| replicas.len() < wanted && !replicas.contains(&node))
 }
 
 /// Returns the blobs that are still needed, with their replicas.
-fn of_use(state: &State) -> impl Iterator<Item = (&Digest, &OrdSet<NodeId>)> {
+fn needed(state: &State) -> impl Iterator<Item = (&Digest, &OrdSet<NodeId>)> {
     state.builds.values().flat_map(|build| {
         let failed = matches!(build.status, BuildStatus::Failed { .. });
         // A failed build needs only its log.
         let kept = build
             .blobs()
             .skip(if failed { build.content().count() } else { 0 });
-        kept.map(|(digest, _, holders)| (digest, holders))
+        kept.map(|(digest, _, replicas)| (digest, replicas))
     })
 }
 
@@ -131,7 +131,7 @@ fn of_use(state: &State) -> impl Iterator<Item = (&Digest, &OrdSet<NodeId>)> {
 pub fn known<'a>(state: &'a State, digest: &Digest) -> Option<(u64, &'a OrdSet<NodeId>)> {
     let kept = state.builds.values().flat_map(Build::blobs);
     kept.filter(|(kept, ..)| *kept == digest)
-        .map(|(_, size, holders)| (size, holders))
+        .map(|(_, size, replicas)| (size, replicas))
         .next()
 }
 
@@ -150,14 +150,14 @@ pub fn available_layers(
     node: NodeId,
     on_disk: impl Fn(&Digest) -> bool,
 ) -> BTreeSet<&Digest> {
-    let reachable = |holder: &Node| {
-        holder.id != node
-            && holder.unreachable_since.is_none()
-            && !matches!(holder.lease, Lease::Suspect | Lease::Lost)
+    let reachable = |replica: &Node| {
+        replica.id != node
+            && replica.unreachable_since.is_none()
+            && !matches!(replica.lease, Lease::Suspect | Lease::Lost)
     };
     let available = layers(state).into_iter().filter(|(digest, layer)| {
-        let mut holders = layer.replicas.iter().filter_map(|id| state.nodes.get(id));
-        holders.any(reachable) || on_disk(digest)
+        let mut replicas = layer.replicas.iter().filter_map(|id| state.nodes.get(id));
+        replicas.any(reachable) || on_disk(digest)
     });
     available.map(|(digest, _)| digest).collect()
 }
@@ -169,24 +169,24 @@ pub fn referenced(state: &State) -> BTreeSet<Digest> {
     kept.map(|(digest, ..)| digest.clone()).collect()
 }
 
-fn next_in_line<'a>(
+fn preferred_replicas<'a>(
     state: &'a State,
     digest: &Digest,
-    holders: &'a OrdSet<NodeId>,
+    replicas: &'a OrdSet<NodeId>,
 ) -> impl Iterator<Item = NodeId> + use<'a> {
     let nodes: Vec<&Node> = state.nodes_with(Role::Control).collect();
-    let start = place_of(digest) % nodes.len().max(1);
+    let start = offset_of(digest) % nodes.len().max(1);
     let (before, after) = nodes.split_at(start);
-    let mut line: Vec<&Node> = after.iter().chain(before).copied().collect();
+    let mut order: Vec<&Node> = after.iter().chain(before).copied().collect();
     // Nodes that are leaving, unreachable or lost come last.
-    line.sort_by_key(|node| {
+    order.sort_by_key(|node| {
         node.leaving || node.unreachable_since.is_some() || node.lease == Lease::Lost
     });
-    let line = line.into_iter().map(|node| node.id);
-    line.filter(|node| !holders.contains(node))
+    let order = order.into_iter().map(|node| node.id);
+    order.filter(|node| !replicas.contains(node))
 }
 
 /// Spreads blobs over nodes. The first bytes of a sha256 are uniformly distributed.
-fn place_of(digest: &Digest) -> usize {
+fn offset_of(digest: &Digest) -> usize {
     usize::from_str_radix(&digest.as_str()[..7], 16).unwrap_or(0)
 }

@@ -12,7 +12,7 @@ use crate::{
     ids::{EnvironmentKey, FrontendId, NodeId},
     manifest::Service,
     node::Lease,
-    report::{Refusal, refused},
+    report::{Refusal, write_refusals},
 };
 
 /// A frontend or job that remains on the node.
@@ -51,7 +51,7 @@ pub enum WaitReason {
 /// Returns the frontends and jobs on a node, oldest first.
 #[must_use]
 pub fn remaining(state: &State, node: NodeId) -> Vec<Remaining> {
-    let there = state
+    let live = state
         .frontends_on(node)
         .filter(|f| !f.observed.phase.has_ended());
     let lost = state.nodes.get(&node).map(|node| node.lease) == Some(Lease::Lost);
@@ -65,8 +65,7 @@ pub fn remaining(state: &State, node: NodeId) -> Vec<Remaining> {
             WaitReason::Job
         },
     });
-    there
-        .map(|frontend| of(state, frontend))
+    live.map(|frontend| of(state, frontend))
         .chain(jobs)
         .collect()
 }
@@ -77,11 +76,11 @@ pub(super) fn of(state: &State, frontend: &Frontend) -> Remaining {
         frontend: frontend.id,
         name: frontend.name(),
         environment: frontend.loaded.environment.clone(),
-        reason: stay(state, frontend),
+        reason: wait_reason(state, frontend),
     }
 }
 
-fn stay(state: &State, frontend: &Frontend) -> WaitReason {
+fn wait_reason(state: &State, frontend: &Frontend) -> WaitReason {
     if frontend.observed.phase == Phase::Lost {
         return WaitReason::Lost;
     }
@@ -92,12 +91,12 @@ fn stay(state: &State, frontend: &Frontend) -> WaitReason {
     if service.is_some_and(|service| service.agent) {
         return WaitReason::Agent;
     }
-    let going = |node: NodeId| state.nodes.get(&node).is_none_or(|node| node.draining);
+    let draining = |node: NodeId| state.nodes.get(&node).is_none_or(|node| node.draining);
     let group = state.group(&frontend.loaded, &frontend.service);
     let successor = group
         .into_iter()
         .flat_map(|group| state.frontends_in(group, frontend.slot))
-        .find(|other| other.id != frontend.id && other.holds_slot() && !going(other.node));
+        .find(|other| other.id != frontend.id && other.holds_slot() && !draining(other.node));
     if let Some(successor) = successor {
         let on = state.nodes.get(&successor.node);
         return WaitReason::Replacing {
@@ -147,12 +146,12 @@ impl fmt::Display for Remaining {
 impl fmt::Display for WaitReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Ending => f.write_str("is ending"),
+            Self::Ending => f.write_str("is stopping"),
             Self::Lost => f.write_str("is lost with its node"),
             Self::Replacing { by, on } => write!(f, "waits for {by} on {on} to be healthy"),
-            Self::Waiting => f.write_str("waits for its turn to be placed elsewhere"),
+            Self::Waiting => f.write_str("waits to be placed on another node"),
             Self::Job => f.write_str("is a job and runs until it ends"),
-            Self::Agent => f.write_str("is an agent and stops when all else is gone"),
+            Self::Agent => f.write_str("is an agent and stops last"),
             Self::Stuck {
                 singleton,
                 refusals,
@@ -162,7 +161,7 @@ impl fmt::Display for WaitReason {
                     true => "is a singleton that no other node can take",
                     false => "cannot be replaced on any other node",
                 })?;
-                refused(f, refusals)?;
+                write_refusals(f, refusals)?;
                 write!(f, "; {unblock}")
             }
         }

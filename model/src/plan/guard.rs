@@ -14,7 +14,7 @@ use crate::{
 };
 
 /// Fewer responses are no evidence: one failure in twenty is already [`TOLERANCE`].
-const ENOUGH: u64 = 20;
+const MIN_RESPONSES: u64 = 20;
 /// Percentage points by which the share of failed responses may exceed the old release's.
 const TOLERANCE: u64 = 5;
 
@@ -105,7 +105,11 @@ impl Responses {
 }
 
 /// Why the release must be rolled back during the guard period, if it must.
-pub(super) fn breach(state: &State, load: &Observations, rollout: &Rollout) -> Option<String> {
+pub(super) fn breach(
+    state: &State,
+    observations: &Observations,
+    rollout: &Rollout,
+) -> Option<String> {
     let loaded = state.loaded.get(&rollout.incoming_key()?)?;
     let tolerated = rollout.roll()?.tolerated_failures as usize;
     let mut failed = failed_since(loaded, rollout);
@@ -115,27 +119,27 @@ pub(super) fn breach(state: &State, load: &Observations, rollout: &Rollout) -> O
         let what = loading::failure(service, slot);
         return Some(format!("after it had taken over, {what}"));
     }
-    sudden_errors(load, rollout).or_else(|| {
-        let (new, old) = responses(load, rollout)?;
-        let worse = new.total.all >= ENOUGH && old.all >= ENOUGH;
+    sudden_errors(observations, rollout).or_else(|| {
+        let (new, old) = responses(observations, rollout)?;
+        let worse = new.total.all >= MIN_RESPONSES && old.all >= MIN_RESPONSES;
         (worse && new.total.exceeds(old, TOLERANCE)).then(|| describe(new.total, old))
     })
 }
 
 /// Detects a release that fails a large share of its requests, however long it ran well before.
-pub(super) fn sudden_errors(load: &Observations, rollout: &Rollout) -> Option<String> {
-    let (new, old) = responses(load, rollout)?;
+pub(super) fn sudden_errors(observations: &Observations, rollout: &Rollout) -> Option<String> {
+    let (new, old) = responses(observations, rollout)?;
     let new = new.since(rollout.started);
     (new.failed >= WINDOW_FAILURES && new.exceeds(old, WINDOW_TOLERANCE))
         .then(|| describe(new, old))
 }
 
 fn responses<'a>(
-    load: &'a Observations,
+    observations: &'a Observations,
     rollout: &Rollout,
 ) -> Option<(&'a Responses, ResponseCounts)> {
-    let new = load.responses.get(&rollout.incoming_key()?)?;
-    let old = load.responses.get(&rollout.outgoing_key()?);
+    let new = observations.responses.get(&rollout.incoming_key()?)?;
+    let old = observations.responses.get(&rollout.outgoing_key()?);
     let old = old.map(|old| old.baseline(rollout.started));
     Some((new, old.unwrap_or_default()))
 }

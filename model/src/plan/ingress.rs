@@ -28,29 +28,31 @@ struct Ingress<'a> {
     name: &'a str,
     facts: Option<&'a IngressObservation>,
     /// The time of its last report, or of the leader's election.
-    heard: Time,
+    last_seen: Time,
 }
 
 impl<'a> Ingresses<'a> {
     #[must_use]
-    pub fn of(state: &'a State, load: &'a Observations, now: Time) -> Self {
+    pub fn of(state: &'a State, observations: &'a Observations, now: Time) -> Self {
         let (mut live, mut silent) = (Vec::new(), Vec::new());
         for node in state.nodes_with(Role::Ingress) {
             // A node without a report counts as one process that has confirmed nothing.
-            let heard_of = load.ingresses.get(&node.id).into_iter().flatten();
-            let mut processes: Vec<_> = heard_of.map(|(_, facts)| Some(facts)).collect();
+            let reported = observations.ingresses.get(&node.id).into_iter().flatten();
+            let mut processes: Vec<_> = reported.map(|(_, facts)| Some(facts)).collect();
             if processes.is_empty() {
                 processes.push(None);
             }
             for facts in processes {
-                let heard = facts.map_or(load.since, |facts| facts.last_seen.max(load.since));
+                let last_seen = facts.map_or(observations.since, |facts| {
+                    facts.last_seen.max(observations.since)
+                });
                 let ingress = Ingress {
                     id: node.id,
                     name: &node.name,
                     facts,
-                    heard,
+                    last_seen,
                 };
-                let silence = now.since(heard);
+                let silence = now.since(last_seen);
                 if silence < LOST_AFTER {
                     live.push(ingress)
                 } else {
@@ -62,17 +64,17 @@ impl<'a> Ingresses<'a> {
             live,
             silent,
             now,
-            since: load.since,
+            since: observations.since,
         }
     }
 
     /// Returns the live ingresses that have not confirmed `route_version`.
     #[must_use]
-    pub fn unconfirmed(&self, generation: u64) -> Vec<NodeName> {
+    pub fn unconfirmed(&self, route_version: u64) -> Vec<NodeName> {
         names(
             self.live
                 .iter()
-                .filter(|ingress| ingress.applied() < generation),
+                .filter(|ingress| ingress.applied() < route_version),
         )
     }
 
@@ -99,7 +101,7 @@ impl<'a> Ingresses<'a> {
     /// Whether a live ingress has requests of `environment` in flight that were routed before
     /// `route_version`.
     #[must_use]
-    pub fn in_flight_before(&self, environment: &EnvironmentKey, generation: u64) -> bool {
+    pub fn in_flight_before(&self, environment: &EnvironmentKey, route_version: u64) -> bool {
         let oldest = |ingress: &Ingress| {
             ingress
                 .facts
@@ -109,15 +111,16 @@ impl<'a> Ingresses<'a> {
         self.live
             .iter()
             .filter_map(oldest)
-            .any(|oldest| oldest < generation)
+            .any(|oldest| oldest < route_version)
     }
 
     /// Returns the silent ingresses that have not confirmed `route_version` and may still use an
     /// older table.
     #[must_use]
-    pub fn silent_unconfirmed(&self, generation: u64) -> Vec<NodeName> {
+    pub fn silent_unconfirmed(&self, route_version: u64) -> Vec<NodeName> {
         let holds = |ingress: &&Ingress| {
-            ingress.applied() < generation && self.now.since(ingress.heard) < SILENT_INGRESS_HOLD
+            ingress.applied() < route_version
+                && self.now.since(ingress.last_seen) < SILENT_INGRESS_HOLD
         };
         names(self.silent.iter().filter(holds))
     }
@@ -125,7 +128,7 @@ impl<'a> Ingresses<'a> {
     /// Returns the nodes whose ingress may send requests: live ones, and silent ones within
     /// [`SILENT_INGRESS_HOLD`].
     pub fn expected(&self) -> impl Iterator<Item = NodeId> {
-        let held = |ingress: &&Ingress<'_>| self.now.since(ingress.heard) < SILENT_INGRESS_HOLD;
+        let held = |ingress: &&Ingress<'_>| self.now.since(ingress.last_seen) < SILENT_INGRESS_HOLD;
         let silent = self.silent.iter().filter(held);
         self.live.iter().chain(silent).map(|ingress| ingress.id)
     }
@@ -137,11 +140,11 @@ impl<'a> Ingresses<'a> {
         let to_silence = self
             .live
             .iter()
-            .map(|ingress| ingress.heard.plus(LOST_AFTER));
+            .map(|ingress| ingress.last_seen.plus(LOST_AFTER));
         let to_release = self
             .silent
             .iter()
-            .map(|ingress| ingress.heard.plus(SILENT_INGRESS_HOLD));
+            .map(|ingress| ingress.last_seen.plus(SILENT_INGRESS_HOLD));
         to_silence
             .chain(to_release)
             .filter(|at| *at > self.now)

@@ -8,12 +8,14 @@ use crate::{
     time::Millis,
 };
 
-pub(super) fn plan(state: &State, load: &Observations, draft: &mut Draft) {
+pub(super) fn plan(state: &State, observations: &Observations, draft: &mut Draft) {
     for node in state.nodes_with(Role::Worker) {
-        let heard = load.workers.get(&node.id).copied();
+        let seen = observations.workers.get(&node.id).copied();
         // A new leader grants every worker a full lease period.
-        let silence = draft.now.since(heard.unwrap_or(load.since).max(load.since));
-        if let Some(to) = verdict(node.lease, heard.is_some(), silence) {
+        let silence = draft
+            .now
+            .since(seen.unwrap_or(observations.since).max(observations.since));
+        if let Some(to) = next_state(node.lease, seen.is_some(), silence) {
             draft.commands.push(Command::MarkNode {
                 node: node.id,
                 from: node.lease,
@@ -24,14 +26,14 @@ pub(super) fn plan(state: &State, load: &Observations, draft: &mut Draft) {
         if let Some(until) = node.quarantined_until().filter(|until| *until > draft.now) {
             draft.wake(until);
         }
-        if let Some(next) = next_verdict(node.lease, silence) {
+        if let Some(next) = next_check(node.lease, silence) {
             draft.wake(draft.now.plus(Millis(next.0.saturating_sub(silence.0))));
         }
     }
 }
 
 /// Returns the time without heartbeats after which the lease must be checked again.
-fn next_verdict(lease: Lease, silence: Millis) -> Option<Millis> {
+fn next_check(lease: Lease, silence: Millis) -> Option<Millis> {
     match lease {
         // Missing heartbeats do not change these states.
         Lease::New | Lease::Lost => None,
@@ -42,17 +44,17 @@ fn next_verdict(lease: Lease, silence: Millis) -> Option<Millis> {
 }
 
 /// Returns the new state of a lease, if it must change.
-fn verdict(lease: Lease, heard: bool, silence: Millis) -> Option<Lease> {
+fn next_state(lease: Lease, seen: bool, silence: Millis) -> Option<Lease> {
     let should = if silence >= LOST_AFTER {
         Lease::Lost
-    } else if !heard {
+    } else if !seen {
         return None;
     } else if silence >= SUSPECT_AFTER {
         Lease::Suspect
     } else {
         Lease::Ready
     };
-    let news = match (lease, should) {
+    let changed = match (lease, should) {
         // A node that has never connected has no frontends to lose.
         (Lease::New, Lease::Suspect | Lease::Lost) => false,
         // Only a fresh heartbeat changes a lost lease.
@@ -62,7 +64,7 @@ fn verdict(lease: Lease, heard: bool, silence: Millis) -> Option<Lease> {
         (Lease::Ready, Lease::Lost) => return Some(Lease::Suspect),
         (from, to) => from != to,
     };
-    news.then_some(should)
+    changed.then_some(should)
 }
 
 #[cfg(test)]
@@ -70,7 +72,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_lease_is_looked_at_again_only_when_silence_could_change_it() {
+    fn a_lease_is_checked_again_only_if_a_timeout_could_change_it() {
         let cases = [
             (Lease::Ready, 0, Some(SUSPECT_AFTER)),
             (Lease::Ready, 3_000, Some(LOST_AFTER)),
@@ -80,13 +82,13 @@ mod tests {
             (Lease::Lost, 60_000, None),
         ];
         for (lease, silence, expected) in cases {
-            let next = next_verdict(lease, Millis(silence));
+            let next = next_check(lease, Millis(silence));
             assert_eq!(next, expected, "{lease:?} silent for {silence} ms");
         }
     }
 
     #[test]
-    fn a_lease_follows_the_silence() {
+    fn a_lease_depends_on_the_time_since_the_last_heartbeat() {
         let cases = [
             (Lease::New, true, 0, Some(Lease::Ready)),
             (Lease::New, false, 60_000, None),
@@ -100,11 +102,11 @@ mod tests {
             (Lease::Lost, true, 4_000, None),
             (Lease::Lost, true, 0, Some(Lease::Ready)),
         ];
-        for (lease, heard, silence, expected) in cases {
+        for (lease, seen, silence, expected) in cases {
             assert_eq!(
-                verdict(lease, heard, Millis(silence)),
+                next_state(lease, seen, Millis(silence)),
                 expected,
-                "{lease:?} heard={heard} silent for {silence} ms"
+                "{lease:?} heard={seen} silent for {silence} ms"
             );
         }
     }

@@ -46,7 +46,7 @@ fn loading(
     if warm_up::of(state, key).is_warm() {
         return Some(LoadResult::Running);
     }
-    if let Some((service, slot)) = given_up(loaded) {
+    if let Some((service, slot)) = failed_slot(loaded) {
         return Some(LoadResult::Failed {
             reason: failure(service, slot),
         });
@@ -63,7 +63,7 @@ fn loading(
 }
 
 /// Returns a slot that has used up its start attempts, if any.
-fn given_up(loaded: &Loaded) -> Option<(&ServiceName, &Slot)> {
+fn failed_slot(loaded: &Loaded) -> Option<(&ServiceName, &Slot)> {
     if loaded.failures < START_ATTEMPTS {
         return None;
     }
@@ -96,15 +96,15 @@ pub(super) fn with_cause(what: String, slot: &Slot) -> String {
 }
 
 fn overdue(state: &State, key: &LoadedKey, loaded: &Loaded, now: Time) -> String {
-    let warmth = warm_up::of(state, key);
+    let progress = warm_up::of(state, key);
     let failed = loaded
         .slots
         .iter()
         .find(|(_, slot)| slot.last_failure.is_some());
     let mut reason = format!(
         "{} of {} frontends were healthy after {}",
-        warmth.healthy,
-        warmth.wanted,
+        progress.healthy,
+        progress.wanted,
         now.since(loaded.since)
     );
     if let Some(((service, _), slot)) = failed {

@@ -37,21 +37,21 @@ impl MassFailure {
         let workers = || state.nodes_with(Role::Worker);
         let known = workers().filter(|node| node.lease != Lease::New).count();
         let lost = workers().filter(|node| node.lease == Lease::Lost);
-        let mut moments: Vec<Time> = lost.map(|node| node.lease_since).collect();
-        moments.sort_unstable();
+        let mut times: Vec<Time> = lost.map(|node| node.lease_since).collect();
+        times.sort_unstable();
         let together = |first: &Time| {
             let within = |at: &&Time| **at >= *first && at.since(*first) <= DETECTION_WINDOW;
-            let last = moments.iter().filter(within).max().copied()?;
-            let count = moments.iter().filter(within).count();
-            let storm = Self {
+            let last = times.iter().filter(within).max().copied()?;
+            let count = times.iter().filter(within).count();
+            let failure = Self {
                 lost: count as u32,
                 workers: known as u32,
                 until: last.plus(THROTTLE_DURATION),
             };
             // A single lost worker is not a mass failure, even in a cluster of two.
-            (count > 1 && 3 * count > known && now < storm.until).then_some(storm)
+            (count > 1 && 3 * count > known && now < failure.until).then_some(failure)
         };
-        moments.iter().filter_map(together).max_by_key(|s| s.until)
+        times.iter().filter_map(together).max_by_key(|s| s.until)
     }
 
     /// Returns the time of the last loss.
@@ -85,19 +85,19 @@ impl fmt::Display for MassFailure {
 
 /// Limits the placements of one plan during a mass failure.
 #[derive(Debug)]
-pub(super) struct Restraint {
-    storm: MassFailure,
-    room: u32,
+pub(super) struct Throttle {
+    failure: MassFailure,
+    budget: u32,
     /// When the budget increases; `None` if it does not depend on the time.
     next: Option<Time>,
     held_back: u32,
 }
 
-impl Restraint {
+impl Throttle {
     pub(super) fn of(state: &State, now: Time) -> Option<Self> {
-        MassFailure::of(state, now).map(|storm| Self {
-            storm,
-            room: MassFailure::placement_budget(state, now),
+        MassFailure::of(state, now).map(|failure| Self {
+            failure,
+            budget: MassFailure::placement_budget(state, now),
             next: recent(state, now)
                 .min()
                 .map(|placed| placed.plus(PLACEMENT_INTERVAL)),
@@ -106,9 +106,9 @@ impl Restraint {
     }
 
     /// Truncates `missing` to the remaining budget.
-    pub(super) fn hold(&mut self, missing: &mut Vec<u32>) {
-        let held = missing.split_off(missing.len().min(self.room as usize));
-        self.room -= missing.len() as u32;
+    pub(super) fn limit(&mut self, missing: &mut Vec<u32>) {
+        let held = missing.split_off(missing.len().min(self.budget as usize));
+        self.budget -= missing.len() as u32;
         self.held_back += held.len() as u32;
     }
 
@@ -116,13 +116,17 @@ impl Restraint {
         if self.held_back == 0 {
             return;
         }
-        draft.wake(self.next.unwrap_or(self.storm.until).min(self.storm.until));
+        draft.wake(
+            self.next
+                .unwrap_or(self.failure.until)
+                .min(self.failure.until),
+        );
         draft.waiting.push(Waiting {
             environment: None,
             release: None,
-            since: self.storm.since(),
+            since: self.failure.since(),
             reason: Reason::MassFailure {
-                failure: self.storm,
+                failure: self.failure,
                 held_back: self.held_back,
             },
         });

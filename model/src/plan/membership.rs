@@ -74,8 +74,8 @@ pub fn next(state: &State, membership: &Membership) -> Option<Change> {
     if membership.joint {
         return Some(Change::SetVoters(wanted));
     }
-    let strangers = members(state).find(|node| !membership.has(node.id));
-    if let Some(node) = strangers {
+    let missing = members(state).find(|node| !membership.has(node.id));
+    if let Some(node) = missing {
         return Some(Change::AddLearner {
             node: node.id,
             address: node.address.clone(),
@@ -99,14 +99,14 @@ pub fn next(state: &State, membership: &Membership) -> Option<Change> {
 pub fn reachability_changes(state: &State, membership: &Membership) -> Vec<Command> {
     let verdict = |node: &Node| {
         let silence = membership.silent.get(&node.id)?;
-        let mute = if node.unreachable_since.is_some() {
+        let unreachable = if node.unreachable_since.is_some() {
             *silence >= RESPONSE_TIMEOUT
         } else {
             *silence >= UNREACHABLE_AFTER
         };
-        (mute != node.unreachable_since.is_some()).then_some(Command::ChangeNode {
+        (unreachable != node.unreachable_since.is_some()).then_some(Command::ChangeNode {
             node: node.id,
-            change: NodeChange::Unreachable(mute),
+            change: NodeChange::Unreachable(unreachable),
         })
     };
     let voting =
@@ -141,14 +141,14 @@ impl Membership {
         self.voters.contains(&id) || self.learners.contains(&id)
     }
 
-    fn heard(&self, id: NodeId) -> bool {
+    fn responds(&self, id: NodeId) -> bool {
         self.silent
             .get(&id)
             .is_none_or(|silence| *silence < RESPONSE_TIMEOUT)
     }
 
     fn caught_up(&self, id: NodeId) -> bool {
-        self.heard(id) && self.behind.get(&id).is_some_and(|n| *n <= CAUGHT_UP)
+        self.responds(id) && self.behind.get(&id).is_some_and(|n| *n <= CAUGHT_UP)
     }
 }
 
@@ -163,13 +163,13 @@ pub fn voters(state: &State, membership: &Membership) -> BTreeSet<NodeId> {
     let target = target(candidates.len()).max(promoted);
     let chosen = choose(&candidates, target, membership);
     // Keep the current voters while a learner is catching up to replace one.
-    let coming = willing().any(|node| {
+    let catching_up = willing().any(|node| {
         membership.learners.contains(&node.id)
-            && membership.heard(node.id)
+            && membership.responds(node.id)
             && !membership.caught_up(node.id)
     });
     let empty = chosen.is_empty();
-    if empty || coming && chosen.len() < membership.voters.len() {
+    if empty || catching_up && chosen.len() < membership.voters.len() {
         return membership.voters.clone();
     }
     chosen

@@ -30,7 +30,7 @@ pub struct Tally<'a> {
     /// Computed when the first service with resource requests is placed.
     requested: OnceCell<BTreeMap<NodeId, Requested>>,
     /// For each release placed so far: the nodes that have its artefact.
-    holding: BTreeMap<LoadedKey, BTreeSet<NodeId>>,
+    with_artefact: BTreeMap<LoadedKey, BTreeSet<NodeId>>,
     nodes: Vec<&'a Node>,
     full_disks: BTreeSet<NodeId>,
     total: BTreeMap<NodeId, u32>,
@@ -63,20 +63,20 @@ struct Candidate<'a> {
     service: Option<&'a Service>,
     images: &'a [&'a Image],
     /// Whether it has the requested CPU and memory.
-    room: (bool, bool),
+    fits: (bool, bool),
     /// Whether the service is an agent and already has a frontend of this release on the node.
-    there: bool,
+    occupied: bool,
 }
 
 type Filter = (fn(&Candidate<'_>) -> bool, &'static str);
 
-const NO_CPU: &str = "have not the cpu it requests";
-const NO_MEMORY: &str = "have not the memory it requests";
+const NO_CPU: &str = "have too little free CPU";
+const NO_MEMORY: &str = "have too little free memory";
 
 const FILTERS: [Filter; 12] = [
     (|c| c.node.has(Role::Worker), "are not workers"),
-    (|c| c.node.lease != Lease::New, "were never heard"),
-    (|c| c.node.lease == Lease::Ready, "are silent"),
+    (|c| c.node.lease != Lease::New, "have never connected"),
+    (|c| c.node.lease == Lease::Ready, "do not respond"),
     (|c| !c.node.draining, "are being drained"),
     (
         |c| {
@@ -84,14 +84,14 @@ const FILTERS: [Filter; 12] = [
                 .quarantined_until()
                 .is_none_or(|until| until <= c.now)
         },
-        "were lost again and again and are held back",
+        "are quarantined after repeated failures",
     ),
     (
         |c| {
             c.service
                 .is_none_or(|service| service.selects(&c.node.labels))
         },
-        "lack labels it must have",
+        "do not match its node selector",
     ),
     (
         |c| c.images.is_empty() || c.node.supports(CONTAINERS),
@@ -113,15 +113,15 @@ const FILTERS: [Filter; 12] = [
         },
         "need a newer fleetd to start it in a subdirectory",
     ),
-    (|c| c.room.0, NO_CPU),
-    (|c| c.room.1, NO_MEMORY),
-    (|c| !c.there, "run their agent already"),
+    (|c| c.fits.0, NO_CPU),
+    (|c| c.fits.1, NO_MEMORY),
+    (|c| !c.occupied, "already run this agent"),
 ];
 
 /// Returns the count of an agent service: one per eligible worker. Lost workers count, because
 /// their agent may still run and must not displace another one when the node returns.
 pub(crate) fn agents(state: &State, loaded: &Loaded, service: &ServiceName) -> u32 {
-    u32::try_from(homes(state, loaded, service).count()).unwrap_or(u32::MAX)
+    u32::try_from(agent_nodes(state, loaded, service).count()).unwrap_or(u32::MAX)
 }
 
 /// Returns how many of `wanted` frontends a rollout waits for. It does not wait for agents on nodes
@@ -135,17 +135,17 @@ pub(crate) fn awaited(state: &State, loaded: &Loaded, service: &ServiceName, wan
     {
         return wanted;
     }
-    let there = homes(state, loaded, service).filter(|node| {
+    let available = agent_nodes(state, loaded, service).filter(|node| {
         let held_back = node
             .quarantined_until()
             .is_some_and(|until| until > state.now);
         matches!(node.lease, Lease::Ready | Lease::Suspect) && !held_back
     });
-    wanted.min(u32::try_from(there.count()).unwrap_or(u32::MAX))
+    wanted.min(u32::try_from(available.count()).unwrap_or(u32::MAX))
 }
 
 /// Returns the nodes that should run an agent service.
-fn homes<'a>(
+fn agent_nodes<'a>(
     state: &'a State,
     loaded: &'a Loaded,
     name: &'a ServiceName,
@@ -172,18 +172,19 @@ pub fn admits(state: &State, loaded: &LoadedKey, service: &ServiceName, node: No
         return false;
     };
     let entry = entry(state, loaded, service);
-    let there =
+    let occupied =
         |f: &Frontend| f.service == *service && f.node == node.id && !f.observed.phase.has_ended();
     let candidate = Candidate {
         node,
         now: state.now,
         service: entry,
         images: &images(state, loaded, service),
-        room: match capacity::request(state, loaded, service) {
+        fits: match capacity::request(state, loaded, service) {
             nothing if nothing == Resources::default() => (true, true),
-            request => Requested::on(state, node.id).leaves_room(node, request),
+            request => Requested::on(state, node.id).has_capacity(node, request),
         },
-        there: entry.is_some_and(|entry| entry.agent) && state.frontends_of(loaded).any(there),
+        occupied: entry.is_some_and(|entry| entry.agent)
+            && state.frontends_of(loaded).any(occupied),
     };
     FILTERS.iter().all(|(admits, _)| admits(&candidate))
 }
@@ -237,7 +238,7 @@ impl<'a> Tally<'a> {
             state,
             now,
             requested: OnceCell::new(),
-            holding: BTreeMap::new(),
+            with_artefact: BTreeMap::new(),
             nodes: state.nodes.values().collect(),
             full_disks: BTreeSet::new(),
             total: BTreeMap::new(),
@@ -273,9 +274,9 @@ impl<'a> Tally<'a> {
     ) -> Result<NodeId, Vec<Refusal>> {
         let state = self.state;
         let entry = entry(state, loaded, service);
-        let holding = self.holding.entry(loaded.clone());
-        holding.or_insert_with(|| holders(state, loaded));
-        let there = self.there(entry, loaded, service);
+        let with_artefact = self.with_artefact.entry(loaded.clone());
+        with_artefact.or_insert_with(|| nodes_with_artefact(state, loaded));
+        let occupied = self.occupied(entry, loaded, service);
         let request = capacity::request(self.state, loaded, service);
         let images = images(state, loaded, service);
         let refused_by = |node: &'a Node| {
@@ -284,8 +285,8 @@ impl<'a> Tally<'a> {
                 now: self.now,
                 service: entry,
                 images: &images,
-                room: self.room(node, request),
-                there: there.contains(&node.id),
+                fits: self.fits(node, request),
+                occupied: occupied.contains(&node.id),
             };
             FILTERS.iter().find(|(admits, _)| !admits(&candidate))
         };
@@ -314,19 +315,19 @@ impl<'a> Tally<'a> {
         Ok(node)
     }
 
-    fn room(&self, node: &Node, request: Resources) -> (bool, bool) {
+    fn fits(&self, node: &Node, request: Resources) -> (bool, bool) {
         if request == Resources::default() {
             return (true, true);
         }
         let everywhere = || Requested::everywhere(self.state);
         let requested = self.requested.get_or_init(everywhere).get(&node.id);
         let requested = requested.copied().unwrap_or_default();
-        requested.leaves_room(node, request)
+        requested.has_capacity(node, request)
     }
 
     /// Returns the nodes with a frontend of an agent service; empty for other services. Stopping
     /// frontends count, because two agents on one node would compete for exclusive resources.
-    fn there(
+    fn occupied(
         &self,
         entry: Option<&Service>,
         loaded: &LoadedKey,
@@ -372,9 +373,9 @@ impl<'a> Tally<'a> {
             on_node: on(&node.id),
             total: self.total.get(&node.id).copied().unwrap_or(0),
             fetches: !self
-                .holding
+                .with_artefact
                 .get(loaded)
-                .is_some_and(|holding| holding.contains(&node.id)),
+                .is_some_and(|with_artefact| with_artefact.contains(&node.id)),
             node: node.id,
         }
     }
@@ -391,7 +392,7 @@ impl<'a> Tally<'a> {
 
 /// Returns the nodes that have the artefact of a release: its replicas, and the nodes that run its
 /// frontends.
-fn holders(state: &State, key: &LoadedKey) -> BTreeSet<NodeId> {
+fn nodes_with_artefact(state: &State, key: &LoadedKey) -> BTreeSet<NodeId> {
     let loaded = state.loaded.get(key);
     let build = loaded.and_then(|loaded| state.builds.get(&loaded.build));
     let copies = build.into_iter().flat_map(|build| &build.replicas).copied();

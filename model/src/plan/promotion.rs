@@ -21,7 +21,7 @@ use crate::{
 /// The next step, if there is one to take now.
 pub(super) fn next(
     state: &State,
-    load: &Observations,
+    observations: &Observations,
     rollout: &Rollout,
     ingresses: &Ingresses<'_>,
     draft: &mut Draft,
@@ -32,10 +32,10 @@ pub(super) fn next(
             until,
         } => {
             let takeover = (*route_version, *until);
-            guarding(state, load, rollout, takeover, ingresses, draft)
+            guarding(state, observations, rollout, takeover, ingresses, draft)
         }
         Phase::Reverting { reason } => reverting(state, rollout, reason, ingresses, draft),
-        _ => rolling(state, load, rollout, ingresses, draft),
+        _ => rolling(state, observations, rollout, ingresses, draft),
     }
 }
 
@@ -63,7 +63,7 @@ fn done(state: &State, rollout: &Rollout, ingresses: &Ingresses<'_>) -> bool {
 
 fn rolling(
     state: &State,
-    load: &Observations,
+    observations: &Observations,
     rollout: &Rollout,
     ingresses: &Ingresses<'_>,
     draft: &mut Draft,
@@ -72,7 +72,7 @@ fn rolling(
     let Some(loaded) = state.loaded.get(&incoming) else {
         return revert("the release is no longer loaded".to_owned());
     };
-    if let Some((service, slot)) = given_up(loaded) {
+    if let Some((service, slot)) = failed_slot(loaded) {
         let failures = loaded.failures;
         let one_service = loaded
             .slots
@@ -85,13 +85,13 @@ fn rolling(
         return revert(loading::with_cause(what, slot));
     }
     if rollout.guard(state).0 > 0
-        && let Some(errors) = guard::sudden_errors(load, rollout)
+        && let Some(errors) = guard::sudden_errors(observations, rollout)
     {
         return revert(errors);
     }
     // A rollback does not wait until the frontends of the bad release have ended.
-    let proven = rollout.roll().is_some_and(|roll| roll.known_good);
-    if done(state, rollout, ingresses) || proven && rolling::replaced(state, rollout) {
+    let known_good = rollout.roll().is_some_and(|roll| roll.known_good);
+    if done(state, rollout, ingresses) || known_good && rolling::replaced(state, rollout) {
         return Some(Advance::Settle);
     }
     if rollout.deadline <= draft.now {
@@ -102,7 +102,7 @@ fn rolling(
         return revert(overdue(state, rollout, loaded, draft));
     }
     draft.wake(rollout.deadline);
-    say(state, rollout, draft);
+    report_progress(state, rollout, draft);
     warm_up::report(state, &incoming, loaded, draft);
     (!rolling::step(state, rollout).is_empty()).then_some(Advance::Roll)
 }
@@ -113,7 +113,7 @@ fn revert(reason: String) -> Option<Advance> {
 
 /// Returns the slot with the latest failure once the release has [`START_ATTEMPTS`] failures in all
 /// slots together. A single failure may be caused by the machine.
-fn given_up(loaded: &Loaded) -> Option<(&ServiceName, &Slot)> {
+fn failed_slot(loaded: &Loaded) -> Option<(&ServiceName, &Slot)> {
     if loaded.failures < START_ATTEMPTS {
         return None;
     }
@@ -144,27 +144,27 @@ fn overdue(state: &State, rollout: &Rollout, loaded: &Loaded, draft: &Draft) -> 
 /// know a host that only the incoming release has.
 fn guarding(
     state: &State,
-    load: &Observations,
+    observations: &Observations,
     rollout: &Rollout,
-    (generation, until): (u64, Time),
+    (route_version, until): (u64, Time),
     ingresses: &Ingresses<'_>,
     draft: &mut Draft,
 ) -> Option<Advance> {
     // Without a guard period, nothing is checked.
     if rollout.since < until
-        && let Some(breach) = guard::breach(state, load, rollout)
+        && let Some(breach) = guard::breach(state, observations, rollout)
     {
         return revert(breach);
     }
     if draft.now < until {
         draft.wake(until);
-        let rest = until.since(draft.now);
-        wait(rollout, Reason::Guarding { remaining: rest }, draft);
+        let remaining = until.since(draft.now);
+        wait(rollout, Reason::Guarding { remaining }, draft);
         // Frontends on standby must stop when the new release scales up.
         let standby = rollout.roll().is_some_and(|roll| !roll.standby.is_empty());
         return (standby && !rolling::step(state, rollout).is_empty()).then_some(Advance::Roll);
     }
-    confirmed(rollout, generation, ingresses, draft).then_some(Advance::Guarded)
+    confirmed(rollout, route_version, ingresses, draft).then_some(Advance::Guarded)
 }
 
 fn reverting(
@@ -195,7 +195,7 @@ fn reverting(
     (!rolling::step(state, rollout).is_empty()).then_some(Advance::Roll)
 }
 
-fn say(state: &State, rollout: &Rollout, draft: &mut Draft) {
+fn report_progress(state: &State, rollout: &Rollout, draft: &mut Draft) {
     let (healthy, wanted) = rolling::progress(state, rollout);
     let left = rollout.outgoing_key().map_or(0, |key| state.count_of(&key));
     let reason = Reason::Rolling {

@@ -93,36 +93,36 @@ pub struct Change {
 /// Returns the count changes that are possible now.
 #[must_use]
 pub fn step(state: &State, rollout: &Rollout) -> Vec<Change> {
-    let Some(course) = Course::of(state, rollout) else {
+    let Some(direction) = Direction::of(state, rollout) else {
         return Vec::new();
     };
     let mut changes = Vec::new();
-    let arrived = course.arrived(state);
-    let displaced = match course.back || course.from.aims.is_empty() {
+    let arrived = direction.arrived(state);
+    let displaced = match direction.reverting || direction.from.target_counts.is_empty() {
         true => 0,
         false => standby::displaced(state, rollout),
     };
-    for service in course.services() {
-        let bounds = course.bounds(&service);
-        let maximum = course.maximum(&service);
+    for service in direction.services() {
+        let bounds = direction.bounds(&service);
+        let maximum = direction.maximum(&service);
         let (from, to) = (
-            course.from.tally(state, &service),
-            course.to.tally(state, &service),
+            direction.from.tally(state, &service),
+            direction.to.tally(state, &service),
         );
-        let target = course.to.aim(&service);
-        let mut rest = course.from.aim(&service);
+        let target = direction.to.target(&service);
+        let mut retained = direction.from.target(&service);
         if displaced > 0 {
             // Stopping frontends count, so that no more are stopped than needed.
-            rest = rest.min(from.there.saturating_sub(displaced));
+            retained = retained.min(from.live.saturating_sub(displaced));
         }
         if target > 0 {
             // The remaining old frontends must fit within the maximum.
-            rest = rest.min(maximum.saturating_sub(target));
+            retained = retained.min(maximum.saturating_sub(target));
         }
-        let room = maximum.saturating_sub(from.claimed() + to.claimed());
-        let count = target.min(to.desired.saturating_add(room));
+        let free = maximum.saturating_sub(from.claimed() + to.claimed());
+        let count = target.min(to.desired.saturating_add(free));
         if count > to.desired {
-            changes.extend(course.to.change(&service, count));
+            changes.extend(direction.to.change(&service, count));
         }
         let kept = if target == 0 {
             // The service exists only in the old release. It stops once the new release is
@@ -131,9 +131,9 @@ pub fn step(state: &State, rollout: &Rollout) -> Vec<Change> {
         } else {
             bounds.floor().saturating_sub(to.healthy)
         };
-        let count = from.desired.min(kept.max(rest));
+        let count = from.desired.min(kept.max(retained));
         if count < from.desired {
-            changes.extend(course.from.change(&service, count));
+            changes.extend(direction.from.change(&service, count));
         }
     }
     changes
@@ -143,15 +143,15 @@ pub fn step(state: &State, rollout: &Rollout) -> Vec<Change> {
 /// Old frontends may still be stopping.
 #[must_use]
 pub fn replaced(state: &State, rollout: &Rollout) -> bool {
-    let Some(course) = Course::of(state, rollout) else {
+    let Some(direction) = Direction::of(state, rollout) else {
         return true;
     };
     let left = |service: &ServiceName| {
-        let tally = course.from.tally(state, service);
-        let rest = course.from.aim(service);
-        tally.desired <= rest && tally.kept <= rest
+        let tally = direction.from.tally(state, service);
+        let retained = direction.from.target(service);
+        tally.desired <= retained && tally.kept <= retained
     };
-    course.arrived(state) && course.services().iter().all(left)
+    direction.arrived(state) && direction.services().iter().all(left)
 }
 
 /// Returns how many more frontends of a service the maximum allows, over both releases. Placement
@@ -159,54 +159,56 @@ pub fn replaced(state: &State, rollout: &Rollout) -> bool {
 /// replaced.
 #[must_use]
 pub fn capacity(state: &State, rollout: &Rollout, service: &ServiceName) -> u32 {
-    let Some(course) = Course::of(state, rollout) else {
+    let Some(direction) = Direction::of(state, rollout) else {
         return u32::MAX;
     };
-    let there = |side: &Side<'_>| side.tally(state, service).there;
-    let most = match course.to.aim(service) {
+    let live = |side: &Side<'_>| side.tally(state, service).live;
+    let most = match direction.to.target(service) {
         // The service exists only in the old release, so no maximum applies.
         0 => return u32::MAX,
-        _ => course.maximum(service),
+        _ => direction.maximum(service),
     };
-    most.saturating_sub(there(&course.from) + there(&course.to))
+    most.saturating_sub(live(&direction.from) + live(&direction.to))
 }
 
 /// Returns the healthy and desired counts of the release that is taking over.
 #[must_use]
 pub fn progress(state: &State, rollout: &Rollout) -> (u32, u32) {
-    let Some(course) = Course::of(state, rollout) else {
+    let Some(direction) = Direction::of(state, rollout) else {
         return (0, 0);
     };
-    course
+    direction
         .to
-        .aims
+        .target_counts
         .keys()
-        .map(|service| (service, course.to.base(service)))
-        .map(|(service, base)| (course.to.tally(state, service).healthy.min(base), base))
-        .fold((0, 0), |(a, b), (healthy, aim)| (a + healthy, b + aim))
+        .map(|service| (service, direction.to.base(service)))
+        .map(|(service, base)| (direction.to.tally(state, service).healthy.min(base), base))
+        .fold((0, 0), |(a, b), (healthy, target)| {
+            (a + healthy, b + target)
+        })
 }
 
 /// The current direction of a promotion, which a rollback reverses.
-struct Course<'a> {
+struct Direction<'a> {
     from: Side<'a>,
     to: Side<'a>,
     rolled_out: Option<&'a Loaded>,
-    back: bool,
+    reverting: bool,
 }
 
-impl<'a> Course<'a> {
+impl<'a> Direction<'a> {
     fn of(state: &'a State, rollout: &'a Rollout) -> Option<Self> {
         let roll = rollout.roll()?;
         let incoming = rollout.incoming_key();
         let outgoing = rollout.outgoing_key();
         // The percentages are those of the incoming release, also in a rollback.
         let rolled_out = incoming.as_ref().and_then(|key| state.loaded.get(key));
-        let nothing = OrdMap::new;
-        let back = matches!(rollout.phase, Phase::Reverting { .. });
-        let (from, to) = if back {
+        let empty = OrdMap::new;
+        let reverting = matches!(rollout.phase, Phase::Reverting { .. });
+        let (from, to) = if reverting {
             let before = roll.incoming.clone().unwrap_or_default();
             (
-                Side::of(state, incoming, before, &nothing()),
+                Side::of(state, incoming, before, &empty()),
                 Side::of(
                     state,
                     outgoing,
@@ -216,7 +218,7 @@ impl<'a> Course<'a> {
             )
         } else {
             (
-                Side::of(state, outgoing, standby::counts(roll), &nothing()),
+                Side::of(state, outgoing, standby::counts(roll), &empty()),
                 Side::of(
                     state,
                     incoming,
@@ -229,14 +231,17 @@ impl<'a> Course<'a> {
             from,
             to,
             rolled_out,
-            back,
+            reverting,
         })
     }
 
     fn services(&self) -> BTreeSet<ServiceName> {
         let of = |side: &Side<'_>| {
             let desired = side.loaded.iter().flat_map(|loaded| loaded.desired.keys());
-            desired.chain(side.aims.keys()).cloned().collect::<Vec<_>>()
+            desired
+                .chain(side.target_counts.keys())
+                .cloned()
+                .collect::<Vec<_>>()
         };
         of(&self.from).into_iter().chain(of(&self.to)).collect()
     }
@@ -248,23 +253,23 @@ impl<'a> Course<'a> {
 
     /// Includes what autoscaling added.
     fn maximum(&self, service: &ServiceName) -> u32 {
-        self.bounds_of(service, self.to.aim(service)).maximum
+        self.bounds_of(service, self.to.target(service)).maximum
     }
 
     fn bounds_of(&self, service: &ServiceName, count: u32) -> Bounds {
-        let described = |loaded: &Loaded| {
+        let spec = |loaded: &Loaded| {
             let service = loaded.manifest.services.get(service);
             service.map(|service| service.deployment)
         };
         let deployment = self
             .rolled_out
-            .and_then(described)
-            .or_else(|| self.from.loaded.and_then(described))
+            .and_then(spec)
+            .or_else(|| self.from.loaded.and_then(spec))
             .unwrap_or_default();
         let bounds = bounds(deployment, count);
         // The bounds were validated only for the promotion's count. With a smaller count they can
         // round to no surge, which would block the rollback.
-        if self.back && !bounds.allow_replacement() {
+        if self.reverting && !bounds.allow_replacement() {
             return Bounds {
                 maximum: count + 1,
                 ..bounds
@@ -275,7 +280,7 @@ impl<'a> Course<'a> {
 
     fn arrived(&self, state: &State) -> bool {
         self.to
-            .aims
+            .target_counts
             .keys()
             .all(|service| self.to.tally(state, service).healthy >= self.to.base(service))
     }
@@ -285,7 +290,7 @@ impl<'a> Course<'a> {
 struct Side<'a> {
     key: Option<LoadedKey>,
     loaded: Option<&'a Loaded>,
-    aims: OrdMap<ServiceName, u32>,
+    target_counts: OrdMap<ServiceName, u32>,
     /// The counts that the update waits for and keeps healthy: without what autoscaling added, and
     /// without agents on unavailable nodes.
     bases: OrdMap<ServiceName, u32>,
@@ -295,26 +300,26 @@ impl<'a> Side<'a> {
     fn of(
         state: &'a State,
         key: Option<LoadedKey>,
-        aims: OrdMap<ServiceName, u32>,
-        grown: &OrdMap<ServiceName, u32>,
+        target_counts: OrdMap<ServiceName, u32>,
+        autoscaled: &OrdMap<ServiceName, u32>,
     ) -> Self {
         let loaded = key.as_ref().and_then(|key| state.loaded.get(key));
-        let base = |(name, aim): (&ServiceName, &u32)| {
-            let began = aim.saturating_sub(grown.get(name).copied().unwrap_or(0));
+        let base = |(name, target): (&ServiceName, &u32)| {
+            let began = target.saturating_sub(autoscaled.get(name).copied().unwrap_or(0));
             let awaited = |loaded| placement::awaited(state, loaded, name, began);
             (name.clone(), loaded.map_or(began, awaited))
         };
-        let bases = aims.iter().map(base).collect();
+        let bases = target_counts.iter().map(base).collect();
         Self {
             key,
             loaded,
-            aims,
+            target_counts,
             bases,
         }
     }
 
-    fn aim(&self, service: &ServiceName) -> u32 {
-        self.aims.get(service).copied().unwrap_or(0)
+    fn target(&self, service: &ServiceName) -> u32 {
+        self.target_counts.get(service).copied().unwrap_or(0)
     }
 
     fn base(&self, service: &ServiceName) -> u32 {
@@ -326,7 +331,7 @@ impl<'a> Side<'a> {
         let group = self.key.as_ref().and_then(|key| state.group(key, service));
         Tally {
             desired: desired.copied().unwrap_or(0),
-            there: group.map_or(0, Group::live),
+            live: group.map_or(0, Group::live),
             kept: group.map_or(0, Group::kept),
             healthy: group.map_or(0, Group::healthy),
         }
@@ -346,7 +351,7 @@ impl<'a> Side<'a> {
 struct Tally {
     desired: u32,
     /// Not ended and not lost.
-    there: u32,
+    live: u32,
     /// Live and not withdrawn or stopping.
     kept: u32,
     healthy: u32,
@@ -355,7 +360,7 @@ struct Tally {
 impl Tally {
     /// Returns the number of frontends that are live or about to be placed.
     fn claimed(self) -> u32 {
-        self.there + self.desired.saturating_sub(self.kept)
+        self.live + self.desired.saturating_sub(self.kept)
     }
 }
 

@@ -11,7 +11,7 @@ use crate::{
 
 pub(super) fn plan(
     state: &State,
-    load: &Observations,
+    observations: &Observations,
     ingresses: &Ingresses<'_>,
     draft: &mut Draft,
 ) {
@@ -29,7 +29,7 @@ pub(super) fn plan(
                 draining(state, rollout, route_version, ingresses, draft)
             }
             Phase::Rolling | Phase::Guarding { .. } | Phase::Reverting { .. } => {
-                promotion::next(state, load, rollout, ingresses, draft)
+                promotion::next(state, observations, rollout, ingresses, draft)
             }
             Phase::Complete { .. } | Phase::Failed { .. } => None,
         };
@@ -60,24 +60,24 @@ fn warming(state: &State, rollout: &Rollout, draft: &mut Draft) -> Option<Advanc
             reason: format!("the release is {}", loaded.status.as_str()),
         });
     }
-    let warmth = warm_up::of(state, &incoming);
-    if warmth.is_warm() {
+    let progress = warm_up::of(state, &incoming);
+    if progress.is_warm() {
         return Some(Advance::Switch);
     }
     if rollout.deadline <= draft.now {
         return Some(Advance::Fail {
             reason: format!(
                 "{} of {} frontends were healthy after {}",
-                warmth.healthy,
-                warmth.wanted,
+                progress.healthy,
+                progress.wanted,
                 draft.now.since(rollout.started)
             ),
         });
     }
     draft.wake(rollout.deadline);
     let reason = Reason::Warming {
-        healthy: warmth.healthy,
-        wanted: warmth.wanted,
+        healthy: progress.healthy,
+        wanted: progress.wanted,
     };
     wait(rollout, reason, draft);
     warm_up::report(state, &incoming, loaded, draft);
@@ -87,11 +87,11 @@ fn warming(state: &State, rollout: &Rollout, draft: &mut Draft) -> Option<Advanc
 fn switching(
     state: &State,
     rollout: &Rollout,
-    generation: u64,
+    route_version: u64,
     ingresses: &Ingresses<'_>,
     draft: &mut Draft,
 ) -> Option<Advance> {
-    let silent = ingresses.silent_unconfirmed(generation);
+    let silent = ingresses.silent_unconfirmed(route_version);
     if !silent.is_empty() {
         let held = leaving(state, rollout);
         let reason = Reason::SilentIngress {
@@ -100,10 +100,10 @@ fn switching(
         };
         wait(rollout, reason, draft);
     }
-    if !confirmed(rollout, generation, ingresses, draft) {
+    if !confirmed(rollout, route_version, ingresses, draft) {
         return None;
     }
-    let busy = ingresses.in_flight_before(&rollout.environment, generation);
+    let busy = ingresses.in_flight_before(&rollout.environment, route_version);
     Some(if busy {
         Advance::Confirmed
     } else {
@@ -114,7 +114,7 @@ fn switching(
 fn draining(
     state: &State,
     rollout: &Rollout,
-    generation: u64,
+    route_version: u64,
     ingresses: &Ingresses<'_>,
     draft: &mut Draft,
 ) -> Option<Advance> {
@@ -122,19 +122,19 @@ fn draining(
     let until = rollout.since.plus(drain);
     // All live ingresses had confirmed when the drain began. Unconfirmed ones have not yet reported
     // to a new leader.
-    let unheard = ingresses.unconfirmed(generation);
-    let in_flight = ingresses.in_flight_before(&rollout.environment, generation);
-    if until <= draft.now || unheard.is_empty() && !in_flight {
+    let unconfirmed = ingresses.unconfirmed(route_version);
+    let in_flight = ingresses.in_flight_before(&rollout.environment, route_version);
+    if until <= draft.now || unconfirmed.is_empty() && !in_flight {
         return Some(Advance::Drained);
     }
     draft.wake(until);
-    let reason = if unheard.is_empty() {
+    let reason = if unconfirmed.is_empty() {
         Reason::InFlight {
             frontends: leaving(state, rollout),
             remaining: until.since(draft.now),
         }
     } else {
-        Reason::AwaitingReports { nodes: unheard }
+        Reason::AwaitingReports { nodes: unconfirmed }
     };
     wait(rollout, reason, draft);
     None
@@ -143,11 +143,11 @@ fn draining(
 /// Whether every live ingress has confirmed `route_version`. If not, reports the missing ones.
 pub(super) fn confirmed(
     rollout: &Rollout,
-    generation: u64,
+    route_version: u64,
     ingresses: &Ingresses<'_>,
     draft: &mut Draft,
 ) -> bool {
-    let nodes = ingresses.unconfirmed(generation);
+    let nodes = ingresses.unconfirmed(route_version);
     if nodes.is_empty() {
         return true;
     }
@@ -157,7 +157,7 @@ pub(super) fn confirmed(
     wait(
         rollout,
         Reason::Unconfirmed {
-            route_version: generation,
+            route_version,
             nodes,
         },
         draft,

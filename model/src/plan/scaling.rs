@@ -17,24 +17,24 @@ use crate::{
 
 pub(super) fn plan(
     state: &State,
-    load: &Observations,
+    observations: &Observations,
     ingresses: &Ingresses<'_>,
     draft: &mut Draft,
 ) {
-    if load.signals.is_empty() {
+    if observations.signals.is_empty() {
         return;
     }
-    let mut looked = BTreeSet::new();
+    let mut seen = BTreeSet::new();
     let mut items = Vec::new();
-    for ((loaded, service), _) in load.signals.due() {
+    for ((loaded, service), _) in observations.signals.due() {
         let key = counted(state, loaded);
         // Two releases of a promotion have one count.
         let shared = state.is_rolling(&key.environment);
-        if shared && !looked.insert((key.clone(), service.clone())) {
+        if shared && !seen.insert((key.clone(), service.clone())) {
             continue;
         }
-        if let Ok(subject) = Subject::of(state, load, ingresses, &key, service, draft.now) {
-            items.extend(told(subject, service));
+        if let Ok(subject) = Subject::of(state, observations, ingresses, &key, service, draft.now) {
+            items.extend(to_commit(subject, service));
         }
     }
     draft.commands.extend(
@@ -46,9 +46,9 @@ pub(super) fn plan(
     draft.wake(draft.now.plus(SWEEP_INTERVAL));
 }
 
-fn told(subject: Subject<'_>, service: &ServiceName) -> Option<Rescale> {
+fn to_commit(subject: Subject<'_>, service: &ServiceName) -> Option<Rescale> {
     let decision = subject.decide();
-    subject.past.should_record(&decision).then(|| Rescale {
+    subject.history.should_record(&decision).then(|| Rescale {
         loaded: subject.key,
         service: service.clone(),
         decision,

@@ -1,15 +1,15 @@
 //! Reconciles frontends with the desired counts. Each slot from 1 to the count has a healthy or
 //! starting frontend, and higher slots are empty.
 
-mod departure;
+mod draining;
 mod restart;
-mod retreat;
+mod scale_down;
 
 use std::{cell::LazyCell, collections::BTreeSet};
 
 use super::{
     Draft,
-    mass_failure::Restraint,
+    mass_failure::Throttle,
     placement::{self, Tally},
     rolling,
 };
@@ -27,8 +27,8 @@ use crate::{
 pub(super) fn plan(state: &State, full_disks: &BTreeSet<NodeId>, draft: &mut Draft) {
     // The tally scans all frontends, so it is built only when something must be placed.
     let mut tally = None;
-    let mut restraint = Restraint::of(state, draft.now);
-    departure::force(state, draft);
+    let mut throttle = Throttle::of(state, draft.now);
+    draining::force(state, draft);
     for (key, loaded) in &state.loaded {
         let Some(environment) = state.environments.get(&key.environment) else {
             continue;
@@ -41,9 +41,9 @@ pub(super) fn plan(state: &State, full_disks: &BTreeSet<NodeId>, draft: &mut Dra
             .rollouts
             .get(&key.environment)
             .filter(|rollout| rollout.concerns(&key.release));
-        let giving_way =
+        let shrinking =
             rollout.and_then(|rollout| rollout.shrinking_release()) == Some(&key.release);
-        let work = Work {
+        let reconciler = Reconciler {
             state,
             environment,
             key,
@@ -53,20 +53,20 @@ pub(super) fn plan(state: &State, full_disks: &BTreeSet<NodeId>, draft: &mut Dra
             recount(state, key, loaded, draft);
         }
         for service in loaded.desired.keys() {
-            let mut missing = if giving_way {
-                retreat::plan(&work, service, draft)
+            let mut missing = if shrinking {
+                scale_down::plan(&reconciler, service, draft)
             } else {
-                work.hold(service, draft)
+                reconciler.reconcile(service, draft)
             };
             if let Some(rollout) = rollout {
                 let begun = draft.placements.iter().filter(|placement| {
                     placement.loaded.environment == key.environment && placement.service == *service
                 });
-                let room = rolling::capacity(state, rollout, service) as usize;
-                missing.truncate(room.saturating_sub(begun.count()));
+                let capacity = rolling::capacity(state, rollout, service) as usize;
+                missing.truncate(capacity.saturating_sub(begun.count()));
             }
-            if let Some(restraint) = &mut restraint {
-                restraint.hold(&mut missing);
+            if let Some(throttle) = &mut throttle {
+                throttle.limit(&mut missing);
             }
             if !missing.is_empty() {
                 let tally =
@@ -75,8 +75,8 @@ pub(super) fn plan(state: &State, full_disks: &BTreeSet<NodeId>, draft: &mut Dra
             }
         }
     }
-    if let Some(restraint) = restraint {
-        restraint.report(draft);
+    if let Some(throttle) = throttle {
+        throttle.report(draft);
     }
 }
 
@@ -97,14 +97,14 @@ fn recount(state: &State, key: &LoadedKey, loaded: &Loaded, draft: &mut Draft) {
 }
 
 /// The loaded release that is being reconciled.
-struct Work<'a> {
+struct Reconciler<'a> {
     state: &'a State,
     environment: &'a Environment,
     key: &'a LoadedKey,
     loaded: &'a Loaded,
 }
 
-impl Work<'_> {
+impl Reconciler<'_> {
     fn wanted(&self, service: &ServiceName) -> u32 {
         self.loaded.desired.get(service).copied().unwrap_or(0)
     }
@@ -134,12 +134,12 @@ impl Work<'_> {
 
     /// Reconciles a service and returns the slots that need a new frontend. It skips slots with one
     /// healthy or starting frontend that is not being replaced.
-    fn hold(&self, service: &ServiceName, draft: &mut Draft) -> Vec<u32> {
+    fn reconcile(&self, service: &ServiceName, draft: &mut Draft) -> Vec<u32> {
         let wanted = self.wanted(service);
-        let nothing = Group::default();
-        let group = self.state.group(self.key, service).unwrap_or(&nothing);
+        let empty = Group::default();
+        let group = self.state.group(self.key, service).unwrap_or(&empty);
         let turn = restart::turn(self, service, group, draft);
-        let mut spare = Spare::of(group, wanted);
+        let mut surplus = Surplus::of(group, wanted);
         let mut missing = Vec::new();
         let mut slots: BTreeSet<u32> = group
             .unsettled()
@@ -150,45 +150,45 @@ impl Work<'_> {
         let kind = self.loaded.manifest.services.get(service);
         let (singleton, agent) = kind.map_or((false, false), |s| (s.singleton, s.agent));
         if agent {
-            let going = departure::agents(self, service, draft);
-            spare = Spare::of(group, wanted + going);
+            let being_replaced = draining::agents(self, service, draft);
+            surplus = Surplus::of(group, wanted + being_replaced);
         } else {
             slots.extend(self.on_drained_nodes(service));
         }
         for slot in slots.into_iter().filter(|slot| *slot <= wanted) {
             let held = self.held(group, slot);
-            let turning = turn.filter(|turn| turn.slot == slot);
-            if let Some(turn) = turning.filter(|turn| turn.stop_first) {
+            let restarting = turn.filter(|turn| turn.slot == slot);
+            if let Some(turn) = restarting.filter(|turn| turn.stop_first) {
                 turn.dismiss(&held, draft);
                 continue;
             }
-            let alone = singleton && departure::one_at_a_time(self, service, slot, &held, draft);
-            if fill(self, &held, turning, &mut spare, draft)
+            let alone = singleton && draining::one_at_a_time(self, service, slot, &held, draft);
+            if reconcile_slot(self, &held, restarting, &mut surplus, draft)
                 && !alone
-                && rested(self.key, self.loaded, service, slot, draft)
+                && backoff_ended(self.key, self.loaded, service, slot, draft)
             {
                 missing.push(slot);
             }
         }
         // Empty the slots above the count, highest first. A frontend that must stay to carry load
         // substitutes for an empty slot, which then gets no new frontend.
-        let mut stand_ins = 0;
+        let mut substitutes = 0;
         for slot in group.beyond(wanted).rev() {
             for frontend in self.held(group, slot).into_iter().rev() {
-                if spare.allows(frontend, || 0) {
+                if surplus.allows(frontend, || 0) {
                     leave(frontend, "the count shrank", draft);
                 } else if self.may_stay(service, frontend) {
-                    stand_ins += 1;
+                    substitutes += 1;
                 }
             }
         }
-        missing.truncate(missing.len().saturating_sub(stand_ins));
+        missing.truncate(missing.len().saturating_sub(substitutes));
         missing
     }
 
     /// Returns the number of slots that will not have a healthy frontend soon: theirs is unhealthy
     /// and not recycled, or its replacement keeps failing or has no node.
-    fn hopeless(&self, service: &ServiceName, now: Time) -> u32 {
+    fn stuck_slots(&self, service: &ServiceName, now: Time) -> u32 {
         let Some(group) = self.state.group(self.key, service) else {
             return 0;
         };
@@ -200,10 +200,10 @@ impl Work<'_> {
                 && Tally::of(self.state, now).place(self.key, service).is_ok()
         });
         let fails = |slot: u32| {
-            let memory = self.loaded.slots.get(&(service.clone(), slot));
-            memory.is_some_and(|memory| memory.failures >= START_ATTEMPTS)
+            let history = self.loaded.slots.get(&(service.clone(), slot));
+            history.is_some_and(|history| history.failures >= START_ATTEMPTS)
         };
-        let hopeless = |slot: &u32| {
+        let stuck_slots = |slot: &u32| {
             let best = self
                 .held(group, *slot)
                 .iter()
@@ -219,7 +219,7 @@ impl Work<'_> {
             .unsettled()
             .take_while(|slot| *slot <= self.wanted(service));
         let slots = unsettled.chain(group.vacant(self.wanted(service)));
-        slots.filter(hopeless).count() as u32
+        slots.filter(stuck_slots).count() as u32
     }
 
     fn may_stay(&self, service: &ServiceName, frontend: &Frontend) -> bool {
@@ -248,48 +248,49 @@ fn dismiss(state: &State, key: &LoadedKey, loaded: &Loaded, draft: &mut Draft) {
 /// The number of healthy frontends above the count; negative if there are too few. Only that many
 /// healthy frontends may be withdrawn, because a duplicate in one slot carries the load of an empty
 /// slot.
-struct Spare(i64);
+struct Surplus(i64);
 
-impl Spare {
+impl Surplus {
     fn of(group: &Group, wanted: u32) -> Self {
         Self(i64::from(group.healthy()) - i64::from(wanted))
     }
 
-    /// Whether the frontend may be withdrawn. `given_up` returns the number of slots without a
+    /// Whether the frontend may be withdrawn. `stuck` returns the number of slots without a
     /// healthy frontend that it need not wait for.
-    fn allows(&mut self, frontend: &Frontend, given_up: impl FnOnce() -> u32) -> bool {
+    fn allows(&mut self, frontend: &Frontend, stuck: impl FnOnce() -> u32) -> bool {
         if !frontend.healthy() {
             return true;
         }
-        let spared = self.0 > 0 || self.0 + i64::from(given_up()) > 0;
-        self.0 -= i64::from(spared);
-        spared
+        let allowed = self.0 > 0 || self.0 + i64::from(stuck()) > 0;
+        self.0 -= i64::from(allowed);
+        allowed
     }
 }
 
 /// Reconciles one slot and returns whether it needs a new frontend.
-fn fill(
-    work: &Work<'_>,
+fn reconcile_slot(
+    reconciler: &Reconciler<'_>,
     held: &[&Frontend],
-    turning: Option<restart::Turn>,
-    spare: &mut Spare,
+    restarting: Option<restart::Turn>,
+    surplus: &mut Surplus,
     draft: &mut Draft,
 ) -> bool {
-    let recycling = work.environment.settings.recycling;
+    let recycling = reconciler.environment.settings.recycling;
     // A frontend that is drained, moved or restarted serves until its replacement is healthy.
-    let going = |f: &Frontend| {
-        work.state
+    let being_replaced = |f: &Frontend| {
+        reconciler
+            .state
             .nodes
             .get(&f.node)
             .is_none_or(|node| node.draining)
-            || work.state.is_moving(f)
-            || turning.is_some_and(|turn| turn.outdated(f))
+            || reconciler.state.is_moving(f)
+            || restarting.is_some_and(|turn| turn.outdated(f))
     };
     // A frontend that has been replaced does not wait for slots that are stuck.
     let now = draft.now;
-    let given_up = |f: &Frontend| {
-        if going(f) {
-            work.hopeless(&f.service, now)
+    let stuck = |f: &Frontend| {
+        if being_replaced(f) {
+            reconciler.stuck_slots(&f.service, now)
         } else {
             0
         }
@@ -302,7 +303,7 @@ fn fill(
         .max_by_key(|f| {
             (
                 f.healthy(),
-                !going(f),
+                !being_replaced(f),
                 f.observed.phase != Phase::Unhealthy,
                 f.incarnation,
             )
@@ -314,8 +315,8 @@ fn fill(
             Phase::Unhealthy if recycling => {
                 leave(frontend, "it is unhealthy and recycling is ON", draft);
             }
-            _ if best.is_some_and(|b| b.id != frontend.id && b.healthy() && !going(b))
-                && spare.allows(frontend, || given_up(frontend)) =>
+            _ if best.is_some_and(|b| b.id != frontend.id && b.healthy() && !being_replaced(b))
+                && surplus.allows(frontend, || stuck(frontend)) =>
             {
                 leave(frontend, "another has taken its slot", draft);
             }
@@ -325,23 +326,23 @@ fn fill(
     match best {
         None => true,
         Some(b) if b.observed.phase == Phase::Unhealthy && recycling => true,
-        Some(b) => going(b) && !held.iter().any(|f| f.holds_slot() && !going(f)),
+        Some(b) => being_replaced(b) && !held.iter().any(|f| f.holds_slot() && !being_replaced(f)),
     }
 }
 
 /// Whether the backoff after a slot's last failure has ended. If not, reports the remaining time.
-fn rested(
+fn backoff_ended(
     key: &LoadedKey,
     loaded: &Loaded,
     service: &ServiceName,
     slot: u32,
     draft: &mut Draft,
 ) -> bool {
-    let memory = loaded.slots.get(&(service.clone(), slot));
-    let Some((memory, failure)) = memory.and_then(|m| Some((m, m.last_failure.as_ref()?))) else {
+    let history = loaded.slots.get(&(service.clone(), slot));
+    let Some((history, failure)) = history.and_then(|m| Some((m, m.last_failure.as_ref()?))) else {
         return true;
     };
-    let until = failure.at.plus(back_off(memory.failures));
+    let until = failure.at.plus(back_off(history.failures));
     if until <= draft.now {
         return true;
     }
@@ -353,7 +354,7 @@ fn rested(
         reason: Reason::BackOff {
             service: service.clone(),
             slot,
-            failures: memory.failures,
+            failures: history.failures,
             remaining: until.since(draft.now),
             last: failure.reason.clone(),
         },

@@ -72,9 +72,9 @@ pub fn is_bypassed(state: &State, key: &LoadedKey, service: &ServiceName) -> boo
         Phase::Guarding { .. } => target == 0 || new > 0,
         _ => {
             // Too few old frontends would be overloaded.
-            let described = state.loaded.get(key).map(|l| &l.manifest.services);
-            let described = described.and_then(|services| services.get(service));
-            let deployment = described.map(|s| s.deployment).unwrap_or_default();
+            let spec = state.loaded.get(key).map(|l| &l.manifest.services);
+            let spec = spec.and_then(|services| services.get(service));
+            let deployment = spec.map(|s| s.deployment).unwrap_or_default();
             routable(rollout.outgoing_key()) >= rolling::bounds(deployment, new).minimum.max(1)
         }
     }
@@ -93,8 +93,8 @@ pub fn warnings(state: &State, rollout: &Rollout) -> Vec<String> {
         return Vec::new();
     };
     let warning = |(name, target): (&ServiceName, &u32)| {
-        let grown = roll.autoscaled.outgoing.get(name).copied().unwrap_or(0);
-        let before = roll.outgoing.get(name)?.saturating_sub(grown);
+        let autoscaled = roll.autoscaled.outgoing.get(name).copied().unwrap_or(0);
+        let before = roll.outgoing.get(name)?.saturating_sub(autoscaled);
         let kept = *old.desired.get(name).filter(|kept| **kept < before)?;
         let deployment = new.manifest.services.get(name).map(|s| s.deployment);
         let limit = deployment.filter(|d| kept + target >= rolling::bounds(*d, *target).maximum);

@@ -5,9 +5,9 @@ use crate::{
     Command, State, command::TimerCommand, manifest::Concurrency, node::LOST_AFTER, timer,
 };
 
-pub(super) fn plan(state: &State, load: &Observations, draft: &mut Draft) {
+pub(super) fn plan(state: &State, observations: &Observations, draft: &mut Draft) {
     // Until then, a job may have ended without a new leader knowing it.
-    let informed = load.since.plus(LOST_AFTER);
+    let informed = observations.since.plus(LOST_AFTER);
     for key in state.timers.keys() {
         for timer in timer::active(state, key) {
             let Some(first) = timer.next() else { continue };

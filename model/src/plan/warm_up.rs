@@ -33,18 +33,18 @@ impl WarmUpProgress {
 /// shortage in another.
 #[must_use]
 pub fn of(state: &State, key: &LoadedKey) -> WarmUpProgress {
-    let mut warmth = WarmUpProgress {
+    let mut progress = WarmUpProgress {
         healthy: 0,
         wanted: 0,
     };
     let Some(loaded) = state.loaded.get(key) else {
-        return warmth;
+        return progress;
     };
     for (service, wanted) in awaited(state, loaded) {
-        warmth.wanted += wanted;
-        warmth.healthy += healthy(state, key, service).min(wanted);
+        progress.wanted += wanted;
+        progress.healthy += healthy(state, key, service).min(wanted);
     }
-    warmth
+    progress
 }
 
 /// Returns the counts to warm up to: for each service, the higher count of the two releases, within

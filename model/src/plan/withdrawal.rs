@@ -19,7 +19,7 @@ use crate::{
 
 /// After the drain time, ingresses close open-ended connections gracefully. They count from when
 /// they received the withdrawal, so they get this extra time.
-const FAREWELL: Millis = Millis::seconds(3);
+const CLOSE_TIME: Millis = Millis::seconds(3);
 
 pub(super) fn plan(state: &State, ingresses: &Ingresses<'_>, draft: &mut Draft) {
     let mut groups: BTreeMap<EnvironmentKey, Group> = BTreeMap::new();
@@ -51,30 +51,30 @@ fn wait(
     state: &State,
     ingresses: &Ingresses<'_>,
     frontend: &Frontend,
-    generation: u64,
+    route_version: u64,
     draft: &mut Draft,
 ) -> Option<Reason> {
     if frontend.observed.phase.has_ended() {
         draft.step(step(frontend, Action::Forget));
         return None;
     }
-    let unconfirmed = ingresses.unconfirmed(generation);
-    let holding = stays_up_for(state, ingresses, frontend, generation);
+    let unconfirmed = ingresses.unconfirmed(route_version);
+    let silent = stays_up_for(state, ingresses, frontend, route_version);
     // This also applies to a lost frontend: its worker may return and stop it while an ingress
     // still sends to it.
-    if !(unconfirmed.is_empty() && holding.is_empty()) {
+    if !(unconfirmed.is_empty() && silent.is_empty()) {
         ingresses
             .next_change()
             .into_iter()
             .for_each(|at| draft.wake(at));
         return Some(if unconfirmed.is_empty() {
             Reason::SilentIngress {
-                nodes: holding,
+                nodes: silent,
                 held: 1,
             }
         } else {
             Reason::Unconfirmed {
-                route_version: generation,
+                route_version,
                 nodes: unconfirmed,
             }
         });
@@ -82,7 +82,7 @@ fn wait(
     let drained_at = frontend
         .desired_since
         .plus(drain_time(state, frontend))
-        .plus(FAREWELL);
+        .plus(CLOSE_TIME);
     let busy = ingresses.busy(frontend.id);
     let idle_from = if busy {
         drained_at
@@ -93,10 +93,10 @@ fn wait(
     };
     if draft.now < idle_from {
         draft.wake(idle_from);
-        let rest = idle_from.since(draft.now);
+        let remaining = idle_from.since(draft.now);
         return Some(Reason::InFlight {
             frontends: 1,
-            remaining: rest,
+            remaining,
         });
     }
     let why = if busy {
@@ -120,13 +120,13 @@ pub(super) fn stays_up_for(
     state: &State,
     ingresses: &Ingresses<'_>,
     frontend: &Frontend,
-    generation: u64,
+    route_version: u64,
 ) -> Vec<NodeName> {
     let awaited = placement::stops_first(state, &frontend.loaded, &frontend.service);
     if awaited || !may_be_sent_to(state, frontend) {
         return Vec::new();
     }
-    ingresses.silent_unconfirmed(generation)
+    ingresses.silent_unconfirmed(route_version)
 }
 
 /// Whether it may have been in a route table.
@@ -189,9 +189,9 @@ impl Group {
 
     fn report(self, environment: &EnvironmentKey, draft: &mut Draft) {
         let mut reasons = Vec::new();
-        if let Some((generation, nodes)) = self.unconfirmed {
+        if let Some((route_version, nodes)) = self.unconfirmed {
             reasons.push(Reason::Unconfirmed {
-                route_version: generation,
+                route_version,
                 nodes: nodes.into_iter().collect(),
             });
         }
@@ -203,10 +203,10 @@ impl Group {
             });
         }
         if self.in_flight.0 > 0 {
-            let (frontends, rest) = self.in_flight;
+            let (frontends, remaining) = self.in_flight;
             reasons.push(Reason::InFlight {
                 frontends,
-                remaining: rest,
+                remaining,
             });
         }
         draft

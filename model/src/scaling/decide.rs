@@ -4,7 +4,8 @@ mod step;
 mod target;
 
 use super::{
-    Cause, Decision, Hold, Policy, Reading, ScalingHistory, ServiceSignals, Size, window::SETTLED,
+    Cause, Decision, Hold, Policy, Reading, ScalingHistory, ServiceSignals, Size,
+    window::CONNECT_TIME,
 };
 use crate::{Time, environment::Limits, time::Millis};
 
@@ -60,18 +61,18 @@ pub enum Gate {
 /// The count is always within the bounds. It decreases only if it was above the maximum or no
 /// relevant sample is missing.
 #[must_use]
-pub fn decide(question: &DecisionInput<'_>) -> Decision {
-    let bounds = question.limits();
-    if bounds.clamp(question.desired) != question.desired {
-        let to = bounds.clamp(question.desired);
-        return question.decision(to, Cause::Bounded, Vec::new());
+pub fn decide(input: &DecisionInput<'_>) -> Decision {
+    let bounds = input.limits();
+    if bounds.clamp(input.desired) != input.desired {
+        let to = bounds.clamp(input.desired);
+        return input.decision(to, Cause::Bounded, Vec::new());
     }
-    if question.ready == 0 {
-        return question.hold(Hold::NothingReady, Vec::new());
+    if input.ready == 0 {
+        return input.hold(Hold::NothingReady, Vec::new());
     }
-    match &question.policy {
-        Policy::Step(step) => step::decide(question, step),
-        Policy::Target(target) => target::decide(question, target),
+    match &input.policy {
+        Policy::Step(step) => step::decide(input, step),
+        Policy::Target(target) => target::decide(input, target),
     }
 }
 
@@ -86,7 +87,7 @@ impl DecisionInput<'_> {
 
     /// Returns the lowest count to scale down to. It is not zero, because a service without
     /// frontends has no metrics that could scale it up again.
-    fn least(&self) -> u32 {
+    fn lowest(&self) -> u32 {
         self.limits().clamp(self.bounds.min.max(1))
     }
 
@@ -100,13 +101,13 @@ impl DecisionInput<'_> {
             policy: self.policy.kind(),
             bounds: self.bounds,
             ready: self.ready,
-            unreported: self.unheard(),
+            unreported: self.unreported(),
             readings,
         }
     }
 
     /// Returns the number of ready frontends without a recent report.
-    fn unheard(&self) -> u32 {
+    fn unreported(&self) -> u32 {
         self.ready.saturating_sub(self.frontends.fresh)
     }
 
@@ -114,16 +115,16 @@ impl DecisionInput<'_> {
         self.decision(self.desired, Cause::Held(hold), readings)
     }
 
-    fn grow(&self, asks: u32, readings: Vec<Reading>) -> Decision {
-        let to = self.limits().clamp(asks);
+    fn grow(&self, needed: u32, readings: Vec<Reading>) -> Decision {
+        let to = self.limits().clamp(needed);
         if to <= self.desired {
             return self.hold(Hold::AtMaximum, readings);
         }
         self.decision(to, Cause::Grew, readings)
     }
 
-    fn shrink(&self, asks: u32, readings: Vec<Reading>) -> Decision {
-        let to = asks.max(self.least());
+    fn shrink(&self, needed: u32, readings: Vec<Reading>) -> Decision {
+        let to = needed.max(self.lowest());
         if to >= self.desired {
             return self.hold(Hold::Steady, readings);
         }
@@ -135,18 +136,20 @@ impl DecisionInput<'_> {
 
     /// Returns a hold until `wait` has passed after `since`. A time in the future, from a clock
     /// that was ahead, counts as now.
-    fn resting(&self, since: Option<Time>, wait: Millis) -> Option<Hold> {
-        let rest = Millis(wait.0.saturating_sub(self.now.since(since?).0));
-        (rest.0 > 0).then_some(Hold::Grace { remaining: rest })
+    fn waiting_for(&self, since: Option<Time>, wait: Millis) -> Option<Hold> {
+        let remaining = Millis(wait.0.saturating_sub(self.now.since(since?).0));
+        (remaining.0 > 0).then_some(Hold::Grace { remaining })
     }
 
     /// Returns a hold if the usage samples in `window` are too incomplete to scale down.
-    fn unsound_usage(&self, window: Millis) -> Option<Hold> {
+    fn usage_hold(&self, window: Millis) -> Option<Hold> {
         let Coverage {
             fresh, expected, ..
         } = self.frontends;
-        if self.frontends.age(self.now) < SETTLED {
-            return self.frontends.incomplete(SETTLED.max(window), self.now);
+        if self.frontends.age(self.now) < CONNECT_TIME {
+            return self
+                .frontends
+                .incomplete(CONNECT_TIME.max(window), self.now);
         }
         if fresh < expected.max(self.ready) {
             let expected = expected.max(self.ready);
@@ -159,12 +162,14 @@ impl DecisionInput<'_> {
     }
 
     /// Returns a hold if the traffic samples in `window` are too incomplete to scale down.
-    fn unsound_traffic(&self, window: Millis) -> Option<Hold> {
+    fn traffic_hold(&self, window: Millis) -> Option<Hold> {
         let Coverage {
             fresh, expected, ..
         } = self.ingresses;
-        if self.ingresses.age(self.now) < SETTLED {
-            return self.ingresses.incomplete(SETTLED.max(window), self.now);
+        if self.ingresses.age(self.now) < CONNECT_TIME {
+            return self
+                .ingresses
+                .incomplete(CONNECT_TIME.max(window), self.now);
         }
         if fresh < expected || expected == 0 {
             return Some(Hold::MissingIngressReports {
@@ -198,13 +203,13 @@ impl Coverage {
 
     /// Returns a hold if `window` is not yet filled or has a gap.
     fn incomplete(&self, window: Millis, now: Time) -> Option<Hold> {
-        let rest = |since: Option<Time>| {
+        let remaining = |since: Option<Time>| {
             let age = since.map_or(Millis(0), |since| now.since(since));
-            Some(Millis(window.0.saturating_sub(age.0))).filter(|rest| rest.0 > 0)
+            Some(Millis(window.0.saturating_sub(age.0))).filter(|remaining| remaining.0 > 0)
         };
-        if let Some(rest) = rest(self.first) {
-            return Some(Hold::Filling { remaining: rest });
+        if let Some(remaining) = remaining(self.first) {
+            return Some(Hold::Filling { remaining });
         }
-        rest(self.complete_since).map(|rest| Hold::Gap { remaining: rest })
+        remaining(self.complete_since).map(|remaining| Hold::Gap { remaining })
     }
 }

@@ -237,13 +237,13 @@ impl ScalingHistory {
             None => !quiet,
             Some(last) => {
                 let obstacle = matches!(last.cause, Cause::Held(before) if before != Hold::Steady);
-                let rested = decision.at.since(last.at) >= BETWEEN_HOLDS;
-                let news = !last.cause.is_same_kind(decision.cause);
-                rested && news && (obstacle && hold == Hold::Steady || !quiet)
+                let interval_passed = decision.at.since(last.at) >= MIN_HOLD_INTERVAL;
+                let is_new = !last.cause.is_same_kind(decision.cause);
+                interval_passed && is_new && (obstacle && hold == Hold::Steady || !quiet)
             }
         }
     }
 }
 
 /// The minimum time from the last recorded decision to a recorded hold.
-const BETWEEN_HOLDS: Millis = Millis::seconds(60);
+const MIN_HOLD_INTERVAL: Millis = Millis::seconds(60);

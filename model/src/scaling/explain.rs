@@ -1,7 +1,7 @@
 //! The current autoscaling metrics and decision, for `env autoscaling describe`.
 
 use super::{
-    Coverage, Decision, Policy, ServiceSignals, Signal, Size, Target, Totals, question::Subject,
+    Coverage, Decision, Policy, ServiceSignals, Signal, Size, Target, Totals, subject::Subject,
 };
 use crate::{
     State, Time,
@@ -73,7 +73,7 @@ pub struct Point {
 #[must_use]
 pub fn explain(
     state: &State,
-    load: &Observations,
+    observations: &Observations,
     loaded: &LoadedKey,
     service: &ServiceName,
     now: Time,
@@ -85,26 +85,28 @@ pub fn explain(
     let ready = state
         .group(loaded, service)
         .map_or(0, |group| group.healthy());
-    let nothing = ServiceSignals::default();
-    let signals = load.signals.of(loaded, service).unwrap_or(&nothing);
-    let ingresses = Ingresses::of(state, load, now);
-    let subject = Subject::of(state, load, &ingresses, loaded, service, now);
+    let empty = ServiceSignals::default();
+    let signals = observations.signals.of(loaded, service).unwrap_or(&empty);
+    let ingresses = Ingresses::of(state, observations, now);
+    let subject = Subject::of(state, observations, &ingresses, loaded, service, now);
     let decision = subject.as_ref().ok().map(Subject::decide);
     let next = match (&subject, &decision) {
         (Err(why), _) => why.to_string(),
         (_, Some(decision)) => super::line::next(decision),
         (Ok(_), None) => String::new(),
     };
-    let heard = subject.as_ref().ok().map(|s| (s.frontends, s.ingresses));
-    let (frontends, ingresses) = heard.unwrap_or_default();
+    let coverage = subject.as_ref().ok().map(|s| (s.frontends, s.ingresses));
+    let (frontends, ingresses) = coverage.unwrap_or_default();
     let group = state.group(loaded, service);
-    let heard_of = group.into_iter().flat_map(|group| group.ready());
-    let past = of.scaling.get(service);
+    let ready_ids = group.into_iter().flat_map(|group| group.ready());
+    let history = of.scaling.get(service);
     Some(Explanation {
         frontends,
         ingresses,
-        last_usage: heard_of.filter_map(|id| load.signals.last_usage(id)).max(),
-        last_traffic: load.signals.last_traffic(),
+        last_usage: ready_ids
+            .filter_map(|id| observations.signals.last_usage(id))
+            .max(),
+        last_traffic: observations.signals.last_traffic(),
         policy: super::policy_of(of, service, settings),
         bounds: of.bounds(service, settings),
         size,
@@ -114,8 +116,8 @@ pub fn explain(
         measures: measures(signals, size, ready, now),
         p95_usec: signals.p95_usec(now),
         history: signals.history(now).map(point).collect(),
-        decisions: past
-            .map(|past| past.decisions.iter().rev().cloned().collect())
+        decisions: history
+            .map(|history| history.decisions.iter().rev().cloned().collect())
             .unwrap_or_default(),
         next,
     })

@@ -33,8 +33,8 @@ impl fmt::Display for Decision {
         }
         write!(f, "; {} ready", self.ready)?;
         // That hold already includes the number.
-        let said = matches!(self.cause, Cause::Held(Hold::MissingFrontendReports { .. }));
-        if self.unreported > 0 && !said {
+        let included = matches!(self.cause, Cause::Held(Hold::MissingFrontendReports { .. }));
+        if self.unreported > 0 && !included {
             write!(f, ", {} of them unheard", self.unreported)?;
         }
         write!(f, ", bounds {} to {}", self.bounds.min, self.bounds.max)
@@ -124,13 +124,13 @@ pub(super) struct Thousandths(pub(super) u64);
 
 impl fmt::Display for Thousandths {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (whole, rest) = (self.0 / 1000, self.0 % 1000);
-        match rest {
+        let (whole, remaining) = (self.0 / 1000, self.0 % 1000);
+        match remaining {
             0 => write!(f, "{whole}"),
             // Large values are rounded to integers.
-            _ if whole >= 100 => write!(f, "{}", whole + u64::from(rest >= 500)),
+            _ if whole >= 100 => write!(f, "{}", whole + u64::from(remaining >= 500)),
             _ => {
-                let digits = format!("{rest:03}");
+                let digits = format!("{remaining:03}");
                 write!(f, "{whole}.{}", digits.trim_end_matches('0'))
             }
         }
@@ -146,10 +146,12 @@ impl fmt::Display for Signal {
 /// Describes the effect that a decision would have.
 pub(super) fn next(decision: &Decision) -> String {
     let Decision { from, to, .. } = decision;
+    let frontends = format!("{to} frontend{}", if *to == 1 { "" } else { "s" });
     match decision.cause {
-        Cause::Grew => format!("it grows from {from} to {to}"),
-        Cause::Shrank => format!("it shrinks from {from} to {to}"),
-        Cause::Bounded => format!("it is brought within its bounds, from {from} to {to}"),
-        Cause::Held(hold) => format!("it stays at {to}: {hold}"),
+        Cause::Grew => format!("scale up from {from} to {frontends}"),
+        Cause::Shrank => format!("scale down from {from} to {frontends}"),
+        Cause::Bounded => format!("scale from {from} to {frontends} to stay within the bounds"),
+        Cause::Held(Hold::Steady) => format!("no change ({frontends})"),
+        Cause::Held(hold) => format!("no change ({frontends}): {hold}"),
     }
 }

@@ -133,12 +133,12 @@ impl Target {
     /// Returns the part of the cooldown for which samples are kept.
     #[must_use]
     pub fn lookback(&self) -> Millis {
-        self.cooldown.min(REMEMBERED)
+        self.cooldown.min(MAX_LOOKBACK)
     }
 }
 
 /// How far back the peak load is known.
-const REMEMBERED: Millis = Millis::seconds(300);
+const MAX_LOOKBACK: Millis = Millis::seconds(300);
 
 /// A load within this percentage of the target does not change the count.
 pub const TOLERANCE_PERCENT: u32 = 10;
@@ -181,8 +181,8 @@ impl Policy {
             concurrency,
             cooldown,
         } = *own;
-        let aims = [cpu_percent, memory_percent, rps, concurrency];
-        if aims.iter().any(Option::is_some) {
+        let targets = [cpu_percent, memory_percent, rps, concurrency];
+        if targets.iter().any(Option::is_some) {
             return Self::Target(Target {
                 cpu_percent,
                 memory_percent,
@@ -217,8 +217,8 @@ impl Policy {
 
 /// Returns the policy of a service of a loaded release.
 pub(crate) fn policy_of(loaded: &Loaded, service: &ServiceName, settings: &Settings) -> Policy {
-    let described = loaded.manifest.services.get(service);
-    let own = described.map(|service| service.targets).unwrap_or_default();
+    let spec = loaded.manifest.services.get(service);
+    let own = spec.map(|service| service.targets).unwrap_or_default();
     Policy::of(&settings.autoscaling, &own)
 }
 

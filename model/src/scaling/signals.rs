@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
 
-use super::{ServiceSignals, Totals, window::SETTLED};
+use super::{ServiceSignals, Totals, window::CONNECT_TIME};
 use crate::{
     State, Time,
     ids::{FrontendId, LoadedKey, NodeId, ServiceName},
@@ -66,13 +66,13 @@ pub struct Signals {
     /// The time of the first traffic report.
     first_traffic: Option<Time>,
     /// The time since which no traffic report is missing.
-    whole_traffic: Option<Time>,
+    traffic_complete_since: Option<Time>,
     next_number: u32,
     /// The services with new samples since the last snapshot.
-    news: OrdSet<u32>,
+    updated: OrdSet<u32>,
     /// In a snapshot: the services that the plan must evaluate.
     due: OrdSet<u32>,
-    looked: Time,
+    last_snapshot: Time,
     /// The position of the periodic sweep over all services.
     cursor: u32,
 }
@@ -92,7 +92,7 @@ struct Sample {
     at: Time,
     cpu_usec: u64,
     /// The highest value of `cpu_usec` so far.
-    most_usec: u64,
+    max_usec: u64,
     memory_bytes: u64,
     /// Whether it was ready when the sample was taken.
     ready: bool,
@@ -105,10 +105,10 @@ impl Sample {
 
     /// For two inconsistent samples: whether `later` becomes the new baseline. It does if only the
     /// node's clock jumped, or if this sample is too old.
-    fn is_worth_less_than(&self, later: &Self) -> bool {
+    fn is_superseded_by(&self, later: &Self) -> bool {
         let elapsed = later.at.since(self.at);
         let counted = later.cpu_usec.checked_sub(self.cpu_usec);
-        counted.is_some_and(|usec| is_possible(usec, elapsed)) || elapsed > LONGEST_BRIDGE
+        counted.is_some_and(|usec| is_possible(usec, elapsed)) || elapsed > MAX_USAGE_GAP
     }
 }
 
@@ -119,18 +119,18 @@ pub const MAX_SAMPLE_AGE: Millis = Millis::seconds(5);
 pub const SWEEP_INTERVAL: Millis = Millis::seconds(5);
 
 /// After a longer gap, the requests in an ingress report cannot be assigned to a time.
-const LONGEST_GAP: Millis = Millis::seconds(10);
+const MAX_TRAFFIC_GAP: Millis = Millis::seconds(10);
 
 /// After a longer gap, the CPU time in a sample cannot be assigned to a time. Shorter gaps are
 /// interpolated, so that scaling up works despite irregular reports.
-const LONGEST_BRIDGE: Millis = Millis::seconds(60);
+const MAX_USAGE_GAP: Millis = Millis::seconds(60);
 
 /// How much the interval between two samples may differ between the clocks of the node and the
 /// leader, including network delay.
-const LONGEST_DRIFT: Millis = Millis::seconds(10);
+const MAX_DRIFT: Millis = Millis::seconds(10);
 
 /// More CPU use than this is implausible.
-const MOST_CORES: u64 = 4096;
+const MAX_CORES: u64 = 4096;
 
 impl Signals {
     /// Returns an empty store for a leader that was elected at `since`.
@@ -138,7 +138,7 @@ impl Signals {
     pub fn new(since: Time) -> Self {
         Self {
             since,
-            looked: since,
+            last_snapshot: since,
             ..Self::default()
         }
     }
@@ -171,7 +171,7 @@ impl Signals {
             sampled: usage.sampled,
             at,
             cpu_usec: usage.cpu_usec,
-            most_usec: before.map_or(0, |b| b.most_usec).max(usage.cpu_usec),
+            max_usec: before.map_or(0, |b| b.max_usec).max(usage.cpu_usec),
             memory_bytes: usage.memory_bytes,
             // Once set, the flag stays set, which saves the lookup.
             ready: before.is_some_and(|before| before.ready) || is_ready(state, usage.frontend),
@@ -208,14 +208,14 @@ impl Signals {
                     signals.mark_usage_missing(at);
                     // Do not use an implausible sample as the baseline: the return to normal values
                     // would look like load.
-                    if !before.is_worth_less_than(&sample) {
+                    if !before.is_superseded_by(&sample) {
                         return;
                     }
                 }
             },
         }
         self.frontends.insert(usage.frontend, sample);
-        self.news.insert(service);
+        self.updated.insert(service);
     }
 
     /// Records the report of an ingress process.
@@ -230,10 +230,10 @@ impl Signals {
         let before = self.ingresses.insert((node, process), at);
         let from = before.filter(|before| {
             let gap = at.since(*before);
-            *before <= at && gap <= LONGEST_GAP
+            *before <= at && gap <= MAX_TRAFFIC_GAP
         });
         let Some(from) = from else {
-            self.miss_traffic(at);
+            self.mark_traffic_missing(at);
             return;
         };
         let elapsed = at.since(from).0;
@@ -260,19 +260,19 @@ impl Signals {
             };
             signals.add(from, at, &flow);
             signals.add_latency(at, &report.latency);
-            self.news.insert(service);
+            self.updated.insert(service);
         }
     }
 
     /// Records a gap in the traffic reports before `at`, which prevents scaling down until it has
     /// left the windows. The counts of other ingresses are kept.
-    fn miss_traffic(&mut self, at: Time) {
+    fn mark_traffic_missing(&mut self, at: Time) {
         let first = *self.first_traffic.get_or_insert(at);
-        if at.since(first) <= SETTLED {
+        if at.since(first) <= CONNECT_TIME {
             // Ingresses connect to a new leader one by one. The windows begin with the last.
             self.first_traffic = Some(first.max(at));
         }
-        self.whole_traffic = self.whole_traffic.max(Some(at));
+        self.traffic_complete_since = self.traffic_complete_since.max(Some(at));
     }
 
     /// Returns the number of a frontend's service if that can be autoscaled. If `node` is set, the
@@ -284,8 +284,8 @@ impl Signals {
         frontend: FrontendId,
     ) -> Option<u32> {
         let frontend = state.frontends.get(&frontend)?;
-        let told_by_another = node.is_some_and(|node| node != frontend.node);
-        if told_by_another || !is_elastic(state, &frontend.loaded, &frontend.service) {
+        let wrong_node = node.is_some_and(|node| node != frontend.node);
+        if wrong_node || !is_elastic(state, &frontend.loaded, &frontend.service) {
             return None;
         }
         let key = (frontend.loaded.clone(), frontend.service.clone());
@@ -321,7 +321,7 @@ impl Signals {
         for service in services {
             if let Some(number) = self.numbers.remove(&service) {
                 self.services.remove(&number);
-                self.news.remove(&number);
+                self.updated.remove(&number);
                 self.due.remove(&number);
             }
         }
@@ -343,8 +343,8 @@ impl Signals {
     /// snapshot's [`Self::due`] has those services and the next ones of a sweep that visits every
     /// service once per [`SWEEP_INTERVAL`].
     pub fn snapshot(&mut self, now: Time) -> Self {
-        let mut due = std::mem::take(&mut self.news);
-        let elapsed = now.since(self.looked).0.min(SWEEP_INTERVAL.0);
+        let mut due = std::mem::take(&mut self.updated);
+        let elapsed = now.since(self.last_snapshot).0.min(SWEEP_INTERVAL.0);
         let share = (self.services.len() as u64 * elapsed).div_ceil(SWEEP_INTERVAL.0);
         for _ in 0..share {
             let next = self.services.get_next(&self.cursor);
@@ -355,7 +355,7 @@ impl Signals {
             due.insert(*number);
             self.cursor = number.wrapping_add(1);
         }
-        self.looked = now;
+        self.last_snapshot = now;
         Self {
             due,
             ..self.clone()
@@ -365,7 +365,7 @@ impl Signals {
     /// Whether any service has new samples since the last snapshot.
     #[must_use]
     pub fn has_updates(&self) -> bool {
-        !self.news.is_empty()
+        !self.updated.is_empty()
     }
 
     /// Returns the services to evaluate, in the order of their first sample.
@@ -412,7 +412,7 @@ impl Signals {
     #[must_use]
     pub fn is_ingress_fresh(&self, node: NodeId, now: Time) -> bool {
         let mut of_node = self.ingresses.range((node, 0)..=(node, u64::MAX));
-        of_node.any(|(_, heard)| now.since(*heard) <= MAX_SAMPLE_AGE)
+        of_node.any(|(_, last_seen)| now.since(*last_seen) <= MAX_SAMPLE_AGE)
     }
 
     /// Returns the time of the last report of any ingress.
@@ -424,7 +424,7 @@ impl Signals {
     /// Returns the time of the first traffic report, and the time since which none is missing.
     #[must_use]
     pub fn traffic_since(&self) -> Option<(Time, Time)> {
-        self.first_traffic.zip(self.whole_traffic)
+        self.first_traffic.zip(self.traffic_complete_since)
     }
 
     /// Estimates the memory use in bytes, assuming that tree nodes are half full.
@@ -448,7 +448,7 @@ fn is_elastic(state: &State, key: &LoadedKey, service: &ServiceName) -> bool {
 }
 
 fn is_possible(cpu_usec: u64, elapsed: Millis) -> bool {
-    cpu_usec <= elapsed.0.saturating_mul(1000 * MOST_CORES)
+    cpu_usec <= elapsed.0.saturating_mul(1000 * MAX_CORES)
 }
 
 fn is_ready(state: &State, frontend: FrontendId) -> bool {
@@ -465,8 +465,8 @@ fn between(before: &Sample, after: &Sample) -> Option<(Time, Totals)> {
     let drift = elapsed.0.abs_diff(after.at.since(before.at).0);
     let possible = is_possible(cpu_usec, elapsed);
     // A counter that dropped and then recovered does not indicate CPU use.
-    let returned = before.cpu_usec < before.most_usec && after.cpu_usec >= before.most_usec;
-    let late = elapsed > LONGEST_BRIDGE || drift > LONGEST_DRIFT.0;
+    let returned = before.cpu_usec < before.max_usec && after.cpu_usec >= before.max_usec;
+    let late = elapsed > MAX_USAGE_GAP || drift > MAX_DRIFT.0;
     if !forward || late || !possible || returned {
         return None;
     }

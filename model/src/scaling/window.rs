@@ -67,14 +67,14 @@ pub struct ServiceSignals {
     /// The time of the first usage sample.
     first_usage: Option<Time>,
     /// The time since which no usage sample is missing.
-    whole_usage: Option<Time>,
+    usage_complete_since: Option<Time>,
     latency: Latency,
 }
 
 const SECOND: u64 = 1000;
 const TEN: u64 = 10 * SECOND;
 /// All sources should have reported within this time after the first one. Earlier gaps are ignored.
-pub(super) const SETTLED: Millis = Millis::seconds(10);
+pub(super) const CONNECT_TIME: Millis = Millis::seconds(10);
 /// One more than the windows need, because the current bucket is incomplete and not read.
 const SECONDS: usize = 61;
 const TENS: usize = 37;
@@ -85,7 +85,7 @@ impl Default for ServiceSignals {
             seconds: Ring::new(SECOND, SECONDS),
             tens: Ring::new(TEN, TENS),
             first_usage: None,
-            whole_usage: None,
+            usage_complete_since: None,
             latency: Latency::default(),
         }
     }
@@ -103,31 +103,31 @@ impl ServiceSignals {
         }
         let from = Time(from.0.min(to.0));
         let length = to.since(from).0;
-        let mut rest = *flow;
+        let mut remainder = *flow;
         let mut done = 0;
         // Skip the part that is older than the windows.
         let mut start = from.0.max(to.0.saturating_sub(Self::RETENTION.0));
         let skipped = start - from.0;
         if skipped > 0 {
-            rest.take(&flow.share(skipped, length));
+            remainder.take(&flow.share(skipped, length));
             done = skipped;
         }
         while length > 0 && start / SECOND < to.0 / SECOND {
             let end = (start / SECOND + 1) * SECOND;
             let part = flow.share(end - start, length);
             self.put(Time(start), &part);
-            rest.take(&part);
+            remainder.take(&part);
             done += end - start;
             start = end;
         }
-        debug_assert!(done <= length, "more was counted than there is");
+        debug_assert!(done <= length, "the parts exceed the interval");
         // The remainder, including rounding errors, goes to the last millisecond of the interval.
         self.put(
             Time(
                 to.0.saturating_sub(u64::from(length > 0))
                     .max(start.min(to.0)),
             ),
-            &rest,
+            &remainder,
         );
     }
 
@@ -139,24 +139,25 @@ impl ServiceSignals {
     /// Starts the windows at `at` if this is the first sample.
     pub fn mark_usage_reported(&mut self, at: Time) {
         self.first_usage.get_or_insert(at);
-        self.whole_usage.get_or_insert(at);
+        self.usage_complete_since.get_or_insert(at);
     }
 
     /// Records a gap in the usage samples before `at`, which prevents scaling down until it has
     /// left the windows.
     pub fn mark_usage_missing(&mut self, at: Time) {
         let first = *self.first_usage.get_or_insert(at);
-        if at.since(first) <= SETTLED {
+        if at.since(first) <= CONNECT_TIME {
             // Agents connect to a new leader one by one. The windows begin with the last.
             self.first_usage = Some(first.max(at));
         }
-        self.whole_usage = Some(self.whole_usage.map_or(at, |whole| whole.max(at)));
+        self.usage_complete_since =
+            Some(self.usage_complete_since.map_or(at, |whole| whole.max(at)));
     }
 
     /// Returns the time of the first usage sample, and the time since which none is missing.
     #[must_use]
     pub fn usage_since(&self) -> Option<(Time, Time)> {
-        self.first_usage.zip(self.whole_usage)
+        self.first_usage.zip(self.usage_complete_since)
     }
 
     /// Adds a latency histogram: numbers of buckets (`fleet.internal.FrontendLoad`) and counts.
@@ -214,7 +215,7 @@ impl ServiceSignals {
         sum.tens.merge(&other.tens);
         // A release without samples has no ready frontends, so the other's times apply.
         sum.first_usage = earliest(self.first_usage, other.first_usage);
-        sum.whole_usage = earliest(self.whole_usage, other.whole_usage);
+        sum.usage_complete_since = earliest(self.usage_complete_since, other.usage_complete_since);
         sum.latency.merge(&other.latency);
         sum
     }
@@ -276,8 +277,8 @@ impl Ring {
     }
 
     fn at(&self, number: u64) -> Totals {
-        let there = number <= self.newest && self.newest - number < self.buckets.len() as u64;
-        if there {
+        let retained = number <= self.newest && self.newest - number < self.buckets.len() as u64;
+        if retained {
             self.buckets[self.slot(number)]
         } else {
             Totals::default()
@@ -381,24 +382,24 @@ impl Latency {
             .flat_map(|c| c.iter())
             .map(|c| u64::from(*c))
             .sum();
-        let mut rest = (total * percent).div_ceil(100);
+        let mut remaining = (total * percent).div_ceil(100);
         let of = |bucket: usize| -> u64 {
             let counts = counted.iter().filter_map(|c| c.get(bucket));
             counts.map(|count| u64::from(*count)).sum()
         };
         for bucket in 0..LATENCY_BUCKETS as usize {
             let count = of(bucket);
-            if count > 0 && count >= rest {
-                return Some(longest_of(bucket as u64));
+            if count > 0 && count >= remaining {
+                return Some(upper_bound(bucket as u64));
             }
-            rest = rest.saturating_sub(count);
+            remaining = remaining.saturating_sub(count);
         }
         None
     }
 }
 
 /// The longest latency a bucket holds, in microseconds (`fleet.internal.FrontendLoad`).
-fn longest_of(bucket: u64) -> u64 {
+fn upper_bound(bucket: u64) -> u64 {
     if bucket < 4 {
         return bucket;
     }

@@ -18,10 +18,10 @@ pub struct Group {
     /// The slots with several wanted frontends, or with one that is neither healthy nor starting.
     unsettled: OrdSet<u32>,
     /// The wanted frontends that are not healthy, and whether each is still starting.
-    ailing: OrdMap<FrontendId, bool>,
+    not_healthy: OrdMap<FrontendId, bool>,
     /// The number of all frontends, wanted or not.
     members: u32,
-    there: u32,
+    live: u32,
     kept: u32,
     healthy: u32,
 }
@@ -29,7 +29,7 @@ pub struct Group {
 impl Group {
     pub(super) fn add(&mut self, frontend: &Frontend) {
         self.members += 1;
-        self.there += u32::from(frontend.is_live());
+        self.live += u32::from(frontend.is_live());
         self.healthy += u32::from(frontend.healthy());
         if frontend.desired != Desired::Run {
             return;
@@ -40,15 +40,15 @@ impl Group {
             .or_default()
             .insert(frontend.id);
         if frontend.observed.phase != Phase::Healthy {
-            let on_its_way = frontend.observed.phase < Phase::Healthy;
-            self.ailing.insert(frontend.id, on_its_way);
+            let starting = frontend.observed.phase < Phase::Healthy;
+            self.not_healthy.insert(frontend.id, starting);
         }
-        self.judge(frontend.slot);
+        self.update_unsettled(frontend.slot);
     }
 
     pub(super) fn remove(&mut self, frontend: &Frontend) {
         self.members -= 1;
-        self.there -= u32::from(frontend.is_live());
+        self.live -= u32::from(frontend.is_live());
         self.healthy -= u32::from(frontend.healthy());
         if frontend.desired != Desired::Run {
             return;
@@ -60,14 +60,14 @@ impl Group {
                 self.slots.remove(&frontend.slot);
             }
         }
-        self.ailing.remove(&frontend.id);
-        self.judge(frontend.slot);
+        self.not_healthy.remove(&frontend.id);
+        self.update_unsettled(frontend.slot);
     }
 
-    fn judge(&mut self, slot: u32) {
+    fn update_unsettled(&mut self, slot: u32) {
         let settled = self.slots.get(&slot).is_none_or(|held| {
-            let calm = |id: &FrontendId| self.ailing.get(id).is_none_or(|on_its_way| *on_its_way);
-            held.len() == 1 && held.iter().all(calm)
+            let ok = |id: &FrontendId| self.not_healthy.get(id).is_none_or(|starting| *starting);
+            held.len() == 1 && held.iter().all(ok)
         });
         if settled {
             self.unsettled.remove(&slot);
@@ -79,7 +79,7 @@ impl Group {
     /// Returns the number of frontends that have not ended and are not lost.
     #[must_use]
     pub fn live(&self) -> u32 {
-        self.there
+        self.live
     }
 
     /// Returns the number of live frontends that are wanted.
@@ -102,7 +102,7 @@ impl Group {
     /// Returns the healthy frontends that are wanted, by slot.
     pub fn ready(&self) -> impl Iterator<Item = FrontendId> {
         let wanted = self.slots.values().flatten().copied();
-        wanted.filter(|id| !self.ailing.contains_key(id))
+        wanted.filter(|id| !self.not_healthy.contains_key(id))
     }
 
     /// Returns the slots with wanted frontends.
@@ -112,7 +112,7 @@ impl Group {
 
     /// Returns the wanted frontends that are not healthy, oldest first.
     pub fn not_healthy(&self) -> impl Iterator<Item = FrontendId> {
-        self.ailing.keys().copied()
+        self.not_healthy.keys().copied()
     }
 
     /// Returns the slots that need attention, in order.

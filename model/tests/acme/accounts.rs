@@ -7,53 +7,53 @@ use fleet_model::{
     command::{AcmeChange, AcmeFailed, Code, NewManaged},
 };
 
-use super::world::{CA, World, wish};
+use super::fixture::{CA, Fixture, request};
 
 #[test]
-fn accounts_that_nobody_uses_make_room() {
-    let mut world = World::new();
+fn unused_accounts_are_evicted_at_the_limit() {
+    let mut fixture = Fixture::new();
     let from = |name: &str, number: usize| {
         AcmeChange::Manage(NewManaged {
             replace: name == "shop",
             directory: format!("https://ca-{number}.test/").into(),
-            ..wish(name, &["shop.test"])
+            ..request(name, &["shop.test"])
         })
     };
-    world.wish("shop", &["shop.test"]);
+    fixture.request("shop", &["shop.test"]);
     for number in 0..2 * MAX_ACCOUNTS {
-        world.change(from("shop", number)).unwrap();
+        fixture.change(from("shop", number)).unwrap();
     }
     // `shop` already uses one account.
     for number in 1..MAX_ACCOUNTS {
-        world
+        fixture
             .change(from(&format!("shop-{number}"), number))
             .unwrap();
     }
-    let refused = world.change(from("one-more", 0)).unwrap_err();
+    let refused = fixture.change(from("one-more", 0)).unwrap_err();
     assert_eq!(refused.code, Code::LimitReached);
 }
 
 #[test]
-fn an_account_begins_no_more_orders_than_an_authority_bears() {
-    let mut world = World::new();
+fn an_account_respects_the_rate_limit_for_orders() {
+    let mut fixture = Fixture::new();
     let many = ORDERS_PER_WINDOW + 10;
     for number in 0..many {
-        world.wish(&format!("shop-{number}"), &["shop.test"]);
+        fixture.request(&format!("shop-{number}"), &["shop.test"]);
     }
-    let first = world.now;
+    let first = fixture.now;
     let mut times = Vec::new();
     while times.len() < usize::try_from(many).unwrap() {
-        world.settle();
-        let state = &world.checked.state;
-        let under_way: Vec<_> = state.orders().map(|(c, _, _)| c.name.clone()).collect();
-        if under_way.is_empty() {
+        fixture.settle();
+        let state = &fixture.checked.state;
+        let in_progress: Vec<_> = state.orders().map(|(c, _, _)| c.name.clone()).collect();
+        if in_progress.is_empty() {
             let due = state.managed().filter_map(|(c, _)| state.order_due(c));
-            world.now = due.min().unwrap();
+            fixture.now = due.min().unwrap();
             continue;
         }
-        for name in under_way {
-            world.fulfil(&name, 90);
-            times.push(world.now);
+        for name in in_progress {
+            fixture.complete(&name, 90);
+            times.push(fixture.now);
         }
     }
     let early = times.iter().filter(|at| at.since(first) < WINDOW).count();
@@ -61,24 +61,24 @@ fn an_account_begins_no_more_orders_than_an_authority_bears() {
 }
 
 #[test]
-fn an_account_that_is_not_known_is_made_anew() {
-    let mut world = World::new();
-    world.wish("shop", &["shop.test"]);
-    let register = |world: &mut World, assumed| {
-        world.change(AcmeChange::Register {
+fn an_unknown_account_is_registered_again() {
+    let mut fixture = Fixture::new();
+    fixture.request("shop", &["shop.test"]);
+    let register = |fixture: &mut Fixture, assumed| {
+        fixture.change(AcmeChange::Register {
             directory: CA.into(),
             sealed: [9].into(),
             assumed,
         })
     };
-    let revision = world.checked.state.accounts[CA].revision;
-    register(&mut world, revision).unwrap();
+    let revision = fixture.checked.state.accounts[CA].revision;
+    register(&mut fixture, revision).unwrap();
     for stale in [revision, 0] {
-        assert_eq!(register(&mut world, stale).unwrap_err().code, Code::Stale);
+        assert_eq!(register(&mut fixture, stale).unwrap_err().code, Code::Stale);
     }
-    world.settle();
-    let order = world.order("shop").unwrap().id;
-    world
+    fixture.settle();
+    let order = fixture.order("shop").unwrap().id;
+    fixture
         .change(AcmeChange::Fail(AcmeFailed {
             name: "shop".into(),
             order,
@@ -88,22 +88,22 @@ fn an_account_that_is_not_known_is_made_anew() {
             refused: BTreeSet::new(),
         }))
         .unwrap();
-    assert!(world.checked.state.accounts[CA].sealed.is_none());
-    register(&mut world, revision).unwrap();
+    assert!(fixture.checked.state.accounts[CA].sealed.is_none());
+    register(&mut fixture, revision).unwrap();
     // A new host keeps the account.
-    let mut anew = wish("shop", &["other.test"]);
-    anew.replace = true;
-    world.change(AcmeChange::Manage(anew.clone())).unwrap();
-    assert!(world.checked.state.accounts[CA].sealed.is_some());
+    let mut changed = request("shop", &["other.test"]);
+    changed.replace = true;
+    fixture.change(AcmeChange::Manage(changed.clone())).unwrap();
+    assert!(fixture.checked.state.accounts[CA].sealed.is_some());
     // A new contact address needs a new account. Its orders restart without counting as failed.
-    world.wish("other", &["third.test"]);
-    world.settle();
-    world.place("other");
-    let before = world.order("other").unwrap().id;
-    anew.email = Some("others@shop.test".to_owned());
-    world.change(AcmeChange::Manage(anew)).unwrap();
-    assert!(world.checked.state.accounts[CA].sealed.is_none());
-    assert_eq!(world.checked.state.challenge_responses().count(), 0);
-    world.settle();
-    assert!(world.order("other").unwrap().id > before);
+    fixture.request("other", &["third.test"]);
+    fixture.settle();
+    fixture.place("other");
+    let before = fixture.order("other").unwrap().id;
+    changed.email = Some("others@shop.test".to_owned());
+    fixture.change(AcmeChange::Manage(changed)).unwrap();
+    assert!(fixture.checked.state.accounts[CA].sealed.is_none());
+    assert_eq!(fixture.checked.state.challenge_responses().count(), 0);
+    fixture.settle();
+    assert!(fixture.order("other").unwrap().id > before);
 }

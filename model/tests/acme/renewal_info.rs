@@ -10,22 +10,22 @@ use fleet_model::{
     time::Millis,
 };
 
-use super::world::{DAY, World};
+use super::fixture::{DAY, Fixture};
 
 /// A certificate for 90 days, issued on day 1,000.
-fn issued(level: FormatLevel) -> World {
-    let mut world = World::new();
-    world.checked.state.format = level;
-    world.wish("shop", &["shop.test"]);
-    world.settle();
-    world.fulfil("shop", 90);
-    world
+fn issued(level: FormatLevel) -> Fixture {
+    let mut fixture = Fixture::new();
+    fixture.checked.state.format = level;
+    fixture.request("shop", &["shop.test"]);
+    fixture.settle();
+    fixture.complete("shop", 90);
+    fixture
 }
 
-fn suggestion(world: &World, days: Range<u64>) -> AcmeChange {
+fn suggestion(fixture: &Fixture, days: Range<u64>) -> AcmeChange {
     AcmeChange::SetRenewalWindow {
         name: "shop".into(),
-        route_version: world.checked.state.certificates["shop"].route_version,
+        route_version: fixture.checked.state.certificates["shop"].route_version,
         window: RenewalWindow {
             start: Time(days.start * DAY),
             end: Time(days.end * DAY),
@@ -36,32 +36,32 @@ fn suggestion(world: &World, days: Range<u64>) -> AcmeChange {
 
 #[test]
 fn the_window_decides_but_causes_neither_a_loop_nor_an_expiry() {
-    let mut world = issued(FormatLevel::V2);
+    let mut fixture = issued(FormatLevel::V2);
     for (days, expected) in [
         (1_010..1_012, 1_010 * DAY..=1_012 * DAY),
         (1_070..1_072, 1_070 * DAY..=1_072 * DAY),
         (1..2, 1_000 * DAY + DAY / 24..=1_000 * DAY + DAY / 24),
         (2_000..2_001, 1_080 * DAY..=1_080 * DAY),
     ] {
-        world.change(suggestion(&world, days)).unwrap();
-        let due = world.due("shop").0;
+        fixture.change(suggestion(&fixture, days)).unwrap();
+        let due = fixture.due("shop").0;
         assert!(expected.contains(&due), "{due} is not in {expected:?}");
     }
-    assert!(world.last_event().ends_with("https://ca.test/incident"));
-    let empty = world.change(suggestion(&world, 5..5));
+    assert!(fixture.last_event().ends_with("https://ca.test/incident"));
+    let empty = fixture.change(suggestion(&fixture, 5..5));
     assert_eq!(empty.unwrap_err().code, Code::InvalidValue);
 }
 
 #[test]
 fn a_window_does_not_apply_to_the_next_certificate() {
-    let mut world = issued(FormatLevel::V2);
-    let past = suggestion(&world, 1..2);
-    world.change(past.clone()).unwrap();
-    world.now = Time(1_001 * DAY);
-    world.settle();
-    world.fulfil("shop", 90);
-    assert_eq!(world.change(past).unwrap_err().code, Code::Stale);
-    assert!(world.due("shop") >= Time(1_061 * DAY));
+    let mut fixture = issued(FormatLevel::V2);
+    let past = suggestion(&fixture, 1..2);
+    fixture.change(past.clone()).unwrap();
+    fixture.now = Time(1_001 * DAY);
+    fixture.settle();
+    fixture.complete("shop", 90);
+    assert_eq!(fixture.change(past).unwrap_err().code, Code::Stale);
+    assert!(fixture.due("shop") >= Time(1_061 * DAY));
 }
 
 #[test]

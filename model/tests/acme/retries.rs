@@ -2,16 +2,16 @@
 
 use fleet_model::time::Millis;
 
-use super::world::World;
+use super::fixture::Fixture;
 
 #[test]
 fn a_placed_order_is_retried_until_its_deadline_and_another_only_briefly() {
-    let mut world = World::new();
-    world.wish("shop", &["shop.test"]);
-    world.settle();
-    let placing = world.order("shop").unwrap();
-    world.place("shop");
-    let placed = world.order("shop").unwrap();
+    let mut fixture = Fixture::new();
+    fixture.request("shop", &["shop.test"]);
+    fixture.settle();
+    let placing = fixture.order("shop").unwrap();
+    fixture.place("shop");
+    let placed = fixture.order("shop").unwrap();
     // The order, its failures, `Retry-After`, its age, and the delay. Times are in seconds.
     for (order, failures, retry_after, age, expected) in [
         (&placing, 1, 0, 0, Some(1)),
@@ -23,7 +23,7 @@ fn a_placed_order_is_retried_until_its_deadline_and_another_only_briefly() {
         (&placed, 100, 0, 3_000, Some(60)),
         (&placed, 1, 600, 3_000, None),
     ] {
-        let now = world.now.plus(Millis::seconds(age));
+        let now = fixture.now.plus(Millis::seconds(age));
         let delay = order.retry_delay(failures, Millis::seconds(retry_after), now);
         assert_eq!(
             delay,

@@ -250,11 +250,11 @@ fn an_old_build_that_names_an_image_is_refused_as_its_format_level_requires() {
         let manifest = manifest(&[("web", pulled("nginx"))]);
         shop.commit(Command::CreateBuild(NewBuild { manifest, ..new }));
         shop.copy(1);
-        let load = Command::Load {
+        let command = Command::Load {
             environment: environment("shop/prod"),
             reference: "aaaa111".to_owned(),
         };
-        let refused = shop.checked.commit(shop.now, load).unwrap_err();
+        let refused = shop.checked.commit(shop.now, command).unwrap_err();
         assert_eq!(refused.message, expected);
     }
 }

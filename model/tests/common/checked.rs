@@ -25,7 +25,7 @@ const ROUNDS: usize = 12;
 pub struct Checked {
     pub state: State,
     log: Vec<Entry>,
-    answers: BTreeMap<RequestId, Result<Outcome, Rejection>>,
+    responses: BTreeMap<RequestId, Result<Outcome, Rejection>>,
     incarnations: BTreeMap<(LoadedKey, ServiceName, u32), u64>,
     newest_frontend: FrontendId,
 }
@@ -35,14 +35,14 @@ impl Checked {
         Self {
             state: State::genesis(),
             log: Vec::new(),
-            answers: BTreeMap::new(),
+            responses: BTreeMap::new(),
             incarnations: BTreeMap::new(),
             newest_frontend: FrontendId(0),
         }
     }
 
     pub fn commit(&mut self, time: Time, command: Command) -> Result<Outcome, Rejection> {
-        self.ask(time, None, command)
+        self.request(time, None, command)
     }
 
     /// Raises the format level to the latest.
@@ -65,7 +65,7 @@ impl Checked {
     }
 
     /// Applies a command and checks all invariants.
-    pub fn ask(
+    pub fn request(
         &mut self,
         time: Time,
         request: Option<&str>,
@@ -82,31 +82,35 @@ impl Checked {
         self.log.push(entry.clone());
         let answer = self.state.apply(entry.clone());
         let after = &self.state;
-        let said = format!("after {:?}: {answer:?}", entry.command);
-        assert_eq!(check::violations(after), Vec::<String>::new(), "{said}");
+        let context = format!("after {:?}: {answer:?}", entry.command);
+        assert_eq!(check::violations(after), Vec::<String>::new(), "{context}");
         assert_eq!(after.index, entry.index);
         match entry.command {
             Command::SetClock { to } => assert_eq!(after.now, to),
             _ => assert_eq!(after.now, before.now.max(entry.time), "time ran backwards"),
         }
         if answer.is_err() {
-            same_but_for_the_record(&before, after, &said);
+            rejection_has_no_effect(&before, after, &context);
         }
-        routes_are_news(&before, after, &said);
+        route_changes_are_versioned(&before, after, &context);
         // A step moves the end of `Guarding`, which is not a transition.
         if !matches!(entry.command, Command::SetClock { .. }) {
-            statuses_follow_their_table(&before, after, &said);
+            statuses_follow_their_table(&before, after, &context);
         }
-        self.frontends_only_move_forward(&before, &said);
+        self.frontends_only_move_forward(&before, &context);
         self.a_retry_gets_the_first_answer(&entry, &before, &answer);
         answer
     }
 
     /// Plans and applies commands until a plan is empty.
-    pub fn settle(&mut self, load: &Observations, now: Time) -> Plan {
+    pub fn settle(&mut self, observations: &Observations, now: Time) -> Plan {
         for _ in 0..ROUNDS {
-            let planned = plan(&self.state, load, now);
-            assert_eq!(planned, plan(&self.state, load, now), "a plan of chance");
+            let planned = plan(&self.state, observations, now);
+            assert_eq!(
+                planned,
+                plan(&self.state, observations, now),
+                "the plan is not deterministic"
+            );
             if planned.commands.is_empty() {
                 return planned;
             }
@@ -114,21 +118,21 @@ impl Checked {
                 self.planned(now, command);
             }
         }
-        let rest = plan(&self.state, load, now);
-        panic!("no rest after {ROUNDS} rounds of planning: {rest:#?}");
+        let planned = plan(&self.state, observations, now);
+        panic!("the plan is not empty after {ROUNDS} rounds: {planned:#?}");
     }
 
     /// Applies a command from the planner, and also checks the guarantees of the planner.
     pub fn planned(&mut self, now: Time, command: Command) {
         let before = self.state.clone();
-        let said = format!("{command:?}");
-        let by_hand = matches!(command, Command::Step(_));
+        let context = format!("{command:?}");
+        let is_step = matches!(command, Command::Step(_));
         let moved = match &command {
             Command::Move { frontend, .. } => Some(*frontend),
             _ => None,
         };
         // The loss of a node can break the bounds, and the planner only records it.
-        let told = matches!(command, Command::MarkNode { .. });
+        let is_lease_change = matches!(command, Command::MarkNode { .. });
         if self.commit(now, command).is_err() {
             return;
         }
@@ -138,14 +142,14 @@ impl Checked {
                 .get(&before.frontends[&moved].loaded.environment);
             assert!(
                 rollout.is_none_or(|r| r.phase.has_ended()),
-                "in a rollout: {said}"
+                "in a rollout: {context}"
             );
         }
-        if by_hand {
-            counts_are_kept(&before, &self.state, &said);
+        if is_step {
+            counts_are_kept(&before, &self.state, &context);
         }
-        if !told {
-            rolling::bounds_hold(&before, &self.state, &said);
+        if !is_lease_change {
+            rolling::bounds_hold(&before, &self.state, &context);
         }
     }
 
@@ -167,12 +171,12 @@ impl Checked {
         let Some(request) = &entry.request else {
             return;
         };
-        match self.answers.get(request) {
+        match self.responses.get(request) {
             None => {
-                self.answers.insert(request.clone(), answer.clone());
+                self.responses.insert(request.clone(), answer.clone());
             }
             Some(first) => {
-                assert_eq!(answer, first, "a retry was answered otherwise");
+                assert_eq!(answer, first, "a retry got a different response");
                 let mut expected = before.clone();
                 expected.index = self.state.index;
                 expected.now = self.state.now;
@@ -182,15 +186,15 @@ impl Checked {
     }
 
     /// Ids are never reused, incarnations increase, and the desired state only advances.
-    fn frontends_only_move_forward(&mut self, before: &State, said: &str) {
+    fn frontends_only_move_forward(&mut self, before: &State, context: &str) {
         // Incarnations restart when an unloaded release is loaded again.
         let loaded = &self.state.loaded;
         self.incarnations
             .retain(|(key, ..), _| loaded.contains_key(key));
         for (id, frontend) in &self.state.frontends {
             let Some(was) = before.frontends.get(id) else {
-                assert!(*id > self.newest_frontend, "{id} was given twice {said}");
-                placed_where_one_was_missing(before, frontend, said);
+                assert!(*id > self.newest_frontend, "{id} was reused {context}");
+                placed_where_one_was_missing(before, frontend, context);
                 self.newest_frontend = *id;
                 let slot = (
                     frontend.loaded.clone(),
@@ -200,7 +204,7 @@ impl Checked {
                 let last = self.incarnations.insert(slot, frontend.incarnation);
                 assert!(
                     last < Some(frontend.incarnation),
-                    "incarnation {} of {} follows {last:?} {said}",
+                    "incarnation {} of {} follows {last:?} {context}",
                     frontend.incarnation,
                     frontend.name()
                 );
@@ -208,13 +212,13 @@ impl Checked {
             };
             assert!(
                 was.desired <= frontend.desired,
-                "{id} is wanted again {said}"
+                "{id} is wanted again {context}"
             );
             let (from, to) = (was.observed.phase, frontend.observed.phase);
             let lost = to == Phase::Lost;
             assert!(
                 from == to || lost || from.may_become(to),
-                "{id}: {from:?} became {to:?} {said}"
+                "{id}: {from:?} became {to:?} {context}"
             );
         }
     }
@@ -222,10 +226,10 @@ impl Checked {
 
 /// A frontend is placed only on a ready node, and only in a slot that is empty or whose frontend is
 /// being replaced.
-fn placed_where_one_was_missing(before: &State, placed: &Frontend, said: &str) {
+fn placed_where_one_was_missing(before: &State, placed: &Frontend, context: &str) {
     let node = before.nodes.get(&placed.node);
     let ready = node.is_some_and(|node| node.lease == Lease::Ready && !node.draining);
-    assert!(ready, "{} was placed on {node:?} {said}", placed.name());
+    assert!(ready, "{} was placed on {node:?} {context}", placed.name());
     let restarted = before
         .loaded
         .get(&placed.loaded)
@@ -249,28 +253,31 @@ fn placed_where_one_was_missing(before: &State, placed: &Frontend, said: &str) {
             && f.is_live()
     };
     let second = before.frontends.values().find(runs);
-    assert_eq!(second, None, "a second {} {said}", placed.name());
-    let holder = before.frontends.values().find(stays);
+    assert_eq!(second, None, "a second {} {context}", placed.name());
+    let occupant = before.frontends.values().find(stays);
     assert!(
-        holder.is_none(),
-        "{holder:?} holds the slot of {} {said}",
+        occupant.is_none(),
+        "{occupant:?} holds the slot of {} {context}",
         placed.name()
     );
 }
 
 /// A rejected command changes only the index, the time and the response cache.
-fn same_but_for_the_record(before: &State, after: &State, said: &str) {
+fn rejection_has_no_effect(before: &State, after: &State, context: &str) {
     let mut expected = before.clone();
     expected.index = after.index;
     expected.now = after.now;
     expected.requests = after.requests.clone();
     expected.request_order = after.request_order.clone();
-    assert_eq!(*after, expected, "a rejected command had an effect {said}");
+    assert_eq!(
+        *after, expected,
+        "a rejected command had an effect {context}"
+    );
 }
 
 /// Every change of the routes has a new route version.
-fn routes_are_news(before: &State, after: &State, said: &str) {
-    assert!(after.route_version >= before.route_version, "{said}");
+fn route_changes_are_versioned(before: &State, after: &State, context: &str) {
+    assert!(after.route_version >= before.route_version, "{context}");
     let keys = before.environments.keys().chain(after.environments.keys());
     for key in keys {
         let (was, is): (Option<EnvironmentRoutes>, _) = (
@@ -281,28 +288,28 @@ fn routes_are_news(before: &State, after: &State, said: &str) {
             let (old, new) = (before.route_changes.get(key), after.route_changes.get(key));
             assert!(
                 new > old && new > Some(&before.route_version) && new <= Some(&after.route_version),
-                "the routes of {key} changed in silence {said}\n{was:#?}\n{is:#?}"
+                "the routes of {key} changed without a new route version {context}\n{was:#?}\n{is:#?}"
             );
         }
     }
 }
 
 /// Statuses and phases change only as their transition tables allow.
-fn statuses_follow_their_table(before: &State, after: &State, said: &str) {
+fn statuses_follow_their_table(before: &State, after: &State, context: &str) {
     for (key, loaded) in &after.loaded {
         let Some(was) = before.loaded.get(key) else {
             let first = matches!(
                 loaded.status,
                 LoadedStatus::Loading | LoadedStatus::Activating
             );
-            assert!(first, "{key:?} begins as {:?} {said}", loaded.status);
+            assert!(first, "{key:?} begins as {:?} {context}", loaded.status);
             continue;
         };
         // Unloading the active release passes through Deactivating within one command.
         let passed = was.status == LoadedStatus::Active && loaded.status == LoadedStatus::Unloading;
         assert!(
             was.status == loaded.status || passed || was.status.may_become(&loaded.status),
-            "{key:?}: {:?} became {:?} {said}",
+            "{key:?}: {:?} became {:?} {context}",
             was.status,
             loaded.status
         );
@@ -311,7 +318,7 @@ fn statuses_follow_their_table(before: &State, after: &State, said: &str) {
         match before.rollouts.get(key).filter(|was| was.id == rollout.id) {
             Some(was) => assert!(
                 was.phase == rollout.phase || was.phase.may_become(&rollout.phase),
-                "{key}: {:?} became {:?} {said}",
+                "{key}: {:?} became {:?} {context}",
                 was.phase,
                 rollout.phase
             ),
@@ -323,7 +330,10 @@ fn statuses_follow_their_table(before: &State, after: &State, said: &str) {
                 // One activation may replace another.
                 let switches = |was: &Rollout| was.roll().is_none() && rollout.roll().is_none();
                 let unfinished = unfinished.filter(|was| !(after.is_v2() && switches(was)));
-                assert_eq!(unfinished, None, "a rollout took another's place {said}");
+                assert_eq!(
+                    unfinished, None,
+                    "a rollout replaced an unfinished one {context}"
+                );
             }
         }
     }
@@ -331,7 +341,7 @@ fn statuses_follow_their_table(before: &State, after: &State, said: &str) {
 
 /// The planner's steps never reduce the healthy frontends of a service below its count. The
 /// exception is a frontend that has been replaced while other slots are stuck.
-fn counts_are_kept(before: &State, after: &State, said: &str) {
+fn counts_are_kept(before: &State, after: &State, context: &str) {
     let healthy = |state: &State, key: &LoadedKey, service: &ServiceName| {
         state
             .frontends_of(key)
@@ -351,7 +361,7 @@ fn counts_are_kept(before: &State, after: &State, said: &str) {
             let (was, is) = (healthy(before, key, service), healthy(after, key, service));
             assert!(
                 is >= was || is >= *wanted as usize || only_replaced(before, after, key, service),
-                "{is} of {wanted} frontends of {service} are left of {was} by {said}"
+                "{is} of {wanted} frontends of {service} are left of {was} by {context}"
             );
         }
     }
@@ -362,7 +372,7 @@ fn counts_are_kept(before: &State, after: &State, said: &str) {
             .is_some_and(|f| f.desired == Desired::Stop);
         assert!(
             was.desired != Desired::Run || !stopped || !was.routable(),
-            "{id} was stopped without being withdrawn by {said}"
+            "{id} was stopped without being withdrawn by {context}"
         );
     }
 }
@@ -387,15 +397,15 @@ fn only_replaced(before: &State, after: &State, key: &LoadedKey, service: &Servi
     // `rolling::bounds_hold` checks the counts during a promotion.
     let has_place = !rolling.is_some_and(|rollout| rollout.concerns(&key.release))
         && placement::refusals(before, key, service).is_empty();
-    let hopeful = |slot: &u32| {
+    let viable = |slot: &u32| {
         let held = || was.iter().filter(|f| f.slot == *slot && f.is_live());
         let failures = loaded.slots.get(&(service.clone(), *slot));
         let fails = failures.is_some_and(|slot| slot.failures >= START_ATTEMPTS);
         held().any(|f| f.observed.phase <= Phase::Healthy)
             || held().next().is_none() && has_place && !fails
     };
-    let hopeful = (1..=loaded.desired[service]).filter(hopeful).count();
-    gone.all(succeeded) && is.iter().filter(|f| f.healthy()).count() >= hopeful
+    let viable = (1..=loaded.desired[service]).filter(viable).count();
+    gone.all(succeeded) && is.iter().filter(|f| f.healthy()).count() >= viable
 }
 
 /// Whether the deadline of any drain has passed.

@@ -20,12 +20,12 @@ use super::{Checked, app, digest, environment, manifest, registration, web};
 pub struct Fleet {
     pub checked: Checked,
     pub now: Time,
-    pub load: Observations,
+    pub observations: Observations,
     silent: Vec<NodeId>,
     /// The frontends that fail their health check.
-    pub sick: BTreeSet<FrontendId>,
+    pub unhealthy: BTreeSet<FrontendId>,
     /// While set, frontends that are told to stop do not end.
-    pub endless: bool,
+    pub slow_stops: bool,
     builds: u64,
 }
 
@@ -35,10 +35,10 @@ impl Fleet {
         let mut fleet = Self {
             checked: Checked::new(),
             now: Time(1_000),
-            load: Observations::default(),
+            observations: Observations::default(),
             silent: Vec::new(),
-            sick: BTreeSet::new(),
-            endless: false,
+            unhealthy: BTreeSet::new(),
+            slow_stops: false,
             builds: 0,
         };
         for number in 1..=nodes {
@@ -48,10 +48,10 @@ impl Fleet {
         fleet.commit(Command::CreateApp {
             name: "shop".to_owned(),
         });
-        fleet.pass(1);
+        fleet.advance(1);
         fleet.promote("aaaa111", services);
-        fleet.rest();
-        fleet.pass(60);
+        fleet.settle();
+        fleet.advance(60);
         fleet
     }
 
@@ -83,7 +83,7 @@ impl Fleet {
     /// Lets every new frontend fail until its release has failed.
     pub fn fail_to_start(&mut self) {
         for _ in 0..10 {
-            self.look();
+            self.plan();
             for frontend in self.checked.state.frontends.clone().values() {
                 if frontend.observed.phase == Phase::Assigned {
                     self.commit(report(frontend, Phase::Failed));
@@ -91,7 +91,7 @@ impl Fleet {
             }
             self.now = self.now.plus(Millis::seconds(1));
         }
-        self.rest();
+        self.settle();
     }
 
     /// Fails one healthy frontend of a release, without planning.
@@ -180,53 +180,55 @@ impl Fleet {
     }
 
     /// Advances the time, and plans in each second.
-    pub fn pass(&mut self, seconds: u64) {
+    pub fn advance(&mut self, seconds: u64) {
         for _ in 0..seconds {
             self.now = self.now.plus(Millis::seconds(1));
-            self.look();
+            self.plan();
             if let Some(report) = self.reports().into_iter().next() {
                 self.commit(report);
-                self.look();
+                self.plan();
             }
         }
     }
 
     /// Plans, with ingresses that confirm each new table immediately.
-    pub fn look(&mut self) {
+    pub fn plan(&mut self) {
         loop {
-            let generation = self.checked.state.route_version;
-            self.hear();
-            self.checked.settle(&self.load, self.now);
-            if self.checked.state.route_version == generation {
+            let route_version = self.checked.state.route_version;
+            self.send_heartbeats();
+            self.checked.settle(&self.observations, self.now);
+            if self.checked.state.route_version == route_version {
                 return;
             }
         }
     }
 
-    fn hear(&mut self) {
+    fn send_heartbeats(&mut self) {
         let state = &self.checked.state;
         for node in state.nodes.keys().filter(|n| !self.silent.contains(n)) {
-            self.load.workers.insert(*node, self.now);
+            self.observations.workers.insert(*node, self.now);
             let facts = IngressObservation {
                 last_seen: self.now,
                 applied: state.route_version,
                 ..IngressObservation::default()
             };
-            self.load.ingresses.insert(*node, [(1, facts)].into());
+            self.observations
+                .ingresses
+                .insert(*node, [(1, facts)].into());
         }
     }
 
     /// Runs until no worker has anything to report.
-    pub fn rest(&mut self) {
+    pub fn settle(&mut self) {
         for _ in 0..200 {
-            self.look();
+            self.plan();
             let Some(report) = self.reports().into_iter().next() else {
                 return;
             };
             self.now = self.now.plus(Millis(100));
             self.commit(report);
         }
-        panic!("no rest");
+        panic!("the workers do not settle");
     }
 
     fn reports(&self) -> Vec<Command> {
@@ -234,12 +236,12 @@ impl Fleet {
         let heard = frontends.filter(|f| !self.silent.contains(&f.node));
         let next = |frontend: &Frontend| match (frontend.desired, frontend.observed.phase) {
             (_, phase) if phase.has_ended() => None,
-            (Desired::Stop, _) => (!self.endless).then_some(Phase::Stopped),
+            (Desired::Stop, _) => (!self.slow_stops).then_some(Phase::Stopped),
             (Desired::Withdrawn { .. }, _) => None,
             (Desired::Run, was) => {
                 // It has to be healthy before it can be unhealthy.
-                let sick = self.sick.contains(&frontend.id) && was >= Phase::Healthy;
-                let is = if sick {
+                let unhealthy = self.unhealthy.contains(&frontend.id) && was >= Phase::Healthy;
+                let is = if unhealthy {
                     Phase::Unhealthy
                 } else {
                     Phase::Healthy
@@ -254,7 +256,7 @@ impl Fleet {
         self.silent.push(self.node(number));
     }
 
-    pub fn back(&mut self, number: usize) {
+    pub fn reconnect(&mut self, number: usize) {
         let node = self.node(number);
         self.silent.retain(|silent| *silent != node);
     }
@@ -273,7 +275,7 @@ impl Fleet {
         self.checked.state.nodes[&self.node(number)].lease
     }
 
-    pub fn said(&self, what: &str) -> usize {
+    pub fn events_with(&self, what: &str) -> usize {
         let events = self.checked.state.events.values();
         events.filter(|event| event.message.contains(what)).count()
     }

@@ -27,17 +27,17 @@ use crate::common::{
 
 #[derive(Clone, Debug)]
 pub enum Move {
-    Ask(Command),
+    Command(Command),
     /// A command with one of a few request ids, so that some are retries.
-    AskAs(u8, Command),
+    CommandWithId(u8, Command),
     /// A lease change that assumes the node's current revision.
     Mark(NodeId, Lease, Lease),
     /// A user command for one of the loaded releases.
-    AskOfLoaded(Index, Asked),
+    OnLoaded(Index, LoadedCommand),
     Report(Index, Phase, u8),
     /// A report of a build step, possibly from an earlier attempt.
     EndStep(Index, u32, bool),
-    Decide(Index, Decided),
+    Decide(Index, PlannerCommand),
     /// Plans and commits all commands.
     Plan,
     /// Plans, then commits one of its commands and one from an older plan.
@@ -45,7 +45,7 @@ pub enum Move {
     /// Plans until a plan is empty.
     Settle,
     Silence(u64),
-    Hear(u64),
+    Reconnect(u64),
     Confirm(u64),
     Wait(u64),
     NewLeader,
@@ -53,7 +53,7 @@ pub enum Move {
 }
 
 #[derive(Clone, Copy, Debug)]
-pub enum Asked {
+pub enum LoadedCommand {
     Activate,
     ActivateNow,
     Unload,
@@ -63,7 +63,7 @@ pub enum Asked {
 
 /// Planner commands, whether valid in the current state or not.
 #[derive(Clone, Copy, Debug)]
-pub enum Decided {
+pub enum PlannerCommand {
     Switch,
     Confirmed,
     Drained,
@@ -75,81 +75,86 @@ pub enum Decided {
 
 /// A cluster, its log, and the leader's observations.
 #[derive(Debug)]
-pub struct Life {
+pub struct Run {
     pub checked: Checked,
     now: Time,
-    load: Observations,
+    observations: Observations,
     silent: Vec<NodeId>,
     planned: Vec<Command>,
 }
 
-impl Life {
+impl Run {
     /// Three nodes and an app with two environments, two complete builds and two with a build step.
     pub fn new() -> Self {
-        let mut life = Self {
+        let mut run = Self {
             checked: Checked::new(),
             now: Time(1_000_000),
-            load: Observations::default(),
+            observations: Observations::default(),
             silent: Vec::new(),
             planned: Vec::new(),
         };
-        life.load.since = life.now;
-        let mut beginning = vec![Command::InitCluster {
+        run.observations.since = run.now;
+        let mut setup = vec![Command::InitCluster {
             id: "c1".to_owned(),
             name: "demo".to_owned(),
             domain: "localhost".to_owned(),
         }];
-        beginning
+        setup
             .extend((1..=3).map(|n| Command::RegisterNode(registration(n, (n == 1).then_some(1)))));
-        beginning.push(Command::CreateApp {
+        setup.push(Command::CreateApp {
             name: "shop".to_owned(),
         });
-        beginning.push(Command::CreateEnvironment {
+        setup.push(Command::CreateEnvironment {
             app: app("shop"),
             name: "staging".to_owned(),
             options: EnvironmentOptions::default(),
         });
-        beginning.extend([build("037205f", 1, false), build("8ef9d2f", 2, true)]);
-        beginning.extend([source("dddd444", 4), source("eeee555", 5)]);
-        for command in beginning {
-            life.checked.commit(life.now, command).unwrap();
+        setup.extend([build("037205f", 1, false), build("8ef9d2f", 2, true)]);
+        setup.extend([source("dddd444", 4), source("eeee555", 5)]);
+        for command in setup {
+            run.checked.commit(run.now, command).unwrap();
         }
-        for node in life.nodes() {
+        for node in run.nodes() {
             for number in 1..=2 {
                 let copy = Command::RecordCopy {
                     digest: digest(number),
                     node,
                 };
-                life.checked.commit(life.now, copy).unwrap();
+                run.checked.commit(run.now, copy).unwrap();
             }
         }
-        life
+        run
     }
 
     pub fn make(&mut self, one: Move) {
-        self.hear_all();
+        self.send_heartbeats();
         match one {
-            Move::Ask(command) => drop(self.checked.commit(self.now, command)),
+            Move::Command(command) => drop(self.checked.commit(self.now, command)),
             Move::Mark(node, from, to) => {
                 let mark = self.checked.mark(node, from, to);
                 drop(self.checked.commit(self.now, mark));
             }
-            Move::AskAs(id, command) => {
-                drop(self.checked.ask(self.now, Some(&format!("r{id}")), command));
+            Move::CommandWithId(id, command) => {
+                drop(
+                    self.checked
+                        .request(self.now, Some(&format!("r{id}")), command),
+                );
             }
-            Move::AskOfLoaded(which, asked) => self.ask_of_loaded(which, asked),
+            Move::OnLoaded(which, requested) => self.on_loaded(which, requested),
             Move::Report(which, phase, port) => self.report(which, phase, port),
-            Move::EndStep(which, attempts_ago, well) => self.end_step(which, attempts_ago, well),
-            Move::Decide(which, decided) => self.decide(which, decided),
+            Move::EndStep(which, attempts_ago, succeeded) => {
+                self.end_step(which, attempts_ago, succeeded)
+            }
+            Move::Decide(which, planned) => self.decide(which, planned),
             Move::Plan => {
-                let planned = plan(&self.checked.state, &self.load, self.now);
+                let planned = plan(&self.checked.state, &self.observations, self.now);
                 self.planned.extend(planned.commands.iter().cloned());
                 for command in planned.commands {
                     self.checked.planned(self.now, command);
                 }
             }
             Move::PlanLate(first, late) => {
-                let planned = plan(&self.checked.state, &self.load, self.now).commands;
+                let planned = plan(&self.checked.state, &self.observations, self.now).commands;
                 if !planned.is_empty() {
                     self.checked.planned(self.now, first.get(&planned).clone());
                 }
@@ -159,9 +164,9 @@ impl Life {
                 }
                 self.planned.extend(planned);
             }
-            Move::Settle => drop(self.checked.settle(&self.load, self.now)),
+            Move::Settle => drop(self.checked.settle(&self.observations, self.now)),
             Move::Silence(node) => self.silent.extend(self.node(node)),
-            Move::Hear(node) => {
+            Move::Reconnect(node) => {
                 let node = self.node(node);
                 self.silent.retain(|silent| Some(*silent) != node);
             }
@@ -174,12 +179,14 @@ impl Life {
                         applied,
                         ..IngressObservation::default()
                     };
-                    self.load.ingresses.insert(node, [(1, facts)].into());
+                    self.observations
+                        .ingresses
+                        .insert(node, [(1, facts)].into());
                 }
             }
             Move::Wait(millis) => self.now = self.now.plus(Millis(millis)),
             Move::NewLeader => {
-                self.load = Observations {
+                self.observations = Observations {
                     since: self.now,
                     ..Observations::default()
                 };
@@ -188,10 +195,10 @@ impl Life {
         }
     }
 
-    fn hear_all(&mut self) {
+    fn send_heartbeats(&mut self) {
         for node in self.nodes() {
             if !self.silent.contains(&node) {
-                self.load.workers.insert(node, self.now);
+                self.observations.workers.insert(node, self.now);
             }
         }
     }
@@ -213,26 +220,26 @@ impl Life {
         Some((key.clone(), loaded.revision, loaded.name.clone()))
     }
 
-    fn ask_of_loaded(&mut self, which: Index, asked: Asked) {
+    fn on_loaded(&mut self, which: Index, requested: LoadedCommand) {
         let Some((key, _, reference)) = self.loaded(which) else {
             return;
         };
         let environment = key.environment;
-        let command = match asked {
-            Asked::Activate | Asked::ActivateNow => Command::Activate {
+        let command = match requested {
+            LoadedCommand::Activate | LoadedCommand::ActivateNow => Command::Activate {
                 environment,
                 reference,
-                now: matches!(asked, Asked::ActivateNow),
+                now: matches!(requested, LoadedCommand::ActivateNow),
             },
-            Asked::Unload => Command::Unload {
+            LoadedCommand::Unload => Command::Unload {
                 environment,
                 reference,
             },
-            Asked::Load => Command::Load {
+            LoadedCommand::Load => Command::Load {
                 environment,
                 reference: key.release.to_string(),
             },
-            Asked::Count(count) => Command::SetDesired {
+            LoadedCommand::Count(count) => Command::SetDesired {
                 environment,
                 reference: Some(reference),
                 count,
@@ -268,7 +275,7 @@ impl Life {
         drop(self.checked.commit(self.now, command));
     }
 
-    fn end_step(&mut self, which: Index, attempts_ago: u32, well: bool) {
+    fn end_step(&mut self, which: Index, attempts_ago: u32, succeeded: bool) {
         let steps = self.checked.state.builds.values();
         let running: Vec<_> = steps
             .filter_map(|build| Some((build.id.clone(), *build.pending_step()?)))
@@ -277,7 +284,7 @@ impl Life {
             return;
         }
         let (build, step) = which.get(&running).clone();
-        let end = match well {
+        let end = match succeeded {
             true => Built::Artefact {
                 digest: digest(6),
                 size: 6,
@@ -299,18 +306,18 @@ impl Life {
         };
         let stale = step.node.is_none() || attempts_ago > 0 && step.attempt > 0;
         let answer = self.checked.commit(self.now, Command::ReportBuild(report));
-        assert!(!stale || answer.is_err(), "a late report was taken");
+        assert!(!stale || answer.is_err(), "a stale report was accepted");
     }
 
-    fn decide(&mut self, which: Index, decided: Decided) {
-        let advance = match decided {
-            Decided::Switch => Some(Advance::Switch),
-            Decided::Confirmed => Some(Advance::Confirmed),
-            Decided::Drained => Some(Advance::Drained),
-            Decided::Fail => Some(Advance::Fail {
+    fn decide(&mut self, which: Index, planned: PlannerCommand) {
+        let advance = match planned {
+            PlannerCommand::Switch => Some(Advance::Switch),
+            PlannerCommand::Confirmed => Some(Advance::Confirmed),
+            PlannerCommand::Drained => Some(Advance::Drained),
+            PlannerCommand::Fail => Some(Advance::Fail {
                 reason: "of the test".to_owned(),
             }),
-            Decided::Running | Decided::LoadFailed | Decided::Gone => None,
+            PlannerCommand::Running | PlannerCommand::LoadFailed | PlannerCommand::Gone => None,
         };
         let command = if let Some(step) = advance {
             let all: Vec<_> = self.checked.state.rollouts.values().collect();
@@ -328,9 +335,9 @@ impl Life {
             let Some((loaded, assumed, _)) = self.loaded(which) else {
                 return;
             };
-            let verdict = match decided {
-                Decided::Running => LoadResult::Running,
-                Decided::Gone => LoadResult::Gone,
+            let verdict = match planned {
+                PlannerCommand::Running => LoadResult::Running,
+                PlannerCommand::Gone => LoadResult::Gone,
                 _ => LoadResult::Failed {
                     reason: "of the test".to_owned(),
                 },

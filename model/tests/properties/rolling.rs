@@ -19,37 +19,37 @@ use crate::common::{
 };
 
 proptest! {
-    #![proptest_config(a_quarter_of_the_usual())]
+    #![proptest_config(config())]
 
     #[test]
     fn a_release_that_works_takes_over(shape in shape(), seed in any::<u64>()) {
         let mut world = World::new(shape, seed);
-        if world.promote(Health::Sound) {
+        if world.promote(Health::Working) {
             prop_assert_eq!(world.active(), "bbbb222");
         }
     }
 
     #[test]
-    fn a_release_that_never_works_is_taken_back(shape in shape(), seed in any::<u64>()) {
+    fn a_release_that_never_works_is_rolled_back(shape in shape(), seed in any::<u64>()) {
         let mut world = World::new(shape, seed);
         if world.promote(Health::Broken) && shape.count > 0 {
             prop_assert_eq!(world.active(), "aaaa111");
             let failed = matches!(world.phase(), rollout::Phase::Failed { .. });
             prop_assert!(failed);
         }
-        world.is_whole()?;
+        world.check_final_state()?;
     }
 
     #[test]
-    fn whatever_fails_it_ends(shape in shape(), seed in any::<u64>()) {
+    fn a_promotion_ends_despite_random_failures(shape in shape(), seed in any::<u64>()) {
         let mut world = World::new(shape, seed);
-        world.promote(Health::Fickle);
-        world.is_whole()?;
+        world.promote(Health::Flaky);
+        world.check_final_state()?;
     }
 }
 
 /// Each case is slow, so run a quarter of `PROPTEST_CASES`.
-fn a_quarter_of_the_usual() -> ProptestConfig {
+fn config() -> ProptestConfig {
     let usual = ProptestConfig::default();
     ProptestConfig {
         cases: usual.cases.div_ceil(4),
@@ -87,16 +87,16 @@ fn shape() -> impl Strategy<Value = Shape> {
 
 #[derive(Clone, Copy, PartialEq)]
 enum Health {
-    Sound,
+    Working,
     Broken,
-    Fickle,
+    Flaky,
 }
 
 struct World {
     checked: Checked,
     random: Random,
     now: Time,
-    load: Observations,
+    observations: Observations,
     shape: Shape,
 }
 
@@ -107,7 +107,7 @@ impl World {
             checked: Checked::new(),
             random: Random::new(seed),
             now: Time(1_000),
-            load: Observations::default(),
+            observations: Observations::default(),
             shape,
         };
         for number in 1..=3 {
@@ -141,7 +141,7 @@ impl World {
             }
         }
         world.commit(promote("aaaa111"));
-        world.run(Health::Sound);
+        world.run(Health::Working);
         assert_eq!(world.active(), "aaaa111");
         world
     }
@@ -166,8 +166,8 @@ impl World {
 
     fn run(&mut self, health: Health) {
         for _ in 0..6_000 {
-            self.hear();
-            let waiting = self.checked.settle(&self.load, self.now).waiting;
+            self.send_heartbeats();
+            let waiting = self.checked.settle(&self.observations, self.now).waiting;
             let moves = self.moves(health);
             if moves.is_empty() && waiting.is_empty() && self.phase().has_ended() {
                 return;
@@ -178,20 +178,22 @@ impl World {
             let idle = if moves.is_empty() { 5_000 } else { 200 };
             self.now = self.now.plus(Millis(self.random.between(1, idle)));
         }
-        panic!("no end of {:?} for {:?}", self.phase(), self.shape);
+        panic!("no end of phase {:?} for {:?}", self.phase(), self.shape);
     }
 
     /// All workers send a heartbeat, and all ingresses confirm the newest table.
-    fn hear(&mut self) {
+    fn send_heartbeats(&mut self) {
         let state = &self.checked.state;
         for node in state.nodes.keys() {
-            self.load.workers.insert(*node, self.now);
+            self.observations.workers.insert(*node, self.now);
             let facts = IngressObservation {
                 last_seen: self.now,
                 applied: state.route_version,
                 ..IngressObservation::default()
             };
-            self.load.ingresses.insert(*node, [(1, facts)].into());
+            self.observations
+                .ingresses
+                .insert(*node, [(1, facts)].into());
         }
     }
 
@@ -202,9 +204,9 @@ impl World {
         for frontend in frontends {
             let new = self.checked.state.loaded[&frontend.loaded].name != "aaaa111";
             let fails = match health {
-                Health::Sound => false,
+                Health::Working => false,
                 Health::Broken => new,
-                Health::Fickle => self.random.one_in(if new { 4 } else { 40 }),
+                Health::Flaky => self.random.one_in(if new { 4 } else { 40 }),
             };
             let phase = match (frontend.desired, frontend.observed.phase) {
                 (_, phase) if phase.has_ended() => continue,
@@ -243,8 +245,8 @@ impl World {
     }
 
     /// Checks that only the active release runs in the end, at its full count.
-    fn is_whole(&mut self) -> Result<(), TestCaseError> {
-        self.run(Health::Sound);
+    fn check_final_state(&mut self) -> Result<(), TestCaseError> {
+        self.run(Health::Working);
         let state = &self.checked.state;
         let count = if self.active() == "aaaa111" {
             self.shape.count

@@ -45,7 +45,7 @@ fn build_scaled(count: u32, min: u32, max: u32) -> Command {
 }
 
 #[test]
-fn a_manifest_whose_counts_make_no_sense_is_refused() {
+fn a_manifest_with_invalid_counts_is_rejected() {
     for (count, min, max) in [
         (2, 3, 1),
         (1, 2, 3),
@@ -54,7 +54,7 @@ fn a_manifest_whose_counts_make_no_sense_is_refused() {
         (u32::MAX, u32::MAX, u32::MAX),
     ] {
         let answer = cluster().commit(Time(2), build_scaled(count, min, max));
-        let rejection = answer.expect_err("it was taken");
+        let rejection = answer.expect_err("it was accepted");
         assert_eq!(
             rejection.code.as_str(),
             "INVALID_VALUE",
@@ -67,25 +67,25 @@ fn a_manifest_whose_counts_make_no_sense_is_refused() {
 }
 
 #[test]
-fn clamping_to_limits_that_are_no_range_does_not_panic() {
+fn clamping_to_inverted_limits_does_not_panic() {
     assert_eq!(Limits { min: 5, max: 2 }.clamp(9), 2);
 }
 
 #[test]
-fn times_at_the_end_of_time_are_taken() {
+fn the_maximum_timestamp_does_not_overflow() {
     let mut checked = cluster();
     let end = Time(u64::MAX);
     checked.commit(end, build_scaled(1, 1, 1)).unwrap();
-    let load = Command::Load {
+    let command = Command::Load {
         environment: environment("shop/prod"),
         reference: "037205f".to_owned(),
     };
-    checked.commit(Time(5), load).unwrap();
+    checked.commit(Time(5), command).unwrap();
     checked.settle(&fleet_model::plan::Observations::default(), end);
 }
 
 #[test]
-fn the_chosen_id_of_the_first_node_is_never_given_again() {
+fn the_id_of_the_first_node_is_never_reused() {
     let mut checked = Checked::new();
     let chosen = Command::RegisterNode(registration(1, Some(3)));
     // The log is at index 1, so the id 3 could be assigned again later.
@@ -104,14 +104,14 @@ fn the_chosen_id_of_the_first_node_is_never_given_again() {
 }
 
 #[test]
-fn nothing_is_placed_on_a_node_that_fell_silent_since_it_was_planned() {
+fn a_placement_on_a_node_that_was_lost_since_the_plan_is_stale() {
     let mut checked = cluster();
     checked.commit(Time(2), build_scaled(1, 1, 1)).unwrap();
-    let load = Command::Load {
+    let command = Command::Load {
         environment: environment("shop/prod"),
         reference: "037205f".to_owned(),
     };
-    checked.commit(Time(2), load).unwrap();
+    checked.commit(Time(2), command).unwrap();
     let ready = checked.mark(NodeId(1), Lease::New, Lease::Ready);
     checked.commit(Time(3), ready).unwrap();
     let heard = fleet_model::plan::Observations {

@@ -19,7 +19,7 @@ use crate::common::{Checked, app, digest, environment, manifest, registration, s
 
 pub struct Cluster {
     pub checked: Checked,
-    pub load: Observations,
+    pub observations: Observations,
     pub signals: Signals,
     pub now: Time,
     pub nodes: u64,
@@ -46,10 +46,10 @@ impl Cluster {
         Self::with(web())
     }
 
-    pub fn with(described: Service) -> Self {
+    pub fn with(spec: Service) -> Self {
         let mut cluster = Self {
             checked: Checked::new(),
-            load: Observations::default(),
+            observations: Observations::default(),
             signals: Signals::new(Time(0)),
             // A realistic timestamp.
             now: Time(1_700_000_000_000),
@@ -76,7 +76,7 @@ impl Cluster {
             environment: prod(),
             limits: Limits { min: 2, max: 20 },
         });
-        cluster.build("aaaa111", 1, described);
+        cluster.build("aaaa111", 1, spec);
         cluster.promote("aaaa111");
         cluster.seconds(45);
         assert_eq!(cluster.count(), 2, "it begins with two");
@@ -86,7 +86,7 @@ impl Cluster {
     /// Simulates a new leader, which has no observations.
     pub fn lead(&mut self) {
         self.signals = Signals::new(self.now);
-        self.load = Observations {
+        self.observations = Observations {
             since: self.now,
             ..Observations::default()
         };
@@ -97,14 +97,14 @@ impl Cluster {
         assert!(answer.is_ok(), "{answer:?}");
     }
 
-    pub fn build(&mut self, name: &str, number: u64, described: Service) {
+    pub fn build(&mut self, name: &str, number: u64, spec: Service) {
         self.commit(Command::CreateBuild(NewBuild {
             app: app("shop"),
             name: name.to_owned(),
             message: "a change".to_owned(),
             digest: digest(number),
             size: 10,
-            manifest: manifest(&[("web", described)]),
+            manifest: manifest(&[("web", spec)]),
             replica: NodeId(1),
             environment: None,
             description: None,
@@ -152,14 +152,14 @@ impl Cluster {
     }
 
     /// Runs until `done`, for at most `max` seconds, and returns the seconds elapsed.
-    pub fn until(&mut self, most: u64, done: impl Fn(&Self) -> bool) -> u64 {
-        for passed in 0..most {
+    pub fn until(&mut self, max: u64, done: impl Fn(&Self) -> bool) -> u64 {
+        for passed in 0..max {
             if done(self) {
                 return passed;
             }
             self.second();
         }
-        panic!("not within {most} seconds; decisions: {:#?}", self.lines());
+        panic!("not within {max} seconds; decisions: {:#?}", self.lines());
     }
 
     pub fn second(&mut self) {
@@ -272,13 +272,13 @@ impl Cluster {
             ..IngressObservation::default()
         };
         let nodes = || (1..=self.nodes).map(NodeId);
-        self.load.workers = nodes().map(|node| (node, self.now)).collect();
-        self.load.ingresses = nodes()
+        self.observations.workers = nodes().map(|node| (node, self.now)).collect();
+        self.observations.ingresses = nodes()
             .map(|node| (node, [(1, facts.clone())].into()))
             .collect();
         self.signals.forget(&self.checked.state);
-        self.load.signals = self.signals.snapshot(self.now);
-        self.waiting = self.checked.settle(&self.load, self.now);
+        self.observations.signals = self.signals.snapshot(self.now);
+        self.waiting = self.checked.settle(&self.observations, self.now);
     }
 
     pub fn active(&self) -> (LoadedKey, &Loaded) {
@@ -303,8 +303,10 @@ impl Cluster {
     }
 
     pub fn decisions(&self) -> Vec<Decision> {
-        let past = self.active().1.scaling.get(&service("web"));
-        past.map_or_else(Vec::new, |past| past.decisions.iter().cloned().collect())
+        let history = self.active().1.scaling.get(&service("web"));
+        history.map_or_else(Vec::new, |history| {
+            history.decisions.iter().cloned().collect()
+        })
     }
 
     /// Returns the decisions as text, oldest first.

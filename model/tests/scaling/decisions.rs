@@ -14,13 +14,13 @@ use proptest::{collection::vec, option, prelude::*};
 
 /// An owned [`DecisionInput`].
 #[derive(Clone, Debug)]
-struct Asked {
+struct Input {
     policy: Policy,
     bounds: Limits,
     size: Size,
     desired: u32,
     ready: u32,
-    past: ScalingHistory,
+    history: ScalingHistory,
     flows: Vec<(Time, Time, Totals)>,
     frontends: Coverage,
     ingresses: Coverage,
@@ -28,7 +28,7 @@ struct Asked {
     now: Time,
 }
 
-impl Asked {
+impl Input {
     fn decide(&self) -> fleet_model::scaling::Decision {
         let mut signals = ServiceSignals::default();
         for (from, to, flow) in &self.flows {
@@ -40,7 +40,7 @@ impl Asked {
             size: self.size,
             desired: self.desired,
             ready: self.ready,
-            history: &self.past,
+            history: &self.history,
             signals: &signals,
             frontends: self.frontends,
             ingresses: self.ingresses,
@@ -55,7 +55,7 @@ impl Asked {
     }
 
     fn since_change(&self) -> Option<Millis> {
-        let times = [self.past.grew, self.past.shrank, self.past.set];
+        let times = [self.history.grew, self.history.shrank, self.history.set];
         let last = times.into_iter().flatten().max()?;
         Some(self.now.since(last))
     }
@@ -69,7 +69,7 @@ fn amount() -> impl Strategy<Value = u64> {
 /// Most generated times are within ten minutes before this; the others simulate clock jumps.
 const NOW: u64 = 1_000_000_000;
 
-fn moment() -> impl Strategy<Value = Time> {
+fn time_value() -> impl Strategy<Value = Time> {
     prop_oneof![
         8 => (NOW - 600_000..=NOW).prop_map(Time),
         1 => (NOW..NOW + 600_000).prop_map(Time),
@@ -110,34 +110,45 @@ fn policy() -> impl Strategy<Value = Policy> {
             })
         },
     );
-    let aim = || option::of(number());
-    let target = (aim(), aim(), aim(), aim(), millis()).prop_map(
-        |(cpu_percent, memory_percent, rps, concurrency, cooldown)| {
-            Policy::Target(Target {
-                cpu_percent,
-                memory_percent,
-                rps,
-                concurrency,
-                cooldown,
-            })
-        },
-    );
+    let target_value = || option::of(number());
+    let target = (
+        target_value(),
+        target_value(),
+        target_value(),
+        target_value(),
+        millis(),
+    )
+        .prop_map(
+            |(cpu_percent, memory_percent, rps, concurrency, cooldown)| {
+                Policy::Target(Target {
+                    cpu_percent,
+                    memory_percent,
+                    rps,
+                    concurrency,
+                    cooldown,
+                })
+            },
+        );
     prop_oneof![step, target]
 }
 
-fn heard() -> impl Strategy<Value = Coverage> {
-    (count(), count(), option::of(moment()), option::of(moment())).prop_map(
-        |(fresh, expected, first, complete_since)| Coverage {
+fn coverage() -> impl Strategy<Value = Coverage> {
+    (
+        count(),
+        count(),
+        option::of(time_value()),
+        option::of(time_value()),
+    )
+        .prop_map(|(fresh, expected, first, complete_since)| Coverage {
             fresh,
             expected,
             first,
             complete_since,
-        },
-    )
+        })
 }
 
 /// Generates complete coverage, which scaling down requires.
-fn sound() -> impl Strategy<Value = Coverage> {
+fn complete_coverage() -> impl Strategy<Value = Coverage> {
     (0..12_u32).prop_map(|expected| Coverage {
         fresh: expected,
         expected,
@@ -146,16 +157,16 @@ fn sound() -> impl Strategy<Value = Coverage> {
     })
 }
 
-fn asked() -> impl Strategy<Value = Asked> {
+fn input() -> impl Strategy<Value = Input> {
     let limits = (count(), count()).prop_map(|(min, max)| Limits { min, max });
     let size = (any::<u32>(), option::of(amount())).prop_map(|(cpu, memory_bytes)| Size {
         cpu_millicores: cpu,
         memory_bytes,
     });
-    let past = (
-        option::of(moment()),
-        option::of(moment()),
-        option::of(moment()),
+    let history = (
+        option::of(time_value()),
+        option::of(time_value()),
+        option::of(time_value()),
     )
         .prop_map(|(grew, shrank, set)| ScalingHistory {
             grew,
@@ -165,31 +176,31 @@ fn asked() -> impl Strategy<Value = Asked> {
         });
     let gate = prop_oneof![
         Just(Gate::Rollout),
-        moment().prop_map(|until| Gate::Warm { until })
+        time_value().prop_map(|until| Gate::Warm { until })
     ];
     let gates = option::weighted(0.2, gate).prop_map(|shrink| Gates { shrink });
-    let heard = || prop_oneof![heard(), sound()];
+    let coverage = || prop_oneof![coverage(), complete_coverage()];
     (
         (policy(), limits, size),
-        (count(), count(), past),
-        vec((moment(), moment(), flow()), 0..12),
-        (heard(), heard(), gates),
-        prop_oneof![4 => Just(Time(NOW)), 1 => moment()],
+        (count(), count(), history),
+        vec((time_value(), time_value(), flow()), 0..12),
+        (coverage(), coverage(), gates),
+        prop_oneof![4 => Just(Time(NOW)), 1 => time_value()],
     )
         .prop_map(
             |(
                 (policy, bounds, size),
-                (desired, ready, past),
+                (desired, ready, history),
                 flows,
                 (frontends, ingresses, gates),
                 now,
-            )| Asked {
+            )| Input {
                 policy,
                 bounds,
                 size,
                 desired,
                 ready,
-                past,
+                history,
                 flows,
                 frontends,
                 ingresses,
@@ -203,107 +214,107 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 4_000, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn a_count_is_within_its_bounds_and_every_decision_can_be_told(asked in asked()) {
-        let decision = asked.decide();
-        let (min, max) = asked.range();
+    fn a_decision_is_within_bounds_and_matches_its_cause(input in input()) {
+        let decision = input.decide();
+        let (min, max) = input.range();
         prop_assert!((min..=max).contains(&decision.to), "{decision:?}");
-        prop_assert_eq!(decision.from, asked.desired);
+        prop_assert_eq!(decision.from, input.desired);
         let moved = decision.to.cmp(&decision.from);
-        let told = match decision.cause {
+        let expected = match decision.cause {
             Cause::Grew => std::cmp::Ordering::Greater,
             Cause::Shrank => std::cmp::Ordering::Less,
             Cause::Held(_) => std::cmp::Ordering::Equal,
             Cause::Bounded => moved,
         };
-        prop_assert_eq!(moved, told);
+        prop_assert_eq!(moved, expected);
         prop_assert!(decision.line().contains("bounds"));
-        prop_assert_eq!(decision, asked.decide(), "a decision of chance");
+        prop_assert_eq!(decision, input.decide(), "the decision is not deterministic");
     }
 
     #[test]
-    fn what_was_not_heard_lowers_nothing(asked in asked()) {
-        let decision = asked.decide();
+    fn scaling_down_requires_complete_reports(input in input()) {
+        let decision = input.decide();
         if decision.cause != Cause::Shrank {
             return Ok(());
         }
-        prop_assert!(asked.ready > 0);
-        prop_assert!(decision.to >= 1, "nobody would bring it back");
-        prop_assert_eq!(asked.gates.shrink, None);
-        let complete = |heard: Coverage, of: u32, window: Millis| {
-            let since = |time: Option<Time>| time.map(|time| asked.now.since(time));
-            heard.fresh >= of && since(heard.first).min(since(heard.complete_since)) >= Some(window)
+        prop_assert!(input.ready > 0);
+        prop_assert!(decision.to >= 1, "autoscaling never scales to zero");
+        prop_assert_eq!(input.gates.shrink, None);
+        let complete = |coverage: Coverage, of: u32, window: Millis| {
+            let since = |time: Option<Time>| time.map(|time| input.now.since(time));
+            coverage.fresh >= of && since(coverage.first).min(since(coverage.complete_since)) >= Some(window)
         };
-        let all = asked.frontends.expected.max(asked.ready);
-        match asked.policy {
-            Policy::Step(_) => prop_assert!(complete(asked.frontends, all, Step::DOWN_WINDOW)),
+        let all = input.frontends.expected.max(input.ready);
+        match input.policy {
+            Policy::Step(_) => prop_assert!(complete(input.frontends, all, Step::DOWN_WINDOW)),
             Policy::Target(target) => {
                 // The lookback time is limited to the five minutes of stored peaks.
                 let window = target.cooldown.min(Millis::seconds(300)).max(Target::SLOW_WINDOW);
-                let memory = target.memory_percent.is_some() && asked.size.memory_bytes.is_some();
+                let memory = target.memory_percent.is_some() && input.size.memory_bytes.is_some();
                 if target.cpu_percent.is_some() || memory {
-                    prop_assert!(complete(asked.frontends, all, window));
+                    prop_assert!(complete(input.frontends, all, window));
                 }
                 if target.rps.is_some() || target.concurrency.is_some() {
-                    prop_assert!(asked.ingresses.expected > 0);
-                    prop_assert!(complete(asked.ingresses, asked.ingresses.expected, window));
+                    prop_assert!(input.ingresses.expected > 0);
+                    prop_assert!(complete(input.ingresses, input.ingresses.expected, window));
                 }
             }
         }
     }
 
     #[test]
-    fn step_keeps_to_its_rates_and_its_grace_period(asked in asked()) {
-        let decision = asked.decide();
-        let Policy::Step(step) = asked.policy else { return Ok(()) };
+    fn step_keeps_to_its_rates_and_its_grace_period(input in input()) {
+        let decision = input.decide();
+        let Policy::Step(step) = input.policy else { return Ok(()) };
         match decision.cause {
             Cause::Grew => {
-                let share = u64::from(asked.desired) * u64::from(step.add_percent) / 100;
+                let share = u64::from(input.desired) * u64::from(step.add_percent) / 100;
                 prop_assert!(u64::from(decision.to - decision.from) <= share.max(1));
             }
             Cause::Shrank => prop_assert!(decision.from - decision.to <= step.remove),
             Cause::Bounded | Cause::Held(_) => return Ok(()),
         }
-        prop_assert!(asked.since_change().is_none_or(|since| since >= step.grace));
+        prop_assert!(input.since_change().is_none_or(|since| since >= step.grace));
     }
 
     #[test]
-    fn target_keeps_what_people_set_for_the_cooldown(asked in asked()) {
-        let decision = asked.decide();
-        let Policy::Target(target) = asked.policy else { return Ok(()) };
+    fn target_keeps_a_manual_count_for_the_cooldown(input in input()) {
+        let decision = input.decide();
+        let Policy::Target(target) = input.policy else { return Ok(()) };
         if decision.cause != Cause::Shrank {
             return Ok(());
         }
-        let since = asked.past.set.map(|set| asked.now.since(set));
+        let since = input.history.set.map(|set| input.now.since(set));
         prop_assert!(since.is_none_or(|since| since >= target.cooldown));
     }
 
     /// Missing reports never cause a lower count than complete ones.
     #[test]
-    fn hearing_less_never_asks_for_fewer(asked in asked(), fresh in 0..12_u32) {
-        let less = Asked {
-            frontends: Coverage { fresh: fresh.min(asked.frontends.fresh), ..asked.frontends },
-            ..asked.clone()
+    fn missing_reports_never_lower_the_count(input in input(), fresh in 0..12_u32) {
+        let less = Input {
+            frontends: Coverage { fresh: fresh.min(input.frontends.fresh), ..input.frontends },
+            ..input.clone()
         };
-        let (all, less) = (asked.decide(), less.decide());
+        let (all, less) = (input.decide(), less.decide());
         prop_assert!(less.to >= all.to || all.to > all.from, "{all:?}\n{less:?}");
     }
 }
 
 /// The properties above are vacuous unless the generator produces every kind of decision.
 #[test]
-fn questions_like_these_are_answered_in_every_way() {
+fn the_generator_covers_every_kind_of_decision() {
     use proptest::{strategy::ValueTree as _, test_runner::TestRunner};
     let mut runner = TestRunner::deterministic();
     let mut seen = std::collections::BTreeMap::new();
     for _ in 0..20_000 {
-        let asked = asked().new_tree(&mut runner).unwrap().current();
-        let cause = match asked.decide().cause {
+        let input = input().new_tree(&mut runner).unwrap().current();
+        let cause = match input.decide().cause {
             Cause::Held(hold) => format!("{hold:?}"),
             cause => format!("{cause:?}"),
         };
         let (name, _) = cause.split_once(' ').unwrap_or((&cause, ""));
         *seen
-            .entry((name.to_owned(), asked.policy.kind()))
+            .entry((name.to_owned(), input.policy.kind()))
             .or_insert(0) += 1;
     }
     for (cause, policy) in [
@@ -313,9 +324,9 @@ fn questions_like_these_are_answered_in_every_way() {
         ("Grew", "target"),
         ("Shrank", "target"),
         ("Grace", "target"),
-        ("UnheardFrontends", "step"),
-        ("UnheardFrontends", "target"),
-        ("UnheardIngresses", "target"),
+        ("MissingFrontendReports", "step"),
+        ("MissingFrontendReports", "target"),
+        ("MissingIngressReports", "target"),
         ("Gap", "step"),
         ("Filling", "target"),
         ("AtMaximum", "target"),

@@ -10,7 +10,7 @@ use super::cluster::Cluster;
 use crate::common::service;
 
 #[test]
-fn ten_times_the_load_is_answered_within_three_seconds_and_the_start() {
+fn a_tenfold_load_is_scaled_for_within_three_seconds_plus_startup() {
     let mut cluster = Cluster::new();
     cluster.policy(PolicyKind::Target);
     cluster.set(AutoscalingChange::Targets(TargetsChange {
@@ -32,7 +32,7 @@ fn ten_times_the_load_is_answered_within_three_seconds_and_the_start() {
 /// waiting clients send no more requests, so the demand becomes visible only as frontends are
 /// added.
 #[test]
-fn frontends_that_are_saturated_are_followed_by_the_second() {
+fn saturated_frontends_are_scaled_up_in_quick_steps() {
     let mut cluster = Cluster::new();
     cluster.target(70);
     cluster.seconds(120);
@@ -48,7 +48,7 @@ fn frontends_that_are_saturated_are_followed_by_the_second() {
 }
 
 #[test]
-fn a_calm_hour_lets_it_shrink_to_its_minimum_and_not_before_the_cooldown() {
+fn a_low_load_scales_down_to_the_minimum_after_the_cooldown() {
     let mut cluster = Cluster::new();
     cluster.target(50);
     cluster.demand = 1_900;
@@ -67,12 +67,12 @@ fn a_calm_hour_lets_it_shrink_to_its_minimum_and_not_before_the_cooldown() {
         "4 -> 2: cpu 73 % over 20 s asks for ceil(73 / 50) = 2; 4 ready, bounds 2 to 20"
     );
     let events = &cluster.checked.state.events;
-    let told = events
+    let event = events
         .values()
         .rev()
         .find(|event| event.message.contains("4 -> 2"))
         .unwrap();
-    assert!(told.message.starts_with("web 4 -> 2: "), "{told:?}");
+    assert!(event.message.starts_with("web 4 -> 2: "), "{event:?}");
 }
 
 #[test]
@@ -81,14 +81,14 @@ fn step_adds_and_removes_by_its_rates_and_not_within_the_grace_period() {
     cluster.policy(PolicyKind::Step);
     cluster.demand = 20_000;
     let took = cluster.until(400, |cluster| cluster.count() > 2);
-    assert!(took >= 90, "two minutes make the mean: {took}");
+    assert!(took >= 90, "the window is two minutes: {took}");
     assert_eq!(cluster.count(), 3);
     let took = cluster.until(400, |cluster| cluster.count() > 3);
     assert!(took >= 295, "the grace period is five minutes: {took}");
     assert_eq!(cluster.count(), 4);
     cluster.demand = 0;
     let took = cluster.until(900, |cluster| cluster.count() < 4);
-    assert!(took >= 295, "the mean is of six minutes: {took}");
+    assert!(took >= 295, "the window is six minutes: {took}");
     assert_eq!(cluster.count(), 3);
     let took = cluster.until(900, |cluster| cluster.count() < 3);
     assert!(took >= 295, "the grace period is five minutes: {took}");
@@ -98,7 +98,7 @@ fn step_adds_and_removes_by_its_rates_and_not_within_the_grace_period() {
 
 /// An oscillating load changes the count only a few times.
 #[test]
-fn a_load_that_swings_keeps_the_count_it_needs_when_it_is_high() {
+fn an_oscillating_load_keeps_the_count_of_its_peaks() {
     for period in [4, 10, 12, 60, 120] {
         let mut cluster = Cluster::new();
         cluster.target(50);
@@ -127,18 +127,18 @@ fn a_load_that_swings_keeps_the_count_it_needs_when_it_is_high() {
 }
 
 #[test]
-fn a_mute_agent_holds_the_count_says_so_and_is_forgiven() {
+fn missing_agent_reports_prevent_scaling_down_until_they_resume() {
     let mut cluster = Cluster::new();
     cluster.target(50);
     cluster.set(AutoscalingChange::Cooldown(Millis::seconds(60)));
     cluster.demand = 1_900;
     cluster.until(240, |cluster| cluster.count() == 4);
     cluster.seconds(120);
-    let mute = {
+    let muted = {
         let frontends = cluster.checked.state.frontends.values();
         frontends.map(|frontend| frontend.node).next().unwrap()
     };
-    cluster.muted_agents.insert(mute);
+    cluster.muted_agents.insert(muted);
     cluster.demand = 100;
     cluster.seconds(600);
     assert_eq!(cluster.count(), 4, "missing data lowers nothing");
@@ -150,12 +150,12 @@ fn a_mute_agent_holds_the_count_says_so_and_is_forgiven() {
     assert!(held.line().contains("frontends were heard of lately"));
     cluster.muted_agents.clear();
     let took = cluster.until(300, |cluster| cluster.count() == 2);
-    assert!(took >= 55, "a window must be whole first: {took}");
+    assert!(took >= 55, "the gap must leave the window first: {took}");
 }
 
 /// The load of frontends without reports is extrapolated, and the decision states this.
 #[test]
-fn a_mute_agent_does_not_blind_growth() {
+fn missing_agent_reports_do_not_prevent_scaling_up() {
     let mut cluster = Cluster::new();
     cluster.target(50);
     cluster.demand = 1_900;
@@ -165,10 +165,10 @@ fn a_mute_agent_does_not_blind_growth() {
     for frontend in cluster.checked.state.frontends.values() {
         *of_node.entry(frontend.node).or_default() += 1;
     }
-    let mute = *of_node.iter().max_by_key(|(_, count)| **count).unwrap().0;
-    cluster.muted_agents.insert(mute);
+    let muted = *of_node.iter().max_by_key(|(_, count)| **count).unwrap().0;
+    cluster.muted_agents.insert(muted);
     cluster.seconds(60);
-    assert_eq!(cluster.count(), 4, "silence asks for nothing by itself");
+    assert_eq!(cluster.count(), 4, "missing reports alone change nothing");
     cluster.demand = 3_000;
     let took = cluster.until(60, |cluster| cluster.count() >= 6);
     assert!(took <= 45, "{took} s");
@@ -195,7 +195,7 @@ fn by_requests(rps: u32) -> Cluster {
 }
 
 #[test]
-fn a_mute_ingress_holds_a_count_that_follows_requests() {
+fn missing_ingress_reports_prevent_scaling_down_by_requests() {
     let mut cluster = by_requests(40);
     cluster.demand = 2_000;
     cluster.until(300, |cluster| cluster.count() >= 4);
@@ -224,7 +224,7 @@ fn a_mute_ingress_holds_a_count_that_follows_requests() {
 }
 
 #[test]
-fn an_ingress_that_comes_back_does_not_make_growth_blind() {
+fn a_gap_in_ingress_reports_does_not_delay_scaling_up() {
     let mut cluster = by_requests(10);
     cluster.seconds(60);
     assert_eq!(cluster.count(), 2);
@@ -233,22 +233,22 @@ fn an_ingress_that_comes_back_does_not_make_growth_blind() {
     cluster.muted_ingresses.clear();
     cluster.demand = 2_000;
     let took = cluster.until(10, |cluster| cluster.count() > 2);
-    assert!(took <= 3, "as if nothing had happened, not after {took} s");
+    assert!(took <= 3, "scaling up took {took} s");
 }
 
 #[test]
-fn another_leader_neither_doubles_a_step_nor_shrinks() {
+fn a_new_leader_neither_repeats_an_increase_nor_scales_down() {
     let mut cluster = Cluster::new();
     cluster.target(50);
     cluster.start_up = Millis::seconds(30);
     cluster.demand = 1_600;
     cluster.until(60, |cluster| cluster.count() > 2);
-    let grown = cluster.count();
+    let autoscaled = cluster.count();
     cluster.lead();
     for _ in 0..20 {
         cluster.second();
         // The two ready frontends are saturated, but the starting ones already count as capacity.
-        assert_eq!(cluster.count(), grown, "{:#?}", cluster.lines());
+        assert_eq!(cluster.count(), autoscaled, "{:#?}", cluster.lines());
     }
     cluster.until(200, |cluster| cluster.healthy() >= 4);
     cluster.demand = 100;
@@ -262,7 +262,7 @@ fn another_leader_neither_doubles_a_step_nor_shrinks() {
 }
 
 #[test]
-fn another_leader_keeps_to_the_grace_period() {
+fn a_new_leader_respects_the_grace_period() {
     let mut cluster = Cluster::new();
     cluster.policy(PolicyKind::Step);
     cluster.demand = 20_000;
@@ -275,11 +275,11 @@ fn another_leader_keeps_to_the_grace_period() {
 }
 
 #[test]
-fn what_cannot_be_placed_is_said_with_numbers_and_placed_when_there_is_room() {
+fn unplaceable_frontends_are_reported_and_placed_once_there_is_capacity() {
     use fleet_model::report::Reason;
-    let mut described = crate::common::web();
-    described.requests.cpu_millicores = Some(1000);
-    let mut cluster = Cluster::with(described);
+    let mut spec = crate::common::web();
+    spec.requests.cpu_millicores = Some(1000);
+    let mut cluster = Cluster::with(spec);
     // Three nodes of two cores each.
     for node in 1..=3 {
         cluster.commit(facts(node, 2_000));
@@ -290,7 +290,7 @@ fn what_cannot_be_placed_is_said_with_numbers_and_placed_when_there_is_room() {
     cluster.seconds(20);
     assert_eq!(cluster.healthy(), 6);
     let wanted = cluster.count();
-    let said = cluster
+    let reason = cluster
         .waiting
         .waiting
         .iter()
@@ -298,13 +298,12 @@ fn what_cannot_be_placed_is_said_with_numbers_and_placed_when_there_is_room() {
             Reason::NoNode { missing, .. } => Some((*missing, waiting.reason.to_string())),
             _ => None,
         });
-    let (missing, sentence) = said.expect("it says what is missing");
+    let (missing, message) = reason.expect("the missing frontends are reported");
     assert_eq!(missing, wanted - 6);
     assert_eq!(
-        sentence,
+        message,
         format!(
-            "no node can take {missing} more of web, 6 of {wanted} are placed: 3 have not the cpu \
-             it requests"
+            "no node can take {missing} more of web, 6 of {wanted} are placed: 3 have too little free CPU"
         )
     );
     cluster.commit(facts(2, 8_000));
@@ -325,20 +324,27 @@ fn facts(node: u64, cpu_millicores: u64) -> fleet_model::Command {
 }
 
 #[test]
-fn it_is_explained_while_it_holds() {
+fn an_unchanged_count_is_explained() {
     let mut cluster = Cluster::new();
     cluster.target(50);
     cluster.seconds(100);
     let (key, _) = cluster.active();
     let explain = |cluster: &Cluster| {
         let state = &cluster.checked.state;
-        explain(state, &cluster.load, &key, &service("web"), cluster.now).unwrap()
+        explain(
+            state,
+            &cluster.observations,
+            &key,
+            &service("web"),
+            cluster.now,
+        )
+        .unwrap()
     };
-    let calm = explain(&cluster);
-    assert_eq!(calm.next, "it stays at 2: the load asks for nothing else");
-    assert_eq!((calm.desired, calm.ready), (2, 2));
+    let steady = explain(&cluster);
+    assert_eq!(steady.next, "no change (2 frontends)");
+    assert_eq!((steady.desired, steady.ready), (2, 2));
     // Memory is not measured, because the service has no request or limit.
-    let measured: Vec<(&str, u64)> = calm
+    let measured: Vec<(&str, u64)> = steady
         .measures
         .iter()
         .map(|m| (m.signal.as_str(), m.slow))
@@ -347,9 +353,9 @@ fn it_is_explained_while_it_holds() {
         measured,
         [("cpu", 10_000), ("requests", 9_000), ("in flight", 1_000)]
     );
-    let last = calm.history.last().unwrap();
+    let last = steady.history.last().unwrap();
     assert_eq!((last.frontends, last.cpu_millicores), (2_000, 200));
-    assert!(calm.p95_usec.is_some());
+    assert!(steady.p95_usec.is_some());
     cluster.demand = 2_000;
     cluster.until(200, |cluster| cluster.count() == 4);
     cluster.lead();
@@ -358,7 +364,7 @@ fn it_is_explained_while_it_holds() {
     assert!(
         young
             .next
-            .starts_with("it stays at 4: the windows are not filled yet"),
+            .starts_with("no change (4 frontends): the windows are not filled yet"),
         "{}",
         young.next
     );

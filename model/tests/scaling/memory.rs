@@ -15,10 +15,10 @@ use crate::common::service;
 
 const FRONTENDS: u64 = 100_000;
 const SERVICES: u64 = 10_000;
-const MOST_BYTES: usize = 200 << 20;
+const MAX_BYTES: usize = 200 << 20;
 
 #[test]
-fn a_hundred_thousand_frontends_are_remembered_in_200_mib() {
+fn the_samples_of_a_hundred_thousand_frontends_fit_in_200_mib() {
     let cluster = Cluster::new();
     let (key, _) = cluster.active();
     let mut state: State = cluster.checked.state.clone();
@@ -78,10 +78,10 @@ fn a_hundred_thousand_frontends_are_remembered_in_200_mib() {
         }
     }
     let size = signals.size();
-    assert!(size < MOST_BYTES, "{} MiB", size >> 20);
+    assert!(size < MAX_BYTES, "{} MiB", size >> 20);
     // Check that the samples were stored at all.
     assert!(
-        size > MOST_BYTES / 8,
+        size > MAX_BYTES / 8,
         "{} MiB: was anything counted?",
         size >> 20
     );
@@ -92,8 +92,8 @@ fn a_hundred_thousand_frontends_are_remembered_in_200_mib() {
 }
 
 #[test]
-fn the_last_decisions_are_kept_and_holds_are_told_once() {
-    let mut past = ScalingHistory::default();
+fn the_last_decisions_are_kept_and_holds_are_recorded_once() {
+    let mut history = ScalingHistory::default();
     let decision = |at: u64, to: u32, cause| Decision {
         at: Time(at),
         from: 2,
@@ -107,34 +107,34 @@ fn the_last_decisions_are_kept_and_holds_are_told_once() {
     };
     let held = |at, hold| decision(at, 2, Cause::Held(hold));
     assert!(
-        !past.should_record(&held(1, Hold::Steady)),
-        "nothing is to be done, as ever"
+        !history.should_record(&held(1, Hold::Steady)),
+        "a steady count is not recorded"
     );
-    let mute = |heard| Hold::MissingFrontendReports {
-        reported: heard,
+    let missing = |reported| Hold::MissingFrontendReports {
+        reported,
         expected: 2,
     };
-    assert!(past.should_record(&held(1, mute(1))));
-    past.record(held(1, mute(1)));
+    assert!(history.should_record(&held(1, missing(1))));
+    history.record(held(1, missing(1)));
     assert!(
-        !past.should_record(&held(120_000, mute(0))),
-        "the same with other numbers"
+        !history.should_record(&held(120_000, missing(0))),
+        "only the numbers differ"
     );
     assert!(
-        !past.should_record(&held(2_000, Hold::Steady)),
+        !history.should_record(&held(2_000, Hold::Steady)),
         "at most once a minute"
     );
     assert!(
-        past.should_record(&held(62_000, Hold::Steady)),
+        history.should_record(&held(62_000, Hold::Steady)),
         "the obstacle is gone"
     );
     assert!(
-        past.should_record(&decision(2_000, 3, Cause::Grew)),
-        "a change is always told"
+        history.should_record(&decision(2_000, 3, Cause::Grew)),
+        "a change is always recorded"
     );
     for at in 0..100 {
-        past.record(decision(at, 3, Cause::Grew));
+        history.record(decision(at, 3, Cause::Grew));
     }
-    assert_eq!(past.decisions.len(), KEPT_DECISIONS);
-    assert_eq!(past.grew, Some(Time(99)));
+    assert_eq!(history.decisions.len(), KEPT_DECISIONS);
+    assert_eq!(history.grew, Some(Time(99)));
 }

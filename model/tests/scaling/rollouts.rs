@@ -28,15 +28,15 @@ fn growing() -> Cluster {
 #[test]
 fn a_promotion_in_the_middle_of_growth_ends_with_what_the_load_needs() {
     let mut cluster = growing();
-    let mut most = 0;
+    let mut max = 0;
     cluster.until(120, |cluster| cluster.active().1.name == "bbbb222");
     while cluster.checked.state.is_rolling(&prod()) {
         cluster.second();
-        most = most.max(cluster.count());
+        max = max.max(cluster.count());
         assert!(cluster.count() <= 20 && cluster.healthy() >= 2);
     }
     assert!(
-        most > 2,
+        max > 2,
         "it grew while it was rolled out: {:#?}",
         cluster.lines()
     );
@@ -50,7 +50,7 @@ fn a_promotion_in_the_middle_of_growth_ends_with_what_the_load_needs() {
 #[test]
 fn a_promotion_that_is_cancelled_goes_back_to_what_the_load_needs() {
     let mut cluster = growing();
-    let aims = |cluster: &Cluster| {
+    let targets = |cluster: &Cluster| {
         let roll = cluster.checked.state.rollouts[&prod()]
             .roll()
             .cloned()
@@ -60,8 +60,8 @@ fn a_promotion_that_is_cancelled_goes_back_to_what_the_load_needs() {
             roll.outgoing[&service("web")],
         )
     };
-    cluster.until(60, |cluster| aims(cluster).0 > 2);
-    let (there, back) = aims(&cluster);
+    cluster.until(60, |cluster| targets(cluster).0 > 2);
+    let (there, back) = targets(&cluster);
     assert_eq!(there, back);
     cluster.commit(Command::CancelRollout {
         environment: prod(),
@@ -75,24 +75,24 @@ fn a_promotion_that_is_cancelled_goes_back_to_what_the_load_needs() {
 /// The cluster is full, so the frontends that autoscaling adds fit only after old ones have
 /// stopped.
 #[test]
-fn a_full_cluster_does_not_hold_a_promotion_up() {
-    let cluster = promoted_in_room_for(3, web());
+fn a_full_cluster_does_not_block_a_promotion() {
+    let cluster = promoted_with_capacity(3, web());
     assert!(cluster.count() > 3, "{:#?}", cluster.lines());
-    assert_eq!(cluster.healthy(), 3, "as many as there is room for");
+    assert_eq!(cluster.healthy(), 3, "the capacity is used");
 }
 
 /// The same, but old frontends must stop before new ones start.
 #[test]
-fn growth_does_not_forbid_an_old_one_to_go_first() {
-    let mut described = web();
-    described.deployment.maximum = 100;
-    let cluster = promoted_in_room_for(2, described);
-    assert_eq!(cluster.healthy(), 2, "as many as there is room for");
+fn autoscaling_does_not_block_a_promotion_without_surge() {
+    let mut spec = web();
+    spec.deployment.maximum = 100;
+    let cluster = promoted_with_capacity(2, spec);
+    assert_eq!(cluster.healthy(), 2, "the capacity is used");
 }
 
-fn promoted_in_room_for(frontends: u64, mut described: Service) -> Cluster {
-    described.requests.cpu_millicores = Some(1000);
-    let mut cluster = Cluster::with(described.clone());
+fn promoted_with_capacity(frontends: u64, mut spec: Service) -> Cluster {
+    spec.requests.cpu_millicores = Some(1000);
+    let mut cluster = Cluster::with(spec.clone());
     for node in 1..=3 {
         cluster.commit(Command::RecordFacts {
             node: fleet_model::ids::NodeId(node),
@@ -106,7 +106,7 @@ fn promoted_in_room_for(frontends: u64, mut described: Service) -> Cluster {
         });
     }
     cluster.target(50);
-    cluster.build("bbbb222", 2, described);
+    cluster.build("bbbb222", 2, spec);
     cluster.seconds(30);
     cluster.promote("bbbb222");
     cluster.demand = 6_000;
@@ -119,7 +119,7 @@ fn promoted_in_room_for(frontends: u64, mut described: Service) -> Cluster {
 }
 
 #[test]
-fn nothing_shrinks_while_a_rollout_is_under_way() {
+fn nothing_scales_down_during_a_rollout() {
     let mut cluster = Cluster::new();
     cluster.target(50);
     cluster.demand = 2_000;
@@ -140,10 +140,10 @@ fn nothing_shrinks_while_a_rollout_is_under_way() {
         .loaded
         .values()
         .flat_map(|loaded| loaded.scaling.values());
-    let said = held
-        .flat_map(|past| past.decisions.iter())
+    let recorded = held
+        .flat_map(|history| history.decisions.iter())
         .any(|decision| decision.cause == Cause::Held(Hold::Rollout));
-    assert!(said, "it says that it waits for the rollout");
+    assert!(recorded, "the hold for the rollout is recorded");
 }
 
 #[test]
@@ -186,7 +186,7 @@ fn a_release_that_was_displaced_stays_warm_and_then_shrinks() {
 }
 
 #[test]
-fn what_is_being_activated_grows_with_the_release_it_takes_over_from() {
+fn a_warming_release_scales_up_with_the_active_one() {
     let mut cluster = Cluster::new();
     cluster.target(50);
     cluster.build("bbbb222", 2, web());

@@ -28,22 +28,22 @@ fn second(second: u64) -> Time {
 }
 
 /// One frontend and its samples.
-struct Heart {
+struct Fixture {
     key: LoadedKey,
     state: State,
     signals: Signals,
 }
 
-impl Heart {
-    fn new() -> Heart {
+impl Fixture {
+    fn new() -> Fixture {
         let cluster = Cluster::new();
-        let mut heart = Heart {
+        let mut fixture = Fixture {
             key: cluster.active().0,
             state: cluster.checked.state,
             signals: Signals::new(Time(BEGIN)),
         };
-        heart.phase(Phase::Healthy, 0);
-        heart
+        fixture.phase(Phase::Healthy, 0);
+        fixture
     }
 
     fn phase(&mut self, phase: Phase, since: u64) {
@@ -66,7 +66,7 @@ impl Heart {
     }
 
     /// Receives a sample at second `at` that was taken at second `sampled`.
-    fn hear(&mut self, at: u64, sampled: u64, cpu_usec: u64) {
+    fn receive(&mut self, at: u64, sampled: u64, cpu_usec: u64) {
         let usage = FrontendUsage {
             frontend: ID,
             sampled: second(sampled),
@@ -85,46 +85,46 @@ impl Heart {
 
 /// Otherwise each start would cause more starts.
 #[test]
-fn what_starting_takes_of_the_processors_is_not_load() {
-    let mut heart = Heart::new();
-    heart.phase(Phase::Starting, 0);
+fn cpu_use_during_startup_is_not_load() {
+    let mut fixture = Fixture::new();
+    fixture.phase(Phase::Starting, 0);
     for at in 0..10 {
-        heart.hear(at, at, at * 2 * CORE);
+        fixture.receive(at, at, at * 2 * CORE);
     }
-    assert_eq!(heart.cpu_usec(10, 10), 0);
-    heart.phase(Phase::Healthy, 10);
+    assert_eq!(fixture.cpu_usec(10, 10), 0);
+    fixture.phase(Phase::Healthy, 10);
     for at in 10..20 {
-        heart.hear(at, at, 18 * CORE + at * CORE / 10);
+        fixture.receive(at, at, 18 * CORE + at * CORE / 10);
     }
     // The second in which it became ready is excluded.
-    assert_eq!(heart.cpu_usec(20, 20), 9 * CORE / 10);
+    assert_eq!(fixture.cpu_usec(20, 20), 9 * CORE / 10);
 }
 
 #[test]
 fn a_sample_that_is_repeated_does_not_make_its_frontend_fresh() {
-    let mut heart = Heart::new();
-    heart.hear(0, 0, CORE);
-    heart.hear(1, 1, CORE);
+    let mut fixture = Fixture::new();
+    fixture.receive(0, 0, CORE);
+    fixture.receive(1, 1, CORE);
     assert!(
-        heart.signals.is_fresh(ID, second(2)),
-        "an idle one is heard of"
+        fixture.signals.is_fresh(ID, second(2)),
+        "an idle frontend is fresh"
     );
     for at in 2..20 {
-        heart.hear(at, 1, CORE);
+        fixture.receive(at, 1, CORE);
     }
-    assert!(!heart.signals.is_fresh(ID, second(20)));
+    assert!(!fixture.signals.is_fresh(ID, second(20)));
 }
 
 #[test]
 fn a_counter_that_falls_and_comes_back_is_not_load() {
-    let mut heart = Heart::new();
-    heart.hear(0, 0, 3_000 * CORE);
-    heart.hear(1, 1, 3_001 * CORE);
-    heart.hear(2, 2, 0);
-    heart.hear(3, 3, 3_003 * CORE);
-    assert_eq!(heart.cpu_usec(10, 4), 3 * CORE);
+    let mut fixture = Fixture::new();
+    fixture.receive(0, 0, 3_000 * CORE);
+    fixture.receive(1, 1, 3_001 * CORE);
+    fixture.receive(2, 2, 0);
+    fixture.receive(3, 3, 3_003 * CORE);
+    assert_eq!(fixture.cpu_usec(10, 4), 3 * CORE);
     // It still counts as a gap, which prevents scaling down.
-    let signals = heart.signals.of(&heart.key, &service("web")).unwrap();
+    let signals = fixture.signals.of(&fixture.key, &service("web")).unwrap();
     assert_eq!(signals.usage_since().unwrap().1, second(2));
 }
 
@@ -132,36 +132,36 @@ fn a_counter_that_falls_and_comes_back_is_not_load() {
 /// increase of the counter.
 #[test]
 fn a_counter_that_falls_after_a_silence_and_comes_back_is_not_load() {
-    let mut heart = Heart::new();
-    heart.hear(0, 0, 3_000 * CORE);
-    heart.hear(1, 1, 3_001 * CORE);
+    let mut fixture = Fixture::new();
+    fixture.receive(0, 0, 3_000 * CORE);
+    fixture.receive(1, 1, 3_001 * CORE);
     for at in 62..64 {
-        heart.hear(at, at, 0);
+        fixture.receive(at, at, 0);
     }
-    heart.hear(64, 64, 3_060 * CORE);
-    assert_eq!(heart.cpu_usec(10, 65), 0);
-    let signals = heart.signals.of(&heart.key, &service("web")).unwrap();
+    fixture.receive(64, 64, 3_060 * CORE);
+    assert_eq!(fixture.cpu_usec(10, 65), 0);
+    let signals = fixture.signals.of(&fixture.key, &service("web")).unwrap();
     assert_eq!(signals.usage_since().unwrap().1, second(64));
-    heart.hear(65, 65, 3_061 * CORE);
-    assert_eq!(heart.cpu_usec(10, 65), CORE);
+    fixture.receive(65, 65, 3_061 * CORE);
+    assert_eq!(fixture.cpu_usec(10, 65), CORE);
 }
 
 #[test]
-fn a_frontend_whose_counter_began_anew_is_counted_again_after_a_while() {
-    let mut heart = Heart::new();
-    heart.hear(0, 0, 3_000 * CORE);
+fn a_frontend_whose_counter_was_reset_is_counted_again_later() {
+    let mut fixture = Fixture::new();
+    fixture.receive(0, 0, 3_000 * CORE);
     for at in 1..=80 {
-        heart.hear(at, at, at * CORE);
+        fixture.receive(at, at, at * CORE);
     }
-    assert_eq!(heart.cpu_usec(10, 80), 10 * CORE);
+    assert_eq!(fixture.cpu_usec(10, 80), 10 * CORE);
 }
 
 #[test]
-fn cpu_time_bridges_the_gaps_of_an_agent_that_stutters() {
-    let mut heart = Heart::new();
-    heart.hear(0, 0, 0);
-    heart.hear(30, 30, 15 * CORE);
-    assert_eq!(heart.cpu_usec(20, 30), 10 * CORE);
+fn cpu_time_is_interpolated_over_short_gaps() {
+    let mut fixture = Fixture::new();
+    fixture.receive(0, 0, 0);
+    fixture.receive(30, 30, 15 * CORE);
+    assert_eq!(fixture.cpu_usec(20, 30), 10 * CORE);
 }
 
 /// One minute of low load that ends with `seconds` at `requests` per second. Two frontends serve
@@ -187,12 +187,12 @@ fn overrun(requests: u64, seconds: u64) -> ServiceSignals {
     signals
 }
 
-fn asked(signals: &ServiceSignals, desired: u32, past: &ScalingHistory) -> u32 {
-    asked_by((2, 2), signals, desired, past).to
+fn new_count(signals: &ServiceSignals, desired: u32, history: &ScalingHistory) -> u32 {
+    decision_with((2, 2), signals, desired, history).to
 }
 
 /// Returns the decision when `fresh` of `ready` frontends have a recent report.
-fn asked_by(
+fn decision_with(
     (fresh, ready): (u32, u32),
     signals: &ServiceSignals,
     desired: u32,
@@ -228,7 +228,7 @@ fn asked_by(
 }
 
 /// One minute in which `frontends` gives the number that report in each second, each at 80 % CPU.
-fn heard_of(frontends: impl Fn(u64) -> u64) -> ServiceSignals {
+fn samples_of(frontends: impl Fn(u64) -> u64) -> ServiceSignals {
     let mut signals = ServiceSignals::default();
     signals.mark_usage_reported(second(0));
     for at in 0..60 {
@@ -244,58 +244,63 @@ fn heard_of(frontends: impl Fn(u64) -> u64) -> ServiceSignals {
 
 /// Each frontend uses 80 %, and the target is 50 %.
 #[test]
-fn those_that_are_heard_stand_for_as_many_that_are_not() {
-    let past = ScalingHistory::default();
-    let asked = |fresh: u32, ready: u32| {
-        let decision = asked_by((fresh, ready), &heard_of(|_| fresh.into()), ready, &past);
+fn extrapolation_at_most_doubles_the_reported_load() {
+    let history = ScalingHistory::default();
+    let new_count = |fresh: u32, ready: u32| {
+        let decision = decision_with(
+            (fresh, ready),
+            &samples_of(|_| fresh.into()),
+            ready,
+            &history,
+        );
         (decision.to, decision.line())
     };
-    assert_eq!(asked(4, 4).0, 7, "4 x 80 / 50");
-    let (to, line) = asked(2, 4);
+    assert_eq!(new_count(4, 4).0, 7, "4 x 80 / 50");
+    let (to, line) = new_count(2, 4);
     assert_eq!(to, 7, "{line}");
     assert_eq!(
         line,
         "4 -> 7: cpu 320 % over 20 s asks for ceil(320 / 50) = 7; 4 ready, 2 of them unheard, \
          bounds 1 to 100"
     );
-    assert_eq!(asked(3, 4).0, 7);
+    assert_eq!(new_count(3, 4).0, 7);
     // Two reports are extrapolated to four, and 4 x 80 % is below the target of ten frontends.
-    let (to, line) = asked(2, 10);
+    let (to, line) = new_count(2, 10);
     assert_eq!(to, 10, "{line}");
     assert!(line.starts_with("held at 10: only 2 of 10"), "{line}");
-    let (to, line) = asked(0, 4);
+    let (to, line) = new_count(0, 4);
     assert_eq!(to, 4, "{line}");
 }
 
 /// A frontend that stopped reporting within the window is extrapolated only for the rest of it.
 #[test]
-fn only_the_time_that_is_missing_is_reckoned() {
-    let past = ScalingHistory::default();
-    let signals = heard_of(|at| if at < 50 { 4 } else { 2 });
-    let decision = asked_by((2, 4), &signals, 4, &past);
+fn only_the_missing_time_is_extrapolated() {
+    let history = ScalingHistory::default();
+    let signals = samples_of(|at| if at < 50 { 4 } else { 2 });
+    let decision = decision_with((2, 4), &signals, 4, &history);
     assert_eq!(decision.readings[0].value, 320_000, "{}", decision.line());
 }
 
 /// The CPU use of two cores suggests 4 frontends at 50 %, but 1,000 requests per second of 10 ms
 /// each need 20.
 #[test]
-fn what_saturated_frontends_cannot_show_their_ingresses_know() {
-    let past = ScalingHistory::default();
-    assert_eq!(asked(&overrun(1_000, 6), 2, &past), 20);
-    assert_eq!(asked(&overrun(200, 6), 2, &past), 4);
+fn the_demand_on_saturated_frontends_is_estimated_from_requests() {
+    let history = ScalingHistory::default();
+    assert_eq!(new_count(&overrun(1_000, 6), 2, &history), 20);
+    assert_eq!(new_count(&overrun(200, 6), 2, &history), 4);
     // A burst of two seconds is enough, but one second may be noise.
-    assert_eq!(asked(&overrun(1_000, 2), 2, &past), 20);
-    assert_eq!(asked(&overrun(1_000, 1), 2, &past), 2);
+    assert_eq!(new_count(&overrun(1_000, 2), 2, &history), 20);
+    assert_eq!(new_count(&overrun(1_000, 1), 2, &history), 2);
 }
 
 /// One second later, the CPU use alone would suggest four.
 #[test]
-fn what_a_burst_asked_for_stays_for_the_cooldown() {
-    let mut past = ScalingHistory {
+fn the_count_of_a_burst_stays_for_the_cooldown() {
+    let mut history = ScalingHistory {
         grew: Some(second(59)),
         ..ScalingHistory::default()
     };
-    assert_eq!(asked(&overrun(0, 6), 20, &past), 20);
-    past.grew = None;
-    assert!(asked(&overrun(0, 6), 20, &past) < 20);
+    assert_eq!(new_count(&overrun(0, 6), 20, &history), 20);
+    history.grew = None;
+    assert!(new_count(&overrun(0, 6), 20, &history) < 20);
 }

@@ -32,12 +32,12 @@ pub fn command(state: &State, words: &[&str]) -> Option<Command> {
                 challenges: answers(order(state, name)),
             },
         },
-        ["gives", name] => AcmeChange::Issue {
+        ["issued", name] => AcmeChange::Issue {
             name: (*name).into(),
             order: order(state, name).id,
             issued: issued(order(state, name), state.now),
         },
-        ["refuses", name, problem @ ..] => AcmeChange::Fail(AcmeFailed {
+        ["failed", name, problem @ ..] => AcmeChange::Fail(AcmeFailed {
             name: (*name).into(),
             order: order(state, name).id,
             problem: problem.join(" "),
@@ -57,7 +57,7 @@ pub fn show(state: &State) -> Vec<String> {
         let progress = match state.progress(certificate) {
             Some(Progress::Due(at)) => format!("due in {}", at.since(state.now)),
             Some(other) => format!("{other:?}"),
-            None => "brought".to_owned(),
+            None => "uploaded".to_owned(),
         };
         let names = state.wanted_names(certificate, state.served_by(&certificate.name));
         let names: Vec<_> = names.into_iter().collect();

@@ -14,16 +14,16 @@ pub fn answer(answer: &Result<Outcome, Rejection>) -> Vec<String> {
     match answer {
         Ok(outcome) => vec![format!("{:?}", outcome.detail)],
         Err(rejection) => {
-            let mut said = vec![format!(
+            let mut lines = vec![format!(
                 "{}: {}",
                 rejection.code.as_str(),
                 rejection.message
             )];
-            said.extend(rejection.hint.iter().map(|hint| format!("hint: {hint}")));
+            lines.extend(rejection.hint.iter().map(|hint| format!("hint: {hint}")));
             if !rejection.candidates.is_empty() {
-                said.push(format!("candidates: {}", rejection.candidates.join(", ")));
+                lines.push(format!("candidates: {}", rejection.candidates.join(", ")));
             }
-            said
+            lines
         }
     }
 }
@@ -53,10 +53,10 @@ pub fn describe(state: &State, key: &EnvironmentKey) -> Vec<String> {
         Previous::Release(release) => name(release),
     };
     let active = environment.active.as_ref().map_or("none".to_owned(), name);
-    let mut said = vec![format!("active {active}, previous {previous}")];
+    let mut lines = vec![format!("active {active}, previous {previous}")];
     for (key, loaded) in state.loaded_in(key) {
         let warmth = warm_up::of(state, key);
-        said.push(format!(
+        lines.push(format!(
             "{:<10} {:<12} {} of {} healthy",
             loaded.name,
             loaded.status.as_str(),
@@ -64,7 +64,7 @@ pub fn describe(state: &State, key: &EnvironmentKey) -> Vec<String> {
             warmth.wanted
         ));
     }
-    said
+    lines
 }
 
 pub fn routes(state: &State, key: &EnvironmentKey) -> Vec<String> {
@@ -81,33 +81,33 @@ pub fn routes(state: &State, key: &EnvironmentKey) -> Vec<String> {
             .get(&key)
             .map_or("?".to_owned(), |loaded| loaded.name.clone())
     };
-    let mut said = vec![format!("generation {}", state.route_version)];
+    let mut lines = vec![format!("route version {}", state.route_version)];
     let listed = |networks: &[Network]| {
         let networks: Vec<_> = networks.iter().map(ToString::to_string).collect();
         match networks.is_empty() {
-            true => "nobody".to_owned(),
+            true => "no client".to_owned(),
             false => networks.join(" "),
         }
     };
-    said.extend(
+    lines.extend(
         routes
             .allowed_networks
             .as_deref()
-            .map(|all| format!("lets in {}", listed(all))),
+            .map(|all| format!("allows {}", listed(all))),
     );
     for (host, target) in &routes.hosts {
         let backends: Vec<_> = routes.backends[target]
             .keys()
             .map(ToString::to_string)
             .collect();
-        said.push(format!(
+        lines.push(format!(
             "{host} -> {} [{}]",
             target.release.as_ref().map_or("both".to_owned(), name),
             backends.join(" ")
         ));
         for networks in &routes.options[target].whitelists {
-            said.push(format!("  and lets in {}", listed(networks)));
+            lines.push(format!("  and allows {}", listed(networks)));
         }
     }
-    said
+    lines
 }

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use super::{NewManaged, is_answered, managed};
+use super::{NewManaged, has_challenges, managed};
 use crate::{
     State, Time,
     acme::{Account, MAX_ACCOUNTS},
@@ -10,7 +10,7 @@ use crate::{
 };
 
 /// Creates or updates the account of a directory. A new contact address needs a new registration.
-pub(super) fn settle(state: &mut State, new: &NewManaged) -> Result<(), Rejection> {
+pub(super) fn upsert(state: &mut State, new: &NewManaged) -> Result<(), Rejection> {
     let before = state.accounts.get(&new.directory).cloned();
     if before.is_none() && state.accounts.len() >= MAX_ACCOUNTS {
         forget_unused(state);
@@ -33,15 +33,15 @@ pub(super) fn settle(state: &mut State, new: &NewManaged) -> Result<(), Rejectio
     };
     let mut account = before.unwrap_or(fresh);
     let email = new.email.clone().filter(|email| *email != account.email);
-    let is_another = email.is_some();
+    let email_changed = email.is_some();
     account.email = email.unwrap_or(account.email);
     if let Some(roots) = new.roots.clone() {
         account.roots = roots;
     }
     account.revision = state.index;
     state.accounts.insert(new.directory.clone(), account);
-    if is_another {
-        let_go(state, &new.directory);
+    if email_changed {
+        reset(state, &new.directory);
     }
     Ok(())
 }
@@ -60,7 +60,7 @@ fn forget_unused(state: &mut State) {
 
 /// Discards the registration of an account, and its orders in progress, which a new account cannot
 /// continue.
-pub(super) fn let_go(state: &mut State, directory: &str) {
+pub(super) fn reset(state: &mut State, directory: &str) {
     if let Some(account) = state.accounts.get_mut(directory) {
         account.sealed = None;
     }
@@ -74,7 +74,7 @@ pub(super) fn let_go(state: &mut State, directory: &str) {
             managed.order = None;
         }
     }
-    if orders.iter().any(is_answered) {
+    if orders.iter().any(has_challenges) {
         certificate::changed(state);
     }
 }

@@ -3,7 +3,7 @@
 use crate::{
     command::{
         Code, Rejection,
-        scale::{LEAST_MEMORY, service_of},
+        scale::{MIN_MEMORY, service_of},
     },
     environment::{Loaded, Settings},
     job::{JobSpec, MAX_SPEC_BYTES},
@@ -42,9 +42,9 @@ impl JobSpec {
             }
             if resources
                 .memory_bytes
-                .is_some_and(|bytes| bytes < LEAST_MEMORY)
+                .is_some_and(|bytes| bytes < MIN_MEMORY)
             {
-                let least = LEAST_MEMORY >> 20;
+                let least = MIN_MEMORY >> 20;
                 return Err(invalid(format!(
                     "a job needs at least {least} MiB of memory"
                 )));

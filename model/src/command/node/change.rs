@@ -57,8 +57,8 @@ pub enum NodeChange {
 }
 
 /// The maximum number of labels per node.
-const MOST_LABELS: usize = 64;
-const LONGEST_LABEL: usize = 63;
+const MAX_LABELS: usize = 64;
+const MAX_LABEL_BYTES: usize = 63;
 
 pub(in crate::command) fn change(
     state: &mut State,
@@ -67,33 +67,33 @@ pub(in crate::command) fn change(
     actor: &Arc<str>,
 ) -> Result<Detail, Rejection> {
     let node = find(state, id)?.clone();
-    let sentence = match change {
+    let message = match change {
         NodeChange::Remove { force } => return remove(state, &node, force, actor),
         NodeChange::Drain { deadline } => drain(state, &node, deadline),
         NodeChange::Undrain => undrain(state, &node)?,
         NodeChange::Vote(vote) => {
-            let Some(sentence) = wish(state, &node, vote)? else {
+            let Some(message) = set_vote(state, &node, vote)? else {
                 return Ok(Detail::Done);
             };
-            sentence
+            message
         }
         NodeChange::SetLabels { set, unset } => {
-            let Some(sentence) = label(state, &node, set, &unset)? else {
+            let Some(message) = label(state, &node, set, &unset)? else {
                 return Ok(Detail::Done);
             };
-            sentence
+            message
         }
         NodeChange::Address(address) if address == node.address => return Ok(Detail::Done),
         NodeChange::Address(address) => set_address(state, &node, address)?,
         NodeChange::Leave => leave(state, &node)?,
-        NodeChange::Unreachable(silent) => mute(state, &node, silent)?,
+        NodeChange::Unreachable(silent) => set_unreachable(state, &node, silent)?,
         NodeChange::Duplicate { boot } => format!(
             "another machine (boot {boot}) speaks with the identity of node {} and is refused: its \
              disk is a copy; wipe it and let it join: fleet node leave --force, then fleet node join",
             node.name
         ),
     };
-    state.record(Kind::Node, actor, None, node.name, sentence);
+    state.record(Kind::Node, actor, None, node.name, message);
     Ok(Detail::Done)
 }
 
@@ -154,7 +154,7 @@ fn undrain(state: &mut State, node: &Node) -> Result<String, Rejection> {
 }
 
 /// Returns the event message, or `None` if nothing changes.
-fn wish(state: &mut State, node: &Node, vote: Vote) -> Result<Option<String>, Rejection> {
+fn set_vote(state: &mut State, node: &Node, vote: Vote) -> Result<Option<String>, Rejection> {
     let name = &node.name;
     if !node.has(Role::Control) {
         return Err(Rejection::new(
@@ -199,34 +199,32 @@ fn label(
     unset: &BTreeSet<String>,
 ) -> Result<Option<String>, Rejection> {
     let words = set.iter().flat_map(|(key, value)| [key, value]);
-    if let Some(odd) = words.into_iter().find(|text| !plain(text, LONGEST_LABEL)) {
-        return Err(
-            Rejection::new(Code::InvalidValue, format!("{odd:?} is no part of a label"))
-                .hint("1 to 63 printable characters without blanks, as zone=a"),
-        );
+    if let Some(invalid) = words.into_iter().find(|text| !plain(text, MAX_LABEL_BYTES)) {
+        return Err(Rejection::new(
+            Code::InvalidValue,
+            format!("{invalid:?} is no part of a label"),
+        )
+        .hint("1 to 63 printable characters without blanks, as zone=a"));
     }
     let mut labels = node.labels.clone();
     labels.retain(|key, _| !unset.contains(key));
     labels.extend(set);
-    if labels.len() > MOST_LABELS {
+    if labels.len() > MAX_LABELS {
         return Err(Rejection::new(
             Code::LimitReached,
-            format!(
-                "{} labels are too many: {MOST_LABELS} at most",
-                labels.len()
-            ),
+            format!("{} labels are too many: {MAX_LABELS} at most", labels.len()),
         ));
     }
     if labels == node.labels {
         return Ok(None);
     }
     let words: Vec<String> = labels.iter().map(|(k, v)| format!("{k}={v}")).collect();
-    let sentence = match words.is_empty() {
+    let message = match words.is_empty() {
         true => format!("node {} carries no labels", node.name),
         false => format!("node {} carries {}", node.name, words.join(" ")),
     };
     edit(state, node.id, |node| node.labels = labels);
-    Ok(Some(sentence))
+    Ok(Some(message))
 }
 
 fn leave(state: &mut State, node: &Node) -> Result<String, Rejection> {
@@ -253,7 +251,7 @@ fn leave(state: &mut State, node: &Node) -> Result<String, Rejection> {
     Ok(format!("node {name} is leaving"))
 }
 
-fn mute(state: &mut State, node: &Node, silent: bool) -> Result<String, Rejection> {
+fn set_unreachable(state: &mut State, node: &Node, silent: bool) -> Result<String, Rejection> {
     let name = &node.name;
     if node.unreachable_since.is_some() == silent {
         return Err(Rejection::stale(format_args!("the silence of node {name}")));
@@ -297,11 +295,11 @@ fn remove(
     refuse_if_it_has_the_only_copy(state, node, force)?;
     forget(state, &BTreeSet::from([node.id]));
     build::complete_all(state);
-    let sentence = match node.leaving {
+    let message = match node.leaving {
         true => format!("node {} left", node.name),
         false => format!("node {} was removed", node.name),
     };
-    state.record(Kind::Node, actor, None, node.name.clone(), sentence);
+    state.record(Kind::Node, actor, None, node.name.clone(), message);
     Ok(Detail::Done)
 }
 

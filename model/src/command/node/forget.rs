@@ -41,8 +41,8 @@ pub(in crate::command) fn forget(state: &mut State, nodes: &BTreeSet<NodeId>) {
         .collect();
     for id in holding {
         if let Some(build) = state.builds.get_mut(&id) {
-            for (_, holders) in build.holders_mut() {
-                *holders = without(holders, nodes);
+            for (_, replicas) in build.replicas_mut() {
+                *replicas = without(replicas, nodes);
             }
             build.revision = index;
         }
@@ -54,7 +54,7 @@ pub(in crate::command) fn forget(state: &mut State, nodes: &BTreeSet<NodeId>) {
     }
 }
 
-fn without(holders: &OrdSet<NodeId>, gone: &BTreeSet<NodeId>) -> OrdSet<NodeId> {
-    let left = holders.iter().filter(|id| !gone.contains(id));
+fn without(replicas: &OrdSet<NodeId>, gone: &BTreeSet<NodeId>) -> OrdSet<NodeId> {
+    let left = replicas.iter().filter(|id| !gone.contains(id));
     left.copied().collect()
 }

@@ -22,12 +22,12 @@ use crate::{
 pub(in crate::command) fn rollback(
     state: &mut State,
     key: &EnvironmentKey,
-    asked: Option<&str>,
+    requested: Option<&str>,
     actor: &Arc<str>,
 ) -> Result<Detail, Rejection> {
     let environment = reference::environment(state, key)?.clone();
     refuse_if_destroying(&environment)?;
-    if let Some((promotion, outgoing)) = reversible(state, &environment, asked) {
+    if let Some((promotion, outgoing)) = reversible(state, &environment, requested) {
         let reason = format!("rolled back by {actor}");
         revert(state, key, &promotion, reason, Outcome::Reverted)?;
         return Ok(Detail::RolledBack {
@@ -37,8 +37,8 @@ pub(in crate::command) fn rollback(
         });
     }
     refuse_if_rolling(state, key)?;
-    let source = match asked {
-        Some(asked) => reference::release(state, &environment, asked)?,
+    let source = match requested {
+        Some(requested) => reference::release(state, &environment, requested)?,
         None => last_good(state, &environment)?,
     };
     let copy = release::copy(state, key, &source, actor)?;
@@ -58,12 +58,12 @@ pub(in crate::command) fn rollback(
 fn reversible(
     state: &State,
     environment: &Environment,
-    asked: Option<&str>,
+    requested: Option<&str>,
 ) -> Option<(Rollout, ReleaseId)> {
     let rollout = state.rollouts.get(&environment.key)?;
     let outgoing = rollout.outgoing.clone()?;
-    let meant = match asked {
-        Some(asked) => reference::release(state, environment, asked).ok()? == outgoing,
+    let meant = match requested {
+        Some(requested) => reference::release(state, environment, requested).ok()? == outgoing,
         // A repeated `rollback` must not undo the first.
         None => state
             .releases
@@ -118,11 +118,11 @@ pub(in crate::command) fn cancel(
     actor: &Arc<str>,
 ) -> Result<Detail, Rejection> {
     reference::environment(state, key)?;
-    let under_way = state
+    let in_progress = state
         .rollouts
         .get(key)
         .filter(|rollout| !rollout.phase.has_ended());
-    let Some(rollout) = under_way.cloned() else {
+    let Some(rollout) = in_progress.cloned() else {
         return Err(Rejection::new(
             Code::NoRollout,
             format!("nothing is being rolled out in {}", key.name),

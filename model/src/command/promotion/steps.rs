@@ -2,7 +2,7 @@
 
 use imbl::OrdMap;
 
-use super::{longest_end, status};
+use super::{max_stop_time, status};
 use crate::{
     State,
     command::{
@@ -61,7 +61,7 @@ fn roll(state: &mut State, key: &EnvironmentKey, rollout: &Rollout) -> Result<()
         } else {
             "down"
         };
-        let sentence = format!(
+        let message = format!(
             "Scaled {direction} {} of {} to {}",
             change.service, change.loaded.release, change.count
         );
@@ -70,7 +70,7 @@ fn roll(state: &mut State, key: &EnvironmentKey, rollout: &Rollout) -> Result<()
             &system_actor(),
             Some(key),
             change.service.as_str(),
-            sentence,
+            message,
         );
     }
     if let Some(rollout) = state.rollouts.get_mut(key) {
@@ -90,22 +90,22 @@ fn settle(state: &mut State, key: &EnvironmentKey, rollout: &Rollout) -> Result<
         set_counts(state, &incoming, &roll.targets);
     }
     touch(state, key);
-    let generation = state.reroute(key);
+    let route_version = state.reroute(key);
     status(state, key, "Updating", "Running");
     let guard = rollout.guard(state);
     if guard.0 > 0 {
-        let sentence = match state.is_v2() {
+        let message = match state.is_v2() {
             true => format!("Checking the new release for {guard}"),
             false => format!("the new release is watched for {guard}"),
         };
-        state.record(Kind::Rollout, &system_actor(), Some(key), "app", sentence);
+        state.record(Kind::Rollout, &system_actor(), Some(key), "app", message);
     }
     let until = state.now.plus(guard);
     set_phase(
         state,
         key,
         Phase::Guarding {
-            route_version: generation,
+            route_version,
             until,
         },
     )?;
@@ -134,13 +134,13 @@ fn complete(state: &mut State, key: &EnvironmentKey, rollout: &Rollout) -> Resul
     state.reroute(key);
     if let Some(id) = &rollout.incoming {
         let label = state.stored_label(id, id);
-        let sentence = format!("release {label} is active in {}", key.name);
+        let message = format!("release {label} is active in {}", key.name);
         state.record(
             Kind::Rollout,
             &system_actor(),
             Some(key),
             id.as_str(),
-            sentence,
+            message,
         );
     }
     Ok(())
@@ -187,7 +187,7 @@ pub(super) fn revert(
     let deadline = state
         .now
         .plus(DEADLINE)
-        .plus(ends_on_the_way_back(state, rollout));
+        .plus(rollback_stop_time(state, rollout));
     if let Some(rollout) = state.rollouts.get_mut(key) {
         rollout.deadline = deadline;
     }
@@ -205,7 +205,7 @@ fn record_reversal(state: &mut State, rollout: &Rollout, reason: &str) {
     // The event has only the first line. The frontend's last output stays in the rollout.
     let cause = reason.lines().next().unwrap_or_default();
     let cause = cause.trim_end_matches("; last output:");
-    let sentence = match &rollout.outgoing {
+    let message = match &rollout.outgoing {
         _ if !state.is_v2() => format!("promotion of {incoming} is reversed: {cause}"),
         Some(outgoing) => format!("Rolled back to {}: {cause}", state.label(outgoing)),
         None => format!("Release {} failed: {cause}", state.label(incoming)),
@@ -216,13 +216,13 @@ fn record_reversal(state: &mut State, rollout: &Rollout, reason: &str) {
         &system_actor(),
         key,
         incoming.as_str(),
-        sentence,
+        message,
     );
 }
 
 /// Returns how long a rollback may wait for frontends to stop: those of the incoming release, and
 /// those of the outgoing one that are already stopping.
-fn ends_on_the_way_back(state: &State, rollout: &Rollout) -> Millis {
+fn rollback_stop_time(state: &State, rollout: &Rollout) -> Millis {
     let loaded = |key: Option<LoadedKey>| state.loaded.get(&key?);
     let (Some(roll), Some(incoming), Some(environment)) = (
         rollout.roll(),
@@ -231,7 +231,7 @@ fn ends_on_the_way_back(state: &State, rollout: &Rollout) -> Millis {
     ) else {
         return Millis::default();
     };
-    let of = |ending| longest_end(incoming, &roll.outgoing, ending, &environment.settings);
+    let of = |ending| max_stop_time(incoming, &roll.outgoing, ending, &environment.settings);
     of(Some(incoming)).max(of(loaded(rollout.outgoing_key())))
 }
 

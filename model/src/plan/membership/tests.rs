@@ -61,18 +61,18 @@ impl Cluster {
 
     /// Applies changes until none is due, and returns them as text.
     fn settle(&mut self) -> Vec<String> {
-        let mut said = Vec::new();
+        let mut changes = Vec::new();
         for _ in 0..40 {
             let Some(change) = next(&self.state, &self.membership) else {
-                return said;
+                return changes;
             };
-            said.push(format!("{change:?}"));
-            self.carry_out(change);
+            changes.push(format!("{change:?}"));
+            self.apply(change);
         }
-        panic!("no end of changes: {said:#?}");
+        panic!("the changes do not converge: {changes:#?}");
     }
 
-    fn carry_out(&mut self, change: Change) {
+    fn apply(&mut self, change: Change) {
         let members = &mut self.membership;
         match change {
             Change::AddLearner { node, .. } => {
@@ -81,7 +81,7 @@ impl Cluster {
             }
             Change::SetVoters(voters) => {
                 let leader = members.leader.unwrap();
-                assert!(voters.contains(&leader), "the leader puts itself out");
+                assert!(voters.contains(&leader), "the leader removes itself");
                 let all: BTreeSet<NodeId> =
                     members.voters.union(&members.learners).copied().collect();
                 assert!(voters.is_subset(&all), "{voters:?} of {all:?}");
@@ -125,25 +125,25 @@ fn zones_come_before_ids() {
 }
 
 #[test]
-fn a_leader_that_goes_hands_over_first() {
+fn a_departing_leader_transfers_leadership_first() {
     for go in [
         (|node: &mut Node| node.draining = true) as fn(&mut Node),
         |node| node.leaving = true,
         |node| node.vote = Vote::Never,
     ] {
         let mut cluster = Cluster::of(&[""; 4]);
-        let said = cluster.change(1, go).settle();
-        assert_eq!(said[0], "HandOver(NodeId(2))");
+        let changes = cluster.change(1, go).settle();
+        assert_eq!(changes[0], "HandOver(NodeId(2))");
         assert_eq!(cluster.membership.leader, Some(NodeId(2)));
     }
 }
 
 #[test]
-fn whoever_leaves_is_followed_by_who_waited() {
+fn a_learner_replaces_a_voter_that_leaves() {
     let mut cluster = Cluster::of(&[""; 4]);
-    let said = cluster.change(2, |node| node.leaving = true).settle();
+    let changes = cluster.change(2, |node| node.leaving = true).settle();
     assert_eq!(
-        said,
+        changes,
         [
             "SetVoters({NodeId(1), NodeId(3), NodeId(4)})",
             "Remove(NodeId(2))"
@@ -152,34 +152,34 @@ fn whoever_leaves_is_followed_by_who_waited() {
 }
 
 #[test]
-fn a_place_is_not_given_up_while_somebody_catches_up() {
+fn a_voter_stays_while_its_replacement_catches_up() {
     let mut cluster = Cluster::of(&[""; 4]);
     cluster.membership.behind.insert(NodeId(4), CAUGHT_UP + 1);
-    let said = cluster.change(2, |node| node.leaving = true).settle();
-    assert_eq!(said, Vec::<String>::new());
+    let changes = cluster.change(2, |node| node.leaving = true).settle();
+    assert_eq!(changes, Vec::<String>::new());
     cluster.membership.behind.insert(NodeId(4), CAUGHT_UP);
     cluster.settle();
     assert_eq!(cluster.voters(), [1, 3, 4]);
 }
 
 #[test]
-fn a_silent_voter_is_replaced_by_one_that_waits_and_else_keeps_its_place() {
-    let mute = |node: &mut Node| node.unreachable_since = Some(Time(1));
+fn an_unreachable_voter_is_removed_only_if_a_learner_replaces_it() {
+    let unreachable = |node: &mut Node| node.unreachable_since = Some(Time(1));
     let mut waiting = Cluster::of(&[""; 4]);
-    waiting.change(2, mute).settle();
+    waiting.change(2, unreachable).settle();
     assert_eq!(waiting.voters(), [1, 3, 4]);
     for count in [3, 5] {
         let mut alone = Cluster::of(&vec![""; count]);
         let before = alone.voters();
-        assert_eq!(alone.change(2, mute).settle(), Vec::<String>::new());
+        assert_eq!(alone.change(2, unreachable).settle(), Vec::<String>::new());
         assert_eq!(alone.voters(), before, "a dead voter still counts");
     }
 }
 
 #[test]
-fn silence_is_news_after_ten_minutes_and_its_end_at_once() {
+fn a_member_is_unreachable_after_ten_minutes_and_reachable_immediately() {
     let mut cluster = Cluster::of(&[""; 3]);
-    let mute = |on| {
+    let unreachable = |on| {
         vec![Command::ChangeNode {
             node: NodeId(2),
             change: NodeChange::Unreachable(on),
@@ -190,14 +190,14 @@ fn silence_is_news_after_ten_minutes_and_its_end_at_once() {
         reachability_changes(&cluster.state, &cluster.membership)
     };
     assert_eq!(silent(&mut cluster, Millis(UNREACHABLE_AFTER.0 - 1)), []);
-    assert_eq!(silent(&mut cluster, UNREACHABLE_AFTER), mute(true));
+    assert_eq!(silent(&mut cluster, UNREACHABLE_AFTER), unreachable(true));
     cluster.change(2, |node| node.unreachable_since = Some(Time(1)));
     assert_eq!(silent(&mut cluster, UNREACHABLE_AFTER), []);
-    assert_eq!(silent(&mut cluster, Millis(200)), mute(false));
+    assert_eq!(silent(&mut cluster, Millis(200)), unreachable(false));
 }
 
 #[test]
-fn wishes_come_first() {
+fn promote_and_demote_take_priority() {
     let mut cluster = Cluster::of(&[""; 4]);
     cluster.change(4, |node| node.vote = Vote::Always).settle();
     assert_eq!(cluster.voters(), [1, 2, 4]);
@@ -206,13 +206,13 @@ fn wishes_come_first() {
 }
 
 #[test]
-fn a_change_left_half_done_is_finished() {
+fn joint_consensus_is_completed() {
     let mut cluster = Cluster::of(&[""; 4]);
     cluster.membership.joint = true;
     cluster.membership.voters.insert(NodeId(4));
     cluster.membership.learners.clear();
-    let said = cluster.settle();
-    assert_eq!(said, ["SetVoters({NodeId(1), NodeId(2), NodeId(3)})"]);
+    let changes = cluster.settle();
+    assert_eq!(changes, ["SetVoters({NodeId(1), NodeId(2), NodeId(3)})"]);
 }
 
 fn any_node() -> impl Strategy<Value = (u8, u8, bool, bool, bool, u64)> {
@@ -224,9 +224,9 @@ proptest! {
     /// For any node settings and failures, the changes converge to a non-empty set of voters that
     /// is as large as the eligible nodes allow.
     #[test]
-    fn changes_come_to_an_end(nodes in proptest::collection::vec(any_node(), 1..9)) {
+    fn membership_changes_converge(nodes in proptest::collection::vec(any_node(), 1..9)) {
         let mut cluster = Cluster::of(&vec![""; nodes.len()]);
-        for (id, (zone, vote, draining, leaving, mute, behind)) in (1..).zip(nodes) {
+        for (id, (zone, vote, draining, leaving, unreachable, behind)) in (1..).zip(nodes) {
             cluster.change(id, |node| {
                 node.labels = [("zone".to_owned(), zone.to_string())].into();
                 node.vote = match vote {
@@ -236,9 +236,9 @@ proptest! {
                 };
                 node.draining = draining || leaving;
                 node.leaving = leaving;
-                node.unreachable_since = mute.then_some(Time(1));
+                node.unreachable_since = unreachable.then_some(Time(1));
             });
-            if mute {
+            if unreachable {
                 cluster.membership.silent.insert(NodeId(id), UNREACHABLE_AFTER);
             } else {
                 cluster.membership.behind.insert(NodeId(id), behind);
@@ -248,8 +248,8 @@ proptest! {
         cluster.settle();
         let after = cluster.voters().len();
         prop_assert!(after > 0);
-        let heard = |id: &NodeId| cluster.membership.heard(*id);
-        let able = members(&cluster.state).filter(|n| n.vote != Vote::Never && heard(&n.id)).count();
+        let responds = |id: &NodeId| cluster.membership.responds(*id);
+        let able = members(&cluster.state).filter(|n| n.vote != Vote::Never && responds(&n.id)).count();
         prop_assert!(after >= target(able).min(before), "{after} of {able} able, {before} before");
     }
 }

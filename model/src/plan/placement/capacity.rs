@@ -25,8 +25,8 @@ impl Requested {
     #[must_use]
     pub fn on(state: &State, node: NodeId) -> Self {
         let mut sum = Self::default();
-        let there = state.frontends_on(node).filter(|f| f.is_live());
-        there.for_each(|frontend| sum.add(of(state, frontend)));
+        let live = state.frontends_on(node).filter(|f| f.is_live());
+        live.for_each(|frontend| sum.add(of(state, frontend)));
         for job in state.jobs.active_on(node) {
             sum.add(job.spec.options.requests);
         }
@@ -58,12 +58,12 @@ impl Requested {
     }
 
     /// Returns whether the node has enough CPU and enough memory for `request`.
-    pub(super) fn leaves_room(self, node: &Node, request: Resources) -> (bool, bool) {
+    pub(super) fn has_capacity(self, node: &Node, request: Resources) -> (bool, bool) {
         let Some(facts) = &node.facts else {
             return (true, true);
         };
-        let fits = |has: u64, used: u64, asked: u64| {
-            asked == 0 || has == 0 || used.saturating_add(asked) <= has
+        let fits = |has: u64, used: u64, requested: u64| {
+            requested == 0 || has == 0 || used.saturating_add(requested) <= has
         };
         let cpu = u64::from(request.cpu_millicores.unwrap_or(0));
         let memory = request.memory_bytes.unwrap_or(0);

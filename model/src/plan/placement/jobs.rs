@@ -35,7 +35,7 @@ impl<'a> Requirements<'a> {
         }
     }
 
-    fn refusal(&self, node: &Node, room: (bool, bool), now: Time) -> Option<&'static str> {
+    fn refusal(&self, node: &Node, fits: (bool, bool), now: Time) -> Option<&'static str> {
         if self.job.spec.options.node.is_some_and(|id| id != node.id) {
             return Some("are not the node it must run on");
         }
@@ -44,8 +44,8 @@ impl<'a> Requirements<'a> {
             now,
             service: self.service.as_ref(),
             images: self.image.as_slice(),
-            room,
-            there: false,
+            fits,
+            occupied: false,
         };
         match FILTERS.iter().find(|(admits, _)| !admits(&candidate)) {
             Some((_, why)) => Some(why),
@@ -57,9 +57,9 @@ impl<'a> Requirements<'a> {
 /// Checks a planned placement again when it is applied.
 pub(crate) fn admits(state: &State, job: &Job, node: NodeId) -> bool {
     state.nodes.get(&node).is_some_and(|node| {
-        let room = Requested::on(state, node.id).leaves_room(node, job.spec.options.requests);
+        let fits = Requested::on(state, node.id).has_capacity(node, job.spec.options.requests);
         Requirements::of(state, job)
-            .refusal(node, room, state.now)
+            .refusal(node, fits, state.now)
             .is_none()
     })
 }
@@ -75,7 +75,7 @@ impl Tally<'_> {
         let mut refused = BTreeMap::new();
         let mut candidates = Vec::new();
         for node in &self.nodes {
-            match requirements.refusal(node, self.room(node, request), self.now) {
+            match requirements.refusal(node, self.fits(node, request), self.now) {
                 Some(why) => *refused.entry(why).or_insert(0) += 1,
                 None => candidates.push((
                     self.full_disks.contains(&node.id),

@@ -106,17 +106,17 @@ fn places(state: &State, count: usize) -> Vec<String> {
 }
 
 #[test]
-fn labels_that_must_be_there_are_a_filter() {
+fn a_node_selector_excludes_nodes() {
     let ssd = state(|web| web.node_selector = [("disk".to_owned(), "ssd".to_owned())].into());
     assert_eq!(places(&ssd, 4), ["1", "2", "1", "2"]);
     assert!(admits(&ssd, &key(), &web(), NodeId(2)));
     assert!(!admits(&ssd, &key(), &web(), NodeId(3)));
     let gpu = state(|web| web.node_selector = [("gpu".to_owned(), "yes".to_owned())].into());
-    assert_eq!(places(&gpu, 1), ["3 lack labels it must have"]);
+    assert_eq!(places(&gpu, 1), ["3 do not match its node selector"]);
 }
 
 #[test]
-fn labels_that_draw_come_before_spreading_and_never_forbid() {
+fn affinity_takes_priority_over_spreading_but_excludes_no_node() {
     let drawn = |weights: [(u32, &'static str, &'static str); 2]| {
         state(|web| {
             web.node_affinity = weights
@@ -136,7 +136,7 @@ fn labels_that_draw_come_before_spreading_and_never_forbid() {
 }
 
 #[test]
-fn requests_are_held_against_what_a_node_has() {
+fn requests_must_fit_the_capacity_of_a_node() {
     let facts = |cpu_millicores, memory_bytes| {
         Some(crate::node::Facts {
             cpu_millicores,
@@ -175,14 +175,14 @@ fn requests_are_held_against_what_a_node_has() {
     let on = |node: &str| places.iter().filter(|place| *place == node).count();
     assert_eq!((on("1"), on("2"), on("3")), (2, 1, 3), "{places:?}");
     state.nodes.remove(&NodeId(3));
-    let why = "1 have not the cpu it requests, 1 have not the memory it requests";
+    let why = "1 have too little free CPU, 1 have too little free memory";
     assert_eq!(super::tests::places(&state, 4)[3], why);
 }
 
 #[test]
-fn an_agent_is_never_two_on_a_node() {
+fn a_node_runs_at_most_one_frontend_of_an_agent() {
     let mut agents = state(|web| web.agent = true);
-    let full = "3 run their agent already";
+    let full = "3 already run this agent";
     assert_eq!(places(&agents, 4), ["1", "2", "3", full]);
     // A stopping agent blocks its node until it has ended.
     let mut frontend = Frontend {

@@ -1,6 +1,6 @@
 //! Restarts a service one slot at a time.
 
-use super::{Draft, Work, leave};
+use super::{Draft, Reconciler, leave};
 use crate::{
     State, Time,
     frontend::{Desired, Frontend, Phase},
@@ -22,24 +22,24 @@ pub(super) struct Turn {
 
 /// Returns the lowest slot with a frontend from before the restart.
 pub(super) fn turn(
-    work: &Work<'_>,
+    reconciler: &Reconciler<'_>,
     service: &ServiceName,
     group: &Group,
     draft: &mut Draft,
 ) -> Option<Turn> {
-    let since = *work.loaded.restarts.get(service)?;
+    let since = *reconciler.loaded.restarts.get(service)?;
     let outdated = |slot: &u32| {
-        let mut held = work.held(group, *slot).into_iter();
+        let mut held = reconciler.held(group, *slot).into_iter();
         held.any(|f| f.placed < since && f.holds_slot())
     };
     let mut slots = group
         .slots()
-        .take_while(|slot| *slot <= work.wanted(service))
+        .take_while(|slot| *slot <= reconciler.wanted(service))
         .filter(outdated);
-    let stop_first = placement::stops_first(work.state, work.key, service);
+    let stop_first = placement::stops_first(reconciler.state, reconciler.key, service);
     let slot = if stop_first {
         let slots: Vec<u32> = slots.collect();
-        next_to_stop(work, service, group, (&slots, since), draft)?
+        next_to_stop(reconciler, service, group, (&slots, since), draft)?
     } else {
         slots.next()?
     };
@@ -53,23 +53,23 @@ pub(super) fn turn(
 /// Returns the next slot of a service that stops first. The previous replacement must be healthy,
 /// and a node must be able to take the next one.
 fn next_to_stop(
-    work: &Work<'_>,
+    reconciler: &Reconciler<'_>,
     service: &ServiceName,
     group: &Group,
     (slots, since): (&[u32], Time),
     draft: &mut Draft,
 ) -> Option<u32> {
     let first = slots.first()?;
-    if is_replacing(work, service, group, since, draft.now) {
+    if is_replacing(reconciler, service, group, since, draft.now) {
         return None;
     }
     let refusals = |slot: u32| {
-        let held = work.held(group, slot);
-        refusals_without(work, service, &held, draft.now)
+        let held = reconciler.held(group, slot);
+        refusals_without(reconciler, service, &held, draft.now)
     };
     let next = slots.iter().find(|slot| refusals(**slot).is_empty());
     if next.is_none()
-        && let Some(frontend) = work.held(group, *first).first()
+        && let Some(frontend) = reconciler.held(group, *first).first()
     {
         let why = refusals(*first);
         let why: Vec<String> = why
@@ -78,12 +78,12 @@ fn next_to_stop(
             .collect();
         let why = why.join(", ");
         draft.waiting.push(Waiting {
-            environment: Some(work.key.environment.clone()),
-            release: Some(work.key.release.clone()),
+            environment: Some(reconciler.key.environment.clone()),
+            release: Some(reconciler.key.release.clone()),
             since,
             reason: Reason::Stuck {
                 frontend: frontend.name(),
-                why: format!("is not restarted, for no node could take the next one: {why}"),
+                why: format!("is not restarted because no node can take its replacement: {why}"),
             },
         });
     }
@@ -93,46 +93,46 @@ fn next_to_stop(
 /// Whether a replacement is in progress: an old frontend is stopping, or a new one is about to be
 /// placed or not yet healthy.
 fn is_replacing(
-    work: &Work<'_>,
+    reconciler: &Reconciler<'_>,
     service: &ServiceName,
     group: &Group,
     since: Time,
     now: Time,
 ) -> bool {
-    let under_way = |frontend: &Frontend| {
+    let in_progress = |frontend: &Frontend| {
         frontend.desired != Desired::Run
             || frontend.placed >= since && !frontend.healthy()
             // This plan removes it, so only the next plan sees the empty slot.
             || frontend.observed.phase.has_ended()
     };
     // Frontends on lost nodes do not block the restart.
-    let mut known = work
+    let mut known = reconciler
         .state
-        .frontends_of(work.key)
+        .frontends_of(reconciler.key)
         .filter(|f| f.service == *service && f.observed.phase != Phase::Lost);
     // An empty slot that no node can fill does not block the restart.
     let to_fill = || {
-        !group.vacant(work.wanted(service)).is_empty()
-            && refusals_without(work, service, &[], now).is_empty()
+        !group.vacant(reconciler.wanted(service)).is_empty()
+            && refusals_without(reconciler, service, &[], now).is_empty()
     };
-    known.any(under_way) || to_fill()
+    known.any(in_progress) || to_fill()
 }
 
 /// Returns why no node would accept another frontend even after `gone` have stopped.
 fn refusals_without(
-    work: &Work<'_>,
+    reconciler: &Reconciler<'_>,
     service: &ServiceName,
     gone: &[&Frontend],
     now: Time,
 ) -> Vec<Refusal> {
     let mut state = State {
         now,
-        ..work.state.clone()
+        ..reconciler.state.clone()
     };
     for frontend in gone {
         state.remove_frontend(frontend.id);
     }
-    placement::refusals(&state, work.key, service)
+    placement::refusals(&state, reconciler.key, service)
 }
 
 impl Turn {

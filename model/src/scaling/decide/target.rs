@@ -1,6 +1,6 @@
 //! The `target` policy: runs as many frontends as keep each one at its target.
 //!
-//! For each signal, `desired = ceil(load / target)`, where the load is the total of all frontends
+//! For each signal, `desired = ceil(observations / target)`, where the load is the total of all frontends
 //! and the target is per frontend. The highest result wins.
 //!
 //! To scale up, the load is the mean of the slow window, or of the fast window during a burst. A
@@ -18,58 +18,66 @@ use crate::{
     time::Millis,
 };
 
-pub(super) fn decide(question: &DecisionInput<'_>, target: &Target) -> Decision {
-    let aims: Vec<Aim> = Signal::ALL
+pub(super) fn decide(input: &DecisionInput<'_>, target: &Target) -> Decision {
+    let targets: Vec<SignalTarget> = Signal::ALL
         .into_iter()
-        .filter_map(|signal| Aim::of(question, target, signal))
+        .filter_map(|signal| SignalTarget::of(input, target, signal))
         .collect();
-    if aims.is_empty() {
-        return question.hold(Hold::NoTarget, Vec::new());
+    if targets.is_empty() {
+        return input.hold(Hold::NoTarget, Vec::new());
     }
-    let desired = question.desired;
-    let now: Vec<(Reading, bool)> = aims.iter().filter_map(|aim| aim.now(question)).collect();
-    let most = now
+    let desired = input.desired;
+    let now: Vec<(Reading, bool)> = targets
+        .iter()
+        .filter_map(|target| target.now(input))
+        .collect();
+    let highest = now
         .iter()
         .filter(|(_, over)| *over)
         .map(|(r, _)| r.desired)
         .max();
     let readings =
         |now: Vec<(Reading, bool)>| now.into_iter().map(|(reading, _)| reading).collect();
-    if let Some(most) = most.filter(|most| *most > desired) {
-        return question.grow(most, readings(now));
+    if let Some(highest) = highest.filter(|highest| *highest > desired) {
+        return input.grow(highest, readings(now));
     }
-    let reach = target.lookback();
-    let unsound = aims.iter().find_map(|aim| aim.unsound(question, reach));
-    let peaks: Vec<Reading> = aims.iter().map(|aim| aim.peak(question, reach)).collect();
-    let least = peaks
+    let lookback = target.lookback();
+    let incomplete_hold = targets
+        .iter()
+        .find_map(|target| target.incomplete_hold(input, lookback));
+    let peaks: Vec<Reading> = targets
+        .iter()
+        .map(|target| target.peak(input, lookback))
+        .collect();
+    let lowest = peaks
         .iter()
         .map(|reading| reading.desired)
         .max()
         .unwrap_or(0);
     // Do not scale down within the tolerance.
-    let well_below = peaks
+    let below_tolerance = peaks
         .iter()
         .all(|peak| percent(peak.value, peak.limit, desired) < u128::from(100 - TOLERANCE_PERCENT));
-    if least < desired && well_below && desired > question.least() {
+    if lowest < desired && below_tolerance && desired > input.lowest() {
         // Keep an increase for the cooldown, whichever window caused it.
-        let asked = question.history.set.max(question.history.grew);
-        let waited = question.resting(asked, target.cooldown).or_else(|| {
-            let long = target.cooldown > reach;
-            let since = question.history.changed().filter(|_| long);
-            question.resting(since, target.cooldown)
+        let increased = input.history.set.max(input.history.grew);
+        let waited = input.waiting_for(increased, target.cooldown).or_else(|| {
+            let long = target.cooldown > lookback;
+            let since = input.history.changed().filter(|_| long);
+            input.waiting_for(since, target.cooldown)
         });
-        return match unsound.or(waited) {
-            Some(hold) => question.hold(hold, peaks),
-            None => question.shrink(least, peaks),
+        return match incomplete_hold.or(waited) {
+            Some(hold) => input.hold(hold, peaks),
+            None => input.shrink(lowest, peaks),
         };
     }
-    match unsound {
+    match incomplete_hold {
         // The count is at its minimum, so an unfilled window is not an obstacle.
-        Some(Hold::Filling { .. }) if desired <= question.least() && !now.is_empty() => {
-            question.hold(Hold::Steady, readings(now))
+        Some(Hold::Filling { .. }) if desired <= input.lowest() && !now.is_empty() => {
+            input.hold(Hold::Steady, readings(now))
         }
-        Some(hold) => question.hold(hold, readings(now)),
-        None => question.hold(Hold::Steady, readings(now)),
+        Some(hold) => input.hold(hold, readings(now)),
+        None => input.hold(Hold::Steady, readings(now)),
     }
 }
 
@@ -79,7 +87,7 @@ const SATURATION_WINDOW: Millis = Millis::seconds(2);
 const SECOND: Millis = Millis::seconds(1);
 
 /// A signal with a target.
-struct Aim {
+struct SignalTarget {
     signal: Signal,
     /// The target per frontend, in thousandths of the signal's unit; never 0.
     limit: u64,
@@ -91,16 +99,16 @@ struct Aim {
 #[derive(Clone, Copy)]
 struct Scale(u128, u128);
 
-impl Aim {
-    fn of(question: &DecisionInput<'_>, target: &Target, signal: Signal) -> Option<Self> {
+impl SignalTarget {
+    fn of(input: &DecisionInput<'_>, target: &Target, signal: Signal) -> Option<Self> {
         let (limit, scale) = match signal {
             // usec / ms gives millicores.
             Signal::Cpu => {
-                let request = u128::from(question.size.cpu_millicores.max(1));
+                let request = u128::from(input.size.cpu_millicores.max(1));
                 (target.cpu_percent?, Scale(100_000, request))
             }
             Signal::Memory => {
-                let request = question.size.memory_bytes?.div_ceil(1024);
+                let request = input.size.memory_bytes?.div_ceil(1024);
                 (
                     target.memory_percent?,
                     Scale(100_000, u128::from(request.max(1))),
@@ -119,41 +127,41 @@ impl Aim {
 
     /// Returns the current reading and whether it exceeds the tolerance; `None` until the fast
     /// window is filled.
-    fn now(&self, question: &DecisionInput<'_>) -> Option<(Reading, bool)> {
-        let age = self.heard(question).age(question.now);
+    fn now(&self, input: &DecisionInput<'_>) -> Option<(Reading, bool)> {
+        let age = self.coverage(input).age(input.now);
         if age < Target::FAST_WINDOW {
             return None;
         }
         let slow = Millis(age.0.min(Target::SLOW_WINDOW.0) / 1000 * 1000);
-        let of = |window: Millis| self.reading(window, self.load(question, window));
-        let demand = self.demand(question, slow);
+        let of = |window: Millis| self.reading(window, self.load(input, window));
+        let demand = self.demand(input, slow);
         let demand = demand.map(|amount| self.reading(SATURATION_WINDOW, amount));
         let (slow, fast) = (of(slow), of(Target::FAST_WINDOW));
         let fast = demand
             .filter(|demand| demand.value > fast.value)
             .unwrap_or(fast);
-        let ready = question.ready.max(1);
+        let ready = input.ready.max(1);
         let burst = fast.desired >= ready.saturating_mul(Target::BURST)
             || self.signal == Signal::Cpu && fast.value >= saturated(ready)
-            || bursting(question);
+            || bursting(input);
         let reading = if burst && fast.desired > slow.desired {
             fast
         } else {
             slow
         };
-        let load = percent(reading.value, reading.limit, question.desired);
+        let load = percent(reading.value, reading.limit, input.desired);
         Some((reading, load > u128::from(100 + TOLERANCE_PERCENT)))
     }
 
     /// Returns the total in `window`, extrapolated to the frontends without reports.
-    fn load(&self, question: &DecisionInput<'_>, window: Millis) -> u64 {
-        let flow = question.signals.over(window, question.now);
+    fn load(&self, input: &DecisionInput<'_>, window: Millis) -> u64 {
+        let flow = input.signals.over(window, input.now);
         let amount = self.amount(&flow);
         match self.signal {
             Signal::Cpu | Signal::Memory => {
-                let heard = u128::from(flow.reported_ms);
-                let all = heard + u128::from(silent(question, window, flow.reported_ms));
-                let amount = u128::from(amount) * all / heard.max(1);
+                let coverage = u128::from(flow.reported_ms);
+                let all = coverage + u128::from(unreported_ms(input, window, flow.reported_ms));
+                let amount = u128::from(amount) * all / coverage.max(1);
                 u64::try_from(amount).unwrap_or(u64::MAX)
             }
             Signal::Requests | Signal::InFlight => amount,
@@ -167,39 +175,44 @@ impl Aim {
     /// 1.67 times the ready count and never reaches [`Target::BURST`]. The estimate multiplies the
     /// requests that the ingresses sent by the CPU time per successful request in the slow window.
     /// Successful requests are those sent, minus errors and the increase of requests in flight.
-    fn demand(&self, question: &DecisionInput<'_>, slow: Millis) -> Option<u64> {
-        let over = |window, now| question.signals.over(window, now);
-        let lately = over(SATURATION_WINDOW, question.now);
+    fn demand(&self, input: &DecisionInput<'_>, slow: Millis) -> Option<u64> {
+        let over = |window, now| input.signals.over(window, now);
+        let recent = over(SATURATION_WINDOW, input.now);
         // usec / ms gives millicores.
-        let all = u128::from(lately.reported_ms) * u128::from(question.size.cpu_millicores);
-        let most = u128::from(Target::SATURATED_PERCENT);
-        let saturated = all > 0 && u128::from(lately.cpu_usec) * 100 >= all * most;
+        let all = u128::from(recent.reported_ms) * u128::from(input.size.cpu_millicores);
+        let highest = u128::from(Target::SATURATED_PERCENT);
+        let saturated = all > 0 && u128::from(recent.cpu_usec) * 100 >= all * highest;
         if self.signal != Signal::Cpu || !saturated {
             return None;
         }
         let Totals {
             requests, errors, ..
-        } = over(slow, question.now);
-        let cpu_usec = self.load(question, slow);
-        let begin = Time(question.now.0.saturating_sub(slow.0));
+        } = over(slow, input.now);
+        let cpu_usec = self.load(input, slow);
+        let begin = Time(input.now.0.saturating_sub(slow.0));
         let in_flight = |now| over(SECOND, now).in_flight_ms / SECOND.0;
-        let piled = in_flight(question.now).saturating_sub(in_flight(begin));
-        let good = requests.checked_sub(errors.saturating_add(piled));
+        let queued = in_flight(input.now).saturating_sub(in_flight(begin));
+        let good = requests.checked_sub(errors.saturating_add(queued));
         let good = good.filter(|good| *good > 0)?;
-        let came = lately.requests;
-        let usec = u128::from(came) * u128::from(cpu_usec) / u128::from(good);
+        let sent = recent.requests;
+        let usec = u128::from(sent) * u128::from(cpu_usec) / u128::from(good);
         // An estimate within the tolerance is noise of the short window.
-        let shown = self.load(question, SATURATION_WINDOW);
-        let beyond = usec * 100 > u128::from(shown) * u128::from(100 + TOLERANCE_PERCENT);
-        Some(u64::try_from(usec).ok().filter(|_| beyond).unwrap_or(shown))
+        let measured = self.load(input, SATURATION_WINDOW);
+        let beyond = usec * 100 > u128::from(measured) * u128::from(100 + TOLERANCE_PERCENT);
+        Some(
+            u64::try_from(usec)
+                .ok()
+                .filter(|_| beyond)
+                .unwrap_or(measured),
+        )
     }
 
     /// Returns the highest reading within the cooldown.
-    fn peak(&self, question: &DecisionInput<'_>, reach: Millis) -> Reading {
+    fn peak(&self, input: &DecisionInput<'_>, lookback: Millis) -> Reading {
         let windows = (Target::SLOW_WINDOW, Target::FAST_WINDOW);
-        let (slow, fast) = question
+        let (slow, fast) = input
             .signals
-            .peaks(windows, reach, question.now, |flow| self.amount(flow));
+            .peaks(windows, lookback, input.now, |flow| self.amount(flow));
         let slow = self.reading(Target::SLOW_WINDOW, slow);
         let fast = self.reading(Target::FAST_WINDOW, fast);
         if fast.value > slow.value { fast } else { slow }
@@ -228,18 +241,18 @@ impl Aim {
         }
     }
 
-    fn heard<'a>(&self, question: &'a DecisionInput<'_>) -> &'a super::Coverage {
+    fn coverage<'a>(&self, input: &'a DecisionInput<'_>) -> &'a super::Coverage {
         match self.signal {
-            Signal::Cpu | Signal::Memory => &question.frontends,
-            Signal::Requests | Signal::InFlight => &question.ingresses,
+            Signal::Cpu | Signal::Memory => &input.frontends,
+            Signal::Requests | Signal::InFlight => &input.ingresses,
         }
     }
 
-    fn unsound(&self, question: &DecisionInput<'_>, reach: Millis) -> Option<Hold> {
-        let window = Millis(reach.0.max(Target::SLOW_WINDOW.0));
+    fn incomplete_hold(&self, input: &DecisionInput<'_>, lookback: Millis) -> Option<Hold> {
+        let window = Millis(lookback.0.max(Target::SLOW_WINDOW.0));
         match self.signal {
-            Signal::Cpu | Signal::Memory => question.unsound_usage(window),
-            Signal::Requests | Signal::InFlight => question.unsound_traffic(window),
+            Signal::Cpu | Signal::Memory => input.usage_hold(window),
+            Signal::Requests | Signal::InFlight => input.traffic_hold(window),
         }
     }
 }
@@ -249,10 +262,10 @@ impl Aim {
 ///
 /// Ingresses spread requests evenly, so the reporting frontends represent the others. The result is
 /// at most `reported_ms`, because a small sample cannot represent a large group.
-fn silent(question: &DecisionInput<'_>, window: Millis, heard_ms: u64) -> u64 {
+fn unreported_ms(input: &DecisionInput<'_>, window: Millis, reported_ms: u64) -> u64 {
     let of = |count: u32| u64::from(count).saturating_mul(window.0);
-    let missing = of(question.ready).saturating_sub(heard_ms);
-    missing.min(of(question.unheard())).min(heard_ms)
+    let missing = of(input.ready).saturating_sub(reported_ms);
+    missing.min(of(input.unreported())).min(reported_ms)
 }
 
 /// Returns the total CPU reading at which `ready` frontends are saturated.
@@ -262,9 +275,9 @@ fn saturated(ready: u32) -> u64 {
 
 /// Whether a burst increased the count within the slow window, which then still includes the time
 /// before the burst.
-fn bursting(question: &DecisionInput<'_>) -> bool {
-    let recent = |decision: &&Decision| question.now.since(decision.at) < Target::SLOW_WINDOW;
-    let decisions = question.history.decisions.iter().rev();
+fn bursting(input: &DecisionInput<'_>) -> bool {
+    let recent = |decision: &&Decision| input.now.since(decision.at) < Target::SLOW_WINDOW;
+    let decisions = input.history.decisions.iter().rev();
     decisions.take_while(recent).any(|decision| {
         let by = decision.readings.first();
         decision.cause == Cause::Grew && by.is_some_and(|r| r.window <= Target::FAST_WINDOW)

@@ -13,26 +13,28 @@ use fleet_model::{
 
 /// No command of the planner reduces the healthy frontends below the minimum, or increases all
 /// frontends above the maximum.
-pub(super) fn bounds_hold(before: &State, after: &State, said: &str) {
+pub(super) fn bounds_hold(before: &State, after: &State, context: &str) {
     // A drain needs an extra frontend, so the bounds do not apply.
-    let calm = |state: &State| state.nodes.values().all(|node| !node.draining);
-    if !calm(before) || !calm(after) {
+    let no_drain = |state: &State| state.nodes.values().all(|node| !node.draining);
+    if !no_drain(before) || !no_drain(after) {
         return;
     }
     for (key, rollout) in &after.rollouts {
-        let going_on = before
+        let in_progress = before
             .rollouts
             .get(key)
             .is_some_and(|was| was.id == rollout.id && was.phase.shares_traffic());
-        let (Some(roll), true) = (rollout.roll(), going_on && rollout.phase.shares_traffic())
-        else {
+        let (Some(roll), true) = (
+            rollout.roll(),
+            in_progress && rollout.phase.shares_traffic(),
+        ) else {
             continue;
         };
         for (service, count) in &roll.targets {
             // If the two releases have different counts, the looser bound applies. Frontends that
             // autoscaling added raise only the maximum.
-            let began = |count: u32, grown: &imbl::OrdMap<ServiceName, u32>| {
-                count - grown.get(service).copied().unwrap_or(0)
+            let began = |count: u32, autoscaled: &imbl::OrdMap<ServiceName, u32>| {
+                count - autoscaled.get(service).copied().unwrap_or(0)
             };
             let (low, high) = match roll.outgoing.get(service) {
                 Some(other) => (
@@ -50,19 +52,22 @@ pub(super) fn bounds_hold(before: &State, after: &State, said: &str) {
             let minimum = bounds(deployment, low).minimum;
             assert!(
                 is.healthy >= was.healthy || is.healthy >= minimum,
-                "{} healthy frontends of {service}, {minimum} at least, {} before {said}",
+                "{} healthy frontends of {service}, {minimum} at least, {} before {context}",
                 is.healthy,
                 was.healthy
             );
             // A release that was already loaded with a higher count may replace its lost frontends.
-            let stood = roll.incoming.as_ref().and_then(|stood| stood.get(service));
+            let previous = roll
+                .incoming
+                .as_ref()
+                .and_then(|previous| previous.get(service));
             let maximum = bounds(deployment, high).maximum;
-            let maximum = maximum.max(stood.copied().unwrap_or(0));
+            let maximum = maximum.max(previous.copied().unwrap_or(0));
             assert!(
-                is.there <= was.there || is.there <= maximum,
-                "{} frontends of {service}, {maximum} at most, {} before {said}",
-                is.there,
-                was.there
+                is.live <= was.live || is.live <= maximum,
+                "{} frontends of {service}, {maximum} at most, {} before {context}",
+                is.live,
+                was.live
             );
         }
     }
@@ -70,7 +75,7 @@ pub(super) fn bounds_hold(before: &State, after: &State, said: &str) {
 
 struct Seen {
     healthy: u32,
-    there: u32,
+    live: u32,
 }
 
 impl Seen {
@@ -84,10 +89,10 @@ impl Seen {
                 .flat_map(|key| state.frontends_of(key))
                 .filter(|f| f.service == *service)
         };
-        let there = |phase: Phase| !phase.has_ended() && phase != Phase::Lost;
+        let live = |phase: Phase| !phase.has_ended() && phase != Phase::Lost;
         Self {
             healthy: frontends().filter(|f| f.healthy()).count() as u32,
-            there: frontends().filter(|f| there(f.observed.phase)).count() as u32,
+            live: frontends().filter(|f| live(f.observed.phase)).count() as u32,
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Generates random actions.
 
 use super::*;
-use crate::properties::{access, anew, certificates};
+use crate::properties::{access, certificates, recovery};
 
 pub fn one() -> impl Strategy<Value = Move> {
     let phases = vec![
@@ -17,37 +17,37 @@ pub fn one() -> impl Strategy<Value = Move> {
         Phase::Failed,
         Phase::Lost,
     ];
-    let asked = prop_oneof![
-        Just(Asked::Activate),
-        Just(Asked::ActivateNow),
-        Just(Asked::Unload),
-        Just(Asked::Load),
-        (0..5_u32).prop_map(Asked::Count),
+    let requested = prop_oneof![
+        Just(LoadedCommand::Activate),
+        Just(LoadedCommand::ActivateNow),
+        Just(LoadedCommand::Unload),
+        Just(LoadedCommand::Load),
+        (0..5_u32).prop_map(LoadedCommand::Count),
     ];
-    let decided = select(vec![
-        Decided::Switch,
-        Decided::Confirmed,
-        Decided::Drained,
-        Decided::Fail,
-        Decided::Running,
-        Decided::LoadFailed,
-        Decided::Gone,
+    let planned = select(vec![
+        PlannerCommand::Switch,
+        PlannerCommand::Confirmed,
+        PlannerCommand::Drained,
+        PlannerCommand::Fail,
+        PlannerCommand::Running,
+        PlannerCommand::LoadFailed,
+        PlannerCommand::Gone,
     ]);
     prop_oneof![
-        6 => command().prop_map(Move::Ask),
-        1 => (0..3_u8, command()).prop_map(|(id, command)| Move::AskAs(id, command)),
-        6 => (any::<Index>(), asked).prop_map(|(which, asked)| Move::AskOfLoaded(which, asked)),
+        6 => command().prop_map(Move::Command),
+        1 => (0..3_u8, command()).prop_map(|(id, command)| Move::CommandWithId(id, command)),
+        6 => (any::<Index>(), requested).prop_map(|(which, requested)| Move::OnLoaded(which, requested)),
         12 => (any::<Index>(), select(phases), 0..4_u8)
             .prop_map(|(which, phase, port)| Move::Report(which, phase, port)),
         3 => (any::<Index>(), 0..2_u32, any::<bool>())
-            .prop_map(|(which, ago, well)| Move::EndStep(which, ago, well)),
-        2 => (any::<Index>(), decided).prop_map(|(which, decided)| Move::Decide(which, decided)),
+            .prop_map(|(which, ago, succeeded)| Move::EndStep(which, ago, succeeded)),
+        2 => (any::<Index>(), planned).prop_map(|(which, planned)| Move::Decide(which, planned)),
         6 => Just(Move::Plan),
         3 => (any::<Index>(), any::<Index>()).prop_map(|(a, b)| Move::PlanLate(a, b)),
         4 => Just(Move::Settle),
         1 => (1..6_u64, lease(), lease()).prop_map(|(node, from, to)| Move::Mark(NodeId(node), from, to)),
         2 => (0..4_u64).prop_map(Move::Silence),
-        2 => (0..4_u64).prop_map(Move::Hear),
+        2 => (0..4_u64).prop_map(Move::Reconnect),
         5 => (0..4_u64).prop_map(Move::Confirm),
         5 => select(vec![1, 100, 1_000, 5_000, 20_000, 700_000]).prop_map(Move::Wait),
         1 => Just(Move::NewLeader),
@@ -68,7 +68,7 @@ fn command() -> impl Strategy<Value = Command> {
     let on = any::<bool>;
     let reference = || select(vec!["037205f", "8ef9d2f", "0372", "active", "previous"]);
     prop_oneof![
-        anew::command(),
+        recovery::command(),
         certificates::command().boxed(),
         access::command().boxed(),
         Just(Command::InitCluster {
@@ -77,15 +77,15 @@ fn command() -> impl Strategy<Value = Command> {
             domain: "example.org".to_owned()
         }),
         (1..6_u64, any::<bool>()).prop_map(|(number, control)| {
-            let mut asked = registration(number, None);
+            let mut requested = registration(number, None);
             if !control {
-                asked.roles.remove(&Role::Control);
+                requested.roles.remove(&Role::Control);
             }
-            Command::RegisterNode(asked)
+            Command::RegisterNode(requested)
         }),
         node().prop_map(removal),
         (node(), on()).prop_map(|(node, on)| drain(node, on)),
-        (node(), node_change()).prop_map(|(node, asked)| change(node, asked)),
+        (node(), node_change()).prop_map(|(node, requested)| change(node, requested)),
         (1..3_u64, node()).prop_map(|(number, node)| Command::RecordCopy {
             digest: digest(number),
             node

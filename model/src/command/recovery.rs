@@ -1,0 +1,241 @@
+//! Starts a new log epoch: restores a backup, or recovers from the last control node.
+//!
+//! Either command is the first of its log. It removes the former control nodes, because they may
+//! have continued the old log, which must not mix with the new one.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use fleet_wire::Wire;
+
+use super::{Code, Detail, Registration, Rejection, build, certificate, node, system_actor};
+use crate::{
+    State,
+    build::{BuildStatus, LOST_ARTEFACT},
+    environment::Slot,
+    event::Kind,
+    ids::{Digest, NodeId},
+    node::Role,
+    state::Origin,
+    trust::Trust,
+};
+
+/// A cluster restored from a backup.
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
+pub struct Restored {
+    /// Id of the new cluster.
+    #[wire(1)]
+    pub id: String,
+    #[wire(2)]
+    pub log_epoch: u64,
+    /// Time of the last command in the backup.
+    #[wire(3)]
+    pub taken: crate::Time,
+    /// The only node of the new cluster.
+    #[wire(4)]
+    pub first_node: Registration,
+    /// The artefacts included in the backup.
+    #[wire(5, with = binary_digests)]
+    pub artefacts: BTreeSet<Digest>,
+}
+
+/// Encodes digests as 32 bytes instead of 64 digits, because one command contains thousands.
+mod binary_digests {
+    use fleet_wire::{Error, Field, Fields, Result, Value, Writer};
+
+    use super::{BTreeSet, Digest};
+
+    pub(super) fn write(digests: &BTreeSet<Digest>, number: u32, out: &mut Writer) {
+        for hex in digests.iter().map(Digest::as_str) {
+            let byte = |at: usize| u8::from_str_radix(&hex[at..at + 2], 16).unwrap_or_default();
+            let bytes: Vec<u8> = (0..hex.len()).step_by(2).map(byte).collect();
+            bytes.write_present(number, out);
+        }
+    }
+
+    pub(super) fn read(number: u32, fields: &Fields<'_>) -> Result<BTreeSet<Digest>> {
+        let digest = |bytes: &Vec<u8>| {
+            let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
+            Digest::parse(&hex).ok_or_else(|| Error::invalid(hex))
+        };
+        Vec::read_field(number, fields)?
+            .iter()
+            .map(digest)
+            .collect()
+    }
+}
+
+/// A cluster recovered from one of its control nodes.
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
+pub struct Recovered {
+    #[wire(1)]
+    pub log_epoch: u64,
+    /// The node whose log the cluster continues.
+    #[wire(2)]
+    pub survivor: NodeId,
+}
+
+/// A recovery advances these counters by this amount: log indexes (the source of node, build and
+/// release ids), frontend ids, incarnations, route versions and event numbers.
+///
+/// The lost nodes may have assigned numbers that the survivor never received, and a worker must not
+/// see them reused. The gap covers almost three hours at 100 commands per second.
+pub const RECOVERY_ID_GAP: u64 = 1_000_000;
+
+pub(super) fn restore(state: &mut State, restored: Restored) -> Result<Detail, Rejection> {
+    let Restored {
+        id,
+        log_epoch,
+        taken,
+        first_node,
+        artefacts,
+    } = restored;
+    refuse_if_begun(state, log_epoch)?;
+    let origin = Origin {
+        cluster: std::mem::replace(&mut state.cluster.id, id),
+        index: state.index,
+        taken,
+    };
+    state.cluster.log_epoch = log_epoch;
+    super::timer::skip_to_now(state);
+    state.record(
+        Kind::Cluster,
+        &system_actor(),
+        None,
+        state.cluster.id.clone(),
+        format!(
+            "cluster {} restored from a backup of cluster {}",
+            state.cluster.name, origin.cluster
+        ),
+    );
+    state.cluster.origin = Some(origin);
+    // The first node creates a new authority. The old certificates are not trusted.
+    state.trust = Trust::default();
+    certificate::reset_after_restore(state);
+    // The listed backups are on the nodes of the old cluster.
+    state.backups.last = None;
+    state.backups.taken.clear();
+    let all_nodes: BTreeSet<NodeId> = state.nodes.keys().copied().collect();
+    super::job::cancel_pending(state);
+    node::forget(state, &all_nodes);
+    let Detail::Node(first_node) = node::register(state, first_node, &system_actor())? else {
+        return Err(Rejection::stale("the cluster"));
+    };
+    for digest in &artefacts {
+        build::record_copy(state, digest, first_node)?;
+    }
+    lose_artefacts(state);
+    build::complete_all(state);
+    Ok(Detail::Node(first_node))
+}
+
+pub(super) fn recover(
+    state: &mut State,
+    recovered: &Recovered,
+    actor: &Arc<str>,
+) -> Result<Detail, Rejection> {
+    let Recovered {
+        log_epoch,
+        survivor,
+    } = *recovered;
+    refuse_if_begun(state, log_epoch)?;
+    let Some(node) = state.nodes.get(&survivor) else {
+        return Err(build::unknown_node(survivor));
+    };
+    let name = node.name.clone();
+    let others: BTreeSet<NodeId> = state
+        .nodes_with(Role::Control)
+        .map(|node| node.id)
+        .filter(|id| *id != survivor)
+        .collect();
+    let names: Vec<String> = others
+        .iter()
+        .filter_map(|id| state.nodes.get(id))
+        .map(|node| node.name.clone())
+        .collect();
+    state.cluster.log_epoch = log_epoch;
+    super::timer::skip_to_now(state);
+    skip_numbers(state);
+    state.record(
+        Kind::Cluster,
+        actor,
+        None,
+        state.cluster.id.clone(),
+        format!(
+            "quorum lost for good: the cluster goes on with node {name} alone; removed: {}",
+            if names.is_empty() {
+                "nobody".to_owned()
+            } else {
+                names.join(", ")
+            }
+        ),
+    );
+    super::job::cancel_pending(state);
+    node::forget(state, &others);
+    lose_artefacts(state);
+    build::complete_all(state);
+    Ok(Detail::Node(survivor))
+}
+
+/// Advances the counters in the state. The log index is advanced when the new log is created.
+fn skip_numbers(state: &mut State) {
+    state.route_version += RECOVERY_ID_GAP;
+    state.next_frontend += RECOVERY_ID_GAP;
+    state.next_event += RECOVERY_ID_GAP;
+    let loaded: Vec<_> = state.loaded.keys().cloned().collect();
+    for key in &loaded {
+        if let Some(loaded) = state.loaded.get_mut(key) {
+            let slots = loaded.slots.iter().map(|(place, slot)| {
+                let incarnation = slot.incarnation + RECOVERY_ID_GAP;
+                let slot = slot.clone();
+                (
+                    place.clone(),
+                    Slot {
+                        incarnation,
+                        ..slot
+                    },
+                )
+            });
+            loaded.slots = slots.collect();
+        }
+    }
+}
+
+/// Rejects an epoch that has already begun, for example when the command is repeated after a crash.
+fn refuse_if_begun(state: &State, log_epoch: u64) -> Result<(), Rejection> {
+    if state.cluster.id.is_empty() {
+        return Err(Rejection::new(
+            Code::NotInitialised,
+            "there is no cluster in this log".to_owned(),
+        ));
+    }
+    if log_epoch <= state.cluster.log_epoch {
+        return Err(Rejection::stale("the generation of the log"));
+    }
+    Ok(())
+}
+
+/// Marks builds without a replica as failed. An upload of the same content restores them.
+fn lose_artefacts(state: &mut State) {
+    let (now, index) = (state.now, state.index);
+    let lost: Vec<_> = state
+        .builds
+        .values()
+        .filter(|build| build.copies() == 0)
+        .filter(|build| !matches!(build.status, BuildStatus::Failed { .. }))
+        .map(|build| build.id.clone())
+        .collect();
+    for id in &lost {
+        if let Some(build) = state.builds.get_mut(id) {
+            build.status = BuildStatus::Failed {
+                reason: LOST_ARTEFACT.to_owned(),
+            };
+            build.step = None;
+            build.updated = now;
+            build.revision = index;
+        }
+    }
+    if !lost.is_empty() {
+        let message = format!("no copy is left of the artefacts of {} builds", lost.len());
+        state.record(Kind::Build, &system_actor(), None, "artefacts", message);
+    }
+}

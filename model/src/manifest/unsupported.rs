@@ -1,0 +1,164 @@
+//! Manifest features that this version parses but does not support.
+
+use super::{Manifest, Port, Scale, Scheme, Service};
+use crate::ids::ServiceName;
+
+impl Manifest {
+    /// Returns a message for the first unsupported feature, if any. A release with such a manifest
+    /// is rejected before anything starts.
+    #[must_use]
+    pub fn unsupported(&self) -> Option<String> {
+        self.all_unsupported().into_iter().next()
+    }
+
+    /// Returns a message for each unsupported feature.
+    #[must_use]
+    pub fn all_unsupported(&self) -> Vec<String> {
+        let services = self.services.iter();
+        let mut all: Vec<_> = services
+            .flat_map(|(name, service)| unsupported(name, service))
+            .collect();
+        for (names, kind, verb) in [
+            (&self.v1_timers, "timer", "run"),
+            (&self.resources, "resource", "run"),
+            (&self.balancers, "balancer", "listen"),
+        ] {
+            all.extend(names.iter().map(|name| {
+                format!("{kind} {name:?} cannot {verb} yet: {kind}s come with a later version")
+            }));
+        }
+        all
+    }
+
+    /// Why version 0.1.0 refuses a service. Rejections are stored in the state, so at format level 1
+    /// the text must be exactly that version's.
+    pub(crate) fn unsupported_service_at_v1(&self) -> Option<String> {
+        self.services.iter().find_map(|(name, service)| {
+            let problem = match (&service.image, &service.command) {
+                (Some(image), _) => format!("cannot run image {image:?}"),
+                (None, None) => "has no command, and the one of its Dockerfile is not known".into(),
+                (None, Some(_)) => return unsupported(name, service).into_iter().next(),
+            };
+            let name = name.as_str();
+            Some(format!(
+                "service {name:?} {problem} yet: images come with a later version"
+            ))
+        })
+    }
+}
+
+fn unsupported(name: &ServiceName, service: &Service) -> Vec<String> {
+    let name = name.as_str();
+    let mut all = Vec::new();
+    if let Some(Scale {
+        min: 0, max: 1.., ..
+    }) = service.scale
+    {
+        all.push(format!(
+            "service {name:?} cannot be scaled to 0 by its load yet, since requests are not held \
+             until a frontend runs: its scale.min must be at least 1"
+        ));
+    }
+    // The ingress and the checks do not use TLS, so the service would never become healthy.
+    if let Some(Port { scheme, .. }) = &service.port
+        && matches!(scheme, Scheme::Https | Scheme::SecureGrpc)
+    {
+        all.push(format!(
+            "service {name:?} cannot have a port of {scheme} yet: TLS to frontends comes with a \
+             later version"
+        ));
+    }
+    let checks = [
+        ("liveness", service.liveness.is_some()),
+        ("startupProbe", service.startup.is_some()),
+    ];
+    let without_port = checks
+        .iter()
+        .find(|(_, present)| *present && service.port.is_none());
+    if let Some((check, _)) = without_port {
+        all.push(format!(
+            "service {name:?} has no port that its {check} could ask"
+        ));
+    }
+    all.extend(service.unsupported_keys.iter().map(|key| {
+        format!("service {name:?} cannot have {key} yet: that comes with a later version")
+    }));
+    all
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{
+        super::{Run, Startup, Timings},
+        *,
+    };
+
+    fn manifest(change: impl FnOnce(&mut Service)) -> Manifest {
+        let mut service = Service::new(Run::Shell("run".to_owned()));
+        change(&mut service);
+        Manifest {
+            services: [(ServiceName::parse("web").unwrap(), service)].into(),
+            ..Manifest::default()
+        }
+    }
+
+    #[test]
+    fn unsupported_features_are_reported() {
+        assert_eq!(manifest(|_| ()).unsupported(), None);
+        let mut timers = manifest(|_| ());
+        timers.v1_timers = ["cleanup".to_owned(), "nightly".to_owned()].into();
+        let mut resources = manifest(|_| ());
+        resources.resources = ["main".to_owned()].into();
+        let mut balancers = manifest(|_| ());
+        balancers.balancers = ["udp".to_owned()].into();
+        let cases = [
+            (
+                timers,
+                r#"timer "cleanup" cannot run yet: timers come with a later version"#,
+            ),
+            (
+                resources,
+                r#"resource "main" cannot run yet: resources come with a later version"#,
+            ),
+            (
+                balancers,
+                r#"balancer "udp" cannot listen yet: balancers come with a later version"#,
+            ),
+            (
+                manifest(|service| {
+                    service.startup = Some(Startup {
+                        path: None,
+                        timings: Timings::default(),
+                    });
+                }),
+                r#"service "web" has no port that its startupProbe could ask"#,
+            ),
+            (
+                manifest(|service| {
+                    service.scale = Some(Scale {
+                        count: 1,
+                        min: 0,
+                        max: 5,
+                    });
+                }),
+                r#"service "web" cannot be scaled to 0 by its load yet, since requests are not held until a frontend runs: its scale.min must be at least 1"#,
+            ),
+            (
+                manifest(|service| {
+                    service.port = Some(Port {
+                        scheme: Scheme::SecureGrpc,
+                        number: 5000,
+                    });
+                }),
+                r#"service "web" cannot have a port of secure-grpc yet: TLS to frontends comes with a later version"#,
+            ),
+            (
+                manifest(|service| service.unsupported_keys = ["volumes".to_owned()].into()),
+                r#"service "web" cannot have volumes yet: that comes with a later version"#,
+            ),
+        ];
+        for (manifest, expected) in cases {
+            assert_eq!(manifest.unsupported().as_deref(), Some(expected));
+        }
+    }
+}

@@ -1,0 +1,99 @@
+//! The special cases of draining a node: singletons, agents and the deadline.
+//!
+//! Other frontends are withdrawn once their replacement on another node is healthy
+//! (`reconcile_slot`).
+
+use super::{Draft, Reconciler, leave};
+use crate::{
+    State,
+    frontend::{Desired, Frontend},
+    ids::ServiceName,
+    plan::{
+        drain::{self, WaitReason},
+        placement,
+    },
+    report::{Reason, Waiting},
+};
+
+/// Stops the frontends that remain after the deadline of a drain, even without a replacement.
+pub(super) fn force(state: &State, draft: &mut Draft) {
+    for node in state.nodes.values().filter(|node| node.draining) {
+        if !node.drain_is_forced(draft.now) {
+            node.drain_until
+                .into_iter()
+                .for_each(|until| draft.wake(until));
+            continue;
+        }
+        let why = format!("the deadline for draining {} is over", node.name);
+        let left = state.frontends_on(node.id);
+        for frontend in left.filter(|f| f.desired == Desired::Run) {
+            leave(frontend, &why, draft);
+        }
+    }
+}
+
+/// Stops the agents of a draining node once nothing else runs there, because other frontends may
+/// need them. Returns the number of healthy agents on draining nodes.
+pub(super) fn agents(reconciler: &Reconciler<'_>, service: &ServiceName, draft: &mut Draft) -> u32 {
+    let state = reconciler.state;
+    let is_agent = |frontend: &Frontend| {
+        let loaded = state.loaded.get(&frontend.loaded);
+        loaded
+            .and_then(|loaded| loaded.manifest.services.get(&frontend.service))
+            .is_some_and(|service| service.agent)
+    };
+    let mut healthy = 0;
+    for node in state.nodes.values().filter(|node| node.draining) {
+        let needed = state
+            .frontends_on(node.id)
+            .any(|f| f.is_live() && !is_agent(f))
+            || state.jobs.active_on(node.id).next().is_some();
+        let ours = state.frontends_on(node.id).filter(|f| {
+            f.loaded == *reconciler.key && f.service == *service && f.desired == Desired::Run
+        });
+        for frontend in ours {
+            healthy += u32::from(frontend.healthy());
+            if !needed && !frontend.observed.phase.has_ended() {
+                leave(frontend, "its node is drained", draft);
+            }
+        }
+    }
+    healthy
+}
+
+/// Stops a singleton on a draining node if another node can take its replacement. Returns whether
+/// the slot still has a live frontend, which blocks placement.
+pub(super) fn one_at_a_time(
+    reconciler: &Reconciler<'_>,
+    service: &ServiceName,
+    slot: u32,
+    held: &[&Frontend],
+    draft: &mut Draft,
+) -> bool {
+    let state = reconciler.state;
+    let drained = |frontend: &&&Frontend| {
+        let node = state.nodes.get(&frontend.node);
+        node.is_some_and(|node| node.draining) && frontend.is_live()
+    };
+    for frontend in held.iter().filter(drained) {
+        let left = drain::of(state, frontend);
+        if let WaitReason::Stuck { .. } = left.reason {
+            draft.waiting.push(Waiting {
+                environment: Some(left.environment),
+                release: Some(reconciler.key.release.clone()),
+                since: frontend.desired_since,
+                reason: Reason::Stuck {
+                    frontend: left.name,
+                    why: left.reason.to_string(),
+                },
+            });
+        } else {
+            leave(
+                frontend,
+                "its node is drained, and there is never a second one",
+                draft,
+            );
+        }
+    }
+    placement::singleton_is_live(state, reconciler.key, service, slot)
+}

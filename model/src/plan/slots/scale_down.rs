@@ -1,0 +1,120 @@
+//! Scales a release down during a rolling update.
+//!
+//! Slot numbers are ignored. Unhealthy frontends stop first, so a healthy one is never stopped
+//! while a broken one remains.
+
+use std::{cmp::Reverse, collections::BTreeSet};
+
+use super::{Draft, Reconciler, backoff_ended, forget, leave};
+use crate::{frontend::Frontend, ids::ServiceName, plan::placement, state::Group};
+
+/// Stops surplus frontends, and returns the slots to fill if too few remain.
+pub(super) fn plan(
+    reconciler: &Reconciler<'_>,
+    service: &ServiceName,
+    draft: &mut Draft,
+) -> Vec<u32> {
+    let Some(group) = reconciler.state.group(reconciler.key, service) else {
+        return refill(reconciler, service, &Group::default(), draft);
+    };
+    let wanted = reconciler.wanted(service);
+    let capacity = trim_not_healthy(
+        reconciler,
+        group,
+        wanted.saturating_sub(group.healthy()),
+        draft,
+    );
+    for frontend in surplus(
+        reconciler,
+        service,
+        group,
+        group.healthy().saturating_sub(wanted),
+    ) {
+        replace(frontend, draft);
+    }
+    if capacity == 0 {
+        return Vec::new();
+    }
+    let mut missing = refill(reconciler, service, group, draft);
+    missing.truncate(capacity as usize);
+    missing
+}
+
+fn replace(frontend: &Frontend, draft: &mut Draft) {
+    leave(frontend, "replaced by another release", draft);
+}
+
+/// Keeps the best `capacity` frontends of those that are not healthy, and returns the unused
+/// capacity.
+fn trim_not_healthy(
+    reconciler: &Reconciler<'_>,
+    group: &Group,
+    capacity: u32,
+    draft: &mut Draft,
+) -> u32 {
+    let mut left = Vec::new();
+    let not_healthy = group.not_healthy();
+    for frontend in not_healthy.filter_map(|id| reconciler.state.frontends.get(&id)) {
+        if frontend.observed.phase.has_ended() {
+            forget(frontend, draft);
+        } else {
+            left.push(frontend);
+        }
+    }
+    left.sort_by_key(|f| {
+        let quality = (f.routable(), f.holds_slot(), stays(reconciler, f));
+        Reverse((quality, Reverse((f.slot, f.id))))
+    });
+    let leaving = left.split_off(left.len().min(capacity as usize));
+    for frontend in leaving {
+        replace(frontend, draft);
+    }
+    capacity - left.len() as u32
+}
+
+/// Returns the healthy frontends to stop: those on draining nodes first, then the highest slots.
+fn surplus<'a>(
+    reconciler: &'a Reconciler<'_>,
+    service: &ServiceName,
+    group: &Group,
+    count: u32,
+) -> Vec<&'a Frontend> {
+    if count == 0 {
+        return Vec::new();
+    }
+    let drained: BTreeSet<u32> = reconciler.on_drained_nodes(service).collect();
+    let others = group.slots().rev().filter(|slot| !drained.contains(slot));
+    let mut leaving = Vec::new();
+    for slot in drained.iter().copied().chain(others) {
+        for frontend in reconciler.state.frontends_in(group, slot) {
+            if leaving.len() as u32 == count {
+                return leaving;
+            }
+            if frontend.healthy() {
+                leaving.push(frontend);
+            }
+        }
+    }
+    leaving
+}
+
+fn refill(
+    reconciler: &Reconciler<'_>,
+    service: &ServiceName,
+    group: &Group,
+    draft: &mut Draft,
+) -> Vec<u32> {
+    group
+        .vacant(reconciler.wanted(service))
+        .into_iter()
+        .filter(|slot| {
+            !placement::singleton_is_live(reconciler.state, reconciler.key, service, *slot)
+        })
+        .filter(|slot| backoff_ended(reconciler.key, reconciler.loaded, service, *slot, draft))
+        .collect()
+}
+
+fn stays(reconciler: &Reconciler<'_>, frontend: &Frontend) -> bool {
+    let node = reconciler.state.nodes.get(&frontend.node);
+    node.is_some_and(|node| !node.draining)
+}

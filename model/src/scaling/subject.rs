@@ -1,0 +1,266 @@
+//! Builds the [`DecisionInput`] of a service from the state and the leader's observations.
+
+use std::{borrow::Cow, fmt};
+
+use super::{
+    Coverage, Decision, DecisionInput, Gate, Gates, MAX_SAMPLE_AGE, Policy, ScalingHistory,
+    ServiceSignals, Size, decide, policy_of,
+};
+use crate::{
+    State, Time,
+    environment::{Limits, Loaded, LoadedStatus},
+    ids::{LoadedKey, NodeId, ServiceName},
+    plan::{Observations, ingress::Ingresses},
+    rollout::{Phase, Rollout, Strategy},
+    state::Group,
+    time::Millis,
+};
+
+/// How long a loaded, inactive release keeps its count, so that traffic can be switched back to it.
+const KEEP_WARM: Millis = Millis::seconds(15 * 60);
+
+/// An autoscaled service.
+///
+/// During a promotion, the frontends and metrics of both releases are combined, and the count is
+/// the promotion's target.
+#[derive(Clone, Debug)]
+pub(crate) struct Subject<'a> {
+    /// The release to scale. During a promotion, it is the one that is taking over.
+    pub key: LoadedKey,
+    pub history: &'a ScalingHistory,
+    policy: Policy,
+    bounds: Limits,
+    size: Size,
+    desired: u32,
+    ready: u32,
+    signals: Cow<'a, ServiceSignals>,
+    pub frontends: Coverage,
+    pub ingresses: Coverage,
+    gates: Gates,
+    now: Time,
+}
+
+/// Why a service is not autoscaled.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Unscaled {
+    /// The service no longer exists.
+    Gone,
+    /// It is an agent, with one frontend per node.
+    Agent,
+    /// Its minimum equals its maximum.
+    Pinned,
+    /// Its release is being loaded, unloaded, or has failed.
+    Status(&'static str),
+    /// An activation is scaling its release to the count of the active one.
+    WarmingUp,
+    /// A promotion is scaling its release down.
+    BeingReplaced,
+    /// It has no samples yet.
+    NoSamples,
+}
+
+impl fmt::Display for Unscaled {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Gone => f.write_str("the service no longer exists"),
+            Self::Agent => f.write_str("no change: an agent has one frontend per node"),
+            Self::Pinned => f.write_str("no change: the minimum equals the maximum"),
+            Self::Status(status) => write!(f, "no change: the release is {status}"),
+            Self::WarmingUp => {
+                f.write_str("the release is being activated and gets the count of the active one")
+            }
+            Self::BeingReplaced => f.write_str("a promotion is replacing its frontends"),
+            Self::NoSamples => f.write_str("no change: its frontends have not reported yet"),
+        }
+    }
+}
+
+impl<'a> Subject<'a> {
+    /// Collects the input for a service, or returns why it is not autoscaled.
+    pub(crate) fn of(
+        state: &'a State,
+        observations: &'a Observations,
+        ingresses: &Ingresses<'_>,
+        key: &LoadedKey,
+        service: &ServiceName,
+        now: Time,
+    ) -> Result<Self, Unscaled> {
+        let loaded = state.loaded.get(key).ok_or(Unscaled::Gone)?;
+        let environment = state.environments.get(&key.environment);
+        let settings = &environment.ok_or(Unscaled::Gone)?.settings;
+        let spec = loaded
+            .manifest
+            .services
+            .get(service)
+            .ok_or(Unscaled::Gone)?;
+        let counted = *loaded.desired.get(service).ok_or(Unscaled::Gone)?;
+        let bounds = loaded.bounds(service, settings);
+        if spec.agent {
+            return Err(Unscaled::Agent);
+        }
+        if bounds.min >= bounds.max {
+            return Err(Unscaled::Pinned);
+        }
+        let rollout = state.rollouts.get(&key.environment);
+        let rollout = rollout.filter(|rollout| !rollout.phase.has_ended());
+        let promotion = rollout.filter(|rollout| rollout.concerns(&key.release));
+        let other = match promotion {
+            Some(promotion) => {
+                if promotion.shrinking_release() == Some(&key.release) {
+                    return Err(Unscaled::BeingReplaced);
+                }
+                other_key(promotion, key)
+            }
+            None => {
+                refuse_unless_settled(loaded)?;
+                None
+            }
+        };
+        let desired = promotion.map_or(Some(counted), |promotion| {
+            target_counts(promotion)?.get(service).copied()
+        });
+        let mut groups = vec![state.group(key, service)];
+        let mut signals = observations.signals.of(key, service).map(Cow::Borrowed);
+        if let Some(other) = &other {
+            groups.push(state.group(other, service));
+            let theirs = observations.signals.of(other, service);
+            signals = match (signals, theirs) {
+                (Some(ours), Some(theirs)) => Some(Cow::Owned(ours.with(theirs))),
+                (ours, theirs) => ours.or(theirs.map(Cow::Borrowed)),
+            };
+        }
+        let signals = signals.ok_or(Unscaled::NoSamples)?;
+        let history = loaded.scaling.get(service).unwrap_or(&EMPTY_HISTORY);
+        let policy = policy_of(loaded, service, settings);
+        Ok(Self {
+            key: key.clone(),
+            history,
+            policy,
+            bounds,
+            size: Size::of(
+                loaded.requests(service, settings),
+                loaded.limits(service, settings),
+            ),
+            desired: desired.ok_or(Unscaled::Gone)?,
+            ready: groups.iter().flatten().map(|group| group.healthy()).sum(),
+            frontends: frontends(state, observations, &groups, &signals, now),
+            ingresses: self::ingresses(observations, ingresses, now),
+            signals,
+            gates: gates(loaded, history, rollout, &policy, now),
+            now,
+        })
+    }
+
+    pub(crate) fn decide(&self) -> Decision {
+        decide(&DecisionInput {
+            policy: self.policy,
+            bounds: self.bounds,
+            size: self.size,
+            desired: self.desired,
+            ready: self.ready,
+            history: self.history,
+            signals: &self.signals,
+            frontends: self.frontends,
+            ingresses: self.ingresses,
+            gates: self.gates,
+            now: self.now,
+        })
+    }
+}
+
+static EMPTY_HISTORY: std::sync::LazyLock<ScalingHistory> =
+    std::sync::LazyLock::new(ScalingHistory::default);
+
+fn refuse_unless_settled(loaded: &Loaded) -> Result<(), Unscaled> {
+    match loaded.status {
+        LoadedStatus::Active | LoadedStatus::Running => Ok(()),
+        LoadedStatus::Activating => Err(Unscaled::WarmingUp),
+        _ => Err(Unscaled::Status(loaded.status.as_str())),
+    }
+}
+
+/// Returns the counts that a promotion, or its rollback, is moving towards.
+pub(crate) fn target_counts(promotion: &Rollout) -> Option<&imbl::OrdMap<ServiceName, u32>> {
+    match (&promotion.strategy, &promotion.phase) {
+        (Strategy::Roll(roll), Phase::Reverting { .. }) => Some(&roll.outgoing),
+        (Strategy::Roll(roll), _) => Some(&roll.targets),
+        (Strategy::Switch { .. }, _) => None,
+    }
+}
+
+fn other_key(promotion: &Rollout, key: &LoadedKey) -> Option<LoadedKey> {
+    let keys = [promotion.incoming_key(), promotion.outgoing_key()];
+    keys.into_iter().flatten().find(|other| other != key)
+}
+
+/// Returns the conditions that currently prevent scaling down.
+fn gates(
+    loaded: &Loaded,
+    history: &ScalingHistory,
+    rollout: Option<&Rollout>,
+    policy: &Policy,
+    now: Time,
+) -> Gates {
+    if rollout.is_some() {
+        return Gates {
+            shrink: Some(Gate::Rollout),
+        };
+    }
+    let gate = if loaded.status == LoadedStatus::Active {
+        // Before its activation, another release carried some or all of the load.
+        let until = loaded.since.plus(policy.lookback());
+        (until > now).then_some(Gate::RecentlyActivated { until })
+    } else {
+        let set = history
+            .set
+            .map_or(loaded.since, |set| set.max(loaded.since));
+        let until = set.plus(KEEP_WARM);
+        (until > now).then_some(Gate::Warm { until })
+    };
+    Gates { shrink: gate }
+}
+
+/// Returns the coverage of the usage reports for the ready frontends.
+fn frontends(
+    state: &State,
+    observations: &Observations,
+    groups: &[Option<&Group>],
+    signals: &ServiceSignals,
+    now: Time,
+) -> Coverage {
+    let mut coverage = Coverage::default();
+    for group in groups.iter().flatten() {
+        coverage.expected += group.healthy();
+        let fresh = group.ready().filter(|id| {
+            // A frontend that has just become ready is not yet expected to have a report.
+            let young = || {
+                let frontend = state.frontends.get(id);
+                frontend.is_some_and(|f| now.since(f.observed.since) <= MAX_SAMPLE_AGE)
+            };
+            observations.signals.is_fresh(*id, now) || young()
+        });
+        coverage.fresh += u32::try_from(fresh.count()).unwrap_or(u32::MAX);
+    }
+    let since = signals.usage_since();
+    coverage.first = since.map(|(first, _)| first);
+    coverage.complete_since = since.map(|(_, whole)| whole);
+    coverage
+}
+
+/// Returns the coverage of the traffic reports of the ingresses that may send requests.
+fn ingresses(observations: &Observations, ingresses: &Ingresses<'_>, now: Time) -> Coverage {
+    let mut expected: Vec<NodeId> = ingresses.expected().collect();
+    expected.dedup();
+    let fresh = expected
+        .iter()
+        .filter(|node| observations.signals.is_ingress_fresh(**node, now))
+        .count();
+    let count = |number: usize| u32::try_from(number).unwrap_or(u32::MAX);
+    let since = observations.signals.traffic_since();
+    Coverage {
+        fresh: count(fresh),
+        expected: count(expected.len()),
+        first: since.map(|(first, _)| first),
+        complete_since: since.map(|(_, whole)| whole),
+    }
+}

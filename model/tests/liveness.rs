@@ -1,0 +1,410 @@
+//! Restarts, drains and promotions must make progress despite lost nodes, unhealthy or slow
+//! frontends, and leader changes.
+
+use fleet_model::{
+    Command,
+    command::{Code, NodeChange, Scale},
+    environment::LoadedStatus,
+    frontend::{self, Desired, Frontend},
+    ids::{FrontendId, NodeId},
+    manifest::Service,
+    node::{Facts, LOST_AFTER, Lease},
+    plan::Observations,
+    rollout::{DEADLINE, Phase},
+    time::Millis,
+};
+
+use crate::common::{Fleet, agent, change, count, drain, prod, report, singleton, web};
+
+fn ids(frontends: &[Frontend]) -> Vec<FrontendId> {
+    frontends.iter().map(|frontend| frontend.id).collect()
+}
+
+/// A singleton cannot wait for a silent ingress: the service would be down for all other ingresses.
+#[test]
+fn a_silent_ingress_does_not_delay_the_replacement_of_a_singleton() {
+    let silent = |mut service: Service| {
+        service.port = None;
+        service
+    };
+    let services = [
+        ("job", singleton()),
+        ("mail", silent(count(1, |_| {}))),
+        ("web", count(2, |_| {})),
+    ];
+    let mut fleet = Fleet::of(5, &services);
+    let empty = (1..=5).find(|n| fleet.left(*n).is_empty()).unwrap();
+    fleet.silence(empty);
+    fleet.advance(20);
+    assert_eq!(fleet.lease(empty), Lease::Lost);
+    fleet.promote("bbbb222", &services);
+    fleet.advance(60);
+    assert_eq!(fleet.active(), "bbbb222");
+    assert!(matches!(fleet.phase(), Phase::Complete { .. }));
+    let before = ["job", "mail", "web"].map(|service| fleet.healthy(service)[0].id);
+    for service in ["job", "mail", "web"] {
+        fleet.restart(service);
+    }
+    fleet.advance(20);
+    for (service, before) in ["job", "mail", "web"].into_iter().zip(before) {
+        let now = ids(&fleet.healthy(service));
+        assert!(!now.is_empty() && !now.contains(&before), "{service}");
+        let stays = fleet.checked.state.frontends.contains_key(&before);
+        assert_eq!(stays, service == "web", "{service}");
+    }
+}
+
+#[test]
+fn old_frontends_that_stop_slowly_cause_no_rollback() {
+    let mut fleet = Fleet::of(2, &[("web", count(2, |_| {}))]);
+    fleet.slow_stops = true;
+    fleet.promote("bbbb222", &[("web", count(2, |_| {}))]);
+    fleet.advance(DEADLINE.0 / 1_000 - 10);
+    assert_eq!(*fleet.phase(), Phase::Rolling);
+    fleet.advance(60);
+    assert_eq!(fleet.active(), "bbbb222");
+    assert!(matches!(fleet.phase(), Phase::Complete { .. }));
+    fleet.slow_stops = false;
+    fleet.settle();
+    assert_eq!(fleet.checked.state.loaded.len(), 1);
+}
+
+/// If the old frontend must stop first, its grace period extends the deadline.
+#[test]
+fn a_singleton_may_take_long_to_end() {
+    let slow = || {
+        count(1, |service| {
+            *service = singleton();
+            service.termination_grace = Millis::seconds(900);
+        })
+    };
+    let mut fleet = Fleet::of(2, &[("job", slow())]);
+    fleet.slow_stops = true;
+    fleet.promote("bbbb222", &[("job", slow())]);
+    fleet.advance(890);
+    fleet.slow_stops = false;
+    fleet.advance(60);
+    assert_eq!(fleet.active(), "bbbb222");
+    assert_eq!(fleet.healthy("job").len(), 1);
+}
+
+/// A rollback also waits for new frontends to stop, and for old ones that were already stopping.
+#[test]
+fn a_rollback_waits_for_frontends_that_stop_slowly() {
+    let slow = |service: &mut Service| service.termination_grace = Millis::seconds(900);
+    let job = || {
+        let mut service = singleton();
+        slow(&mut service);
+        service
+    };
+    let mut fleet = Fleet::of(2, &[("job", job())]);
+    fleet.promote("bbbb222", &[("job", job())]);
+    while !matches!(fleet.phase(), Phase::Guarding { .. }) {
+        fleet.advance(1);
+    }
+    go_back_slowly(&mut fleet, "job", 1);
+
+    // Only the old frontends are slow here, and the second one is stopping.
+    let full = |service: &mut Service| service.deployment.maximum = 100;
+    let mut fleet = Fleet::of(3, &[("web", count(3, slow))]);
+    let old = ids(&fleet.healthy("web"));
+    fleet.promote("bbbb222", &[("web", count(3, full))]);
+    while fleet.healthy("web").iter().all(|f| old.contains(&f.id)) {
+        fleet.advance(1);
+    }
+    go_back_slowly(&mut fleet, "web", 3);
+}
+
+/// Cancels the rollout, and checks that there are never more than `count` frontends and finally
+/// exactly that many.
+fn go_back_slowly(fleet: &mut Fleet, service: &str, count: usize) {
+    fleet.slow_stops = true;
+    fleet.commit(Command::CancelRollout {
+        environment: prod(),
+    });
+    for _ in 0..890 {
+        fleet.advance(1);
+        let there = fleet.spread(service);
+        assert!(there.iter().sum::<usize>() <= count, "{there:?}");
+    }
+    fleet.slow_stops = false;
+    fleet.advance(60);
+    assert!(matches!(fleet.phase(), Phase::Failed { .. }));
+    assert_eq!(fleet.active(), "aaaa111");
+    assert_eq!(fleet.healthy(service).len(), count);
+}
+
+/// Recycling is off by default, so only a restart or a drain replaces an unhealthy frontend.
+#[test]
+fn an_unhealthy_frontend_blocks_neither_restart_nor_drain() {
+    let mut fleet = Fleet::of(3, &[("web", count(3, |_| {}))]);
+    let before = fleet.healthy("web");
+    fleet.unhealthy.insert(before[2].id);
+    fleet.advance(3);
+    assert_eq!(fleet.healthy("web").len(), 2);
+    fleet.restart("web");
+    for _ in 0..30 {
+        fleet.advance(1);
+        assert!(fleet.healthy("web").len() >= 2);
+    }
+    let after = fleet.healthy("web");
+    assert_eq!(after.len(), 3);
+    assert!(after.iter().all(|f| f.id > before[2].id), "{after:#?}");
+
+    let unhealthy = after.iter().find(|f| f.node != NodeId(1)).unwrap();
+    fleet.unhealthy.insert(unhealthy.id);
+    fleet.advance(3);
+    for node in [NodeId(1), unhealthy.node] {
+        fleet.commit(drain(node, true));
+        fleet.advance(20);
+        let left = fleet.checked.state.frontends_on(node).count();
+        assert_eq!(left, 0, "on {node}");
+        fleet.commit(drain(node, false));
+    }
+    assert_eq!(fleet.healthy("web").len(), 3);
+}
+
+/// A backoff of one second is no reason to run below the count.
+#[test]
+fn a_replaced_frontend_stays_while_another_slot_is_in_backoff() {
+    let mut fleet = Fleet::of(4, &[("web", count(3, |_| {}))]);
+    let before = fleet.healthy("web");
+    fleet.commit(drain(before[0].node, true));
+    fleet.plan();
+    let newest = fleet.checked.state.frontends.values().next_back().cloned();
+    fleet.commit(report(&before[1], frontend::Phase::Failed));
+    fleet.plan();
+    fleet.commit(report(&newest.unwrap(), frontend::Phase::Healthy));
+    fleet.plan();
+    assert_eq!(fleet.healthy("web").len(), 3);
+    fleet.advance(10);
+    assert_eq!(fleet.healthy("web").len(), 3);
+    let left = fleet.checked.state.frontends_on(before[0].node).count();
+    assert_eq!(left, 0);
+}
+
+#[test]
+fn a_lost_node_does_not_block_a_release_with_agents() {
+    let services = [("agent", agent()), ("web", count(2, |_| {}))];
+    let mut fleet = Fleet::of(3, &services);
+    let before = ids(&fleet.healthy("agent"));
+    fleet.silence(1);
+    fleet.advance(30);
+    assert_eq!(fleet.lease(1), Lease::Lost);
+    fleet.reconnect(1);
+    fleet.advance(60);
+    assert_eq!(ids(&fleet.healthy("agent")), before, "they run on");
+
+    fleet.silence(1);
+    fleet.advance(30);
+    fleet.promote("bbbb222", &services);
+    fleet.advance(60);
+    assert_eq!(fleet.active(), "bbbb222");
+    assert_eq!(fleet.healthy("agent").len(), 2);
+    fleet.build("cccc333", &services);
+    fleet.commit(Command::Load {
+        environment: prod(),
+        reference: "cccc333".to_owned(),
+    });
+    fleet.advance(20);
+    let loaded = fleet.checked.state.loaded.values();
+    let status = loaded.filter(|l| l.name == "cccc333").map(|l| &l.status);
+    assert_eq!(status.collect::<Vec<_>>(), [&LoadedStatus::Running]);
+    // The node gets its agents when it returns.
+    fleet.reconnect(1);
+    fleet.advance(60);
+    assert_eq!(fleet.healthy("agent").len(), 6);
+}
+
+/// The lost node is the only one that matches the agent's selector.
+#[test]
+fn agents_whose_nodes_are_all_lost_start_when_one_returns() {
+    let pinned = |service: &mut Service| {
+        service.node_selector = [("zone".to_owned(), "there".to_owned())].into();
+    };
+    let mut only = agent();
+    pinned(&mut only);
+    let services = [("agent", only), ("web", count(2, |_| {}))];
+    let mut fleet = Fleet::of(3, &services);
+    assert!(fleet.healthy("agent").is_empty());
+    let label = NodeChange::SetLabels {
+        set: [("zone".to_owned(), "there".to_owned())].into(),
+        unset: [].into(),
+    };
+    fleet.commit(change(fleet.node(3), label));
+    fleet.advance(5);
+    assert_eq!(fleet.healthy("agent").len(), 1);
+    fleet.silence(3);
+    fleet.advance(30);
+    fleet.promote("bbbb222", &services);
+    fleet.advance(60);
+    assert_eq!(fleet.active(), "bbbb222");
+    fleet.reconnect(3);
+    fleet.advance(60);
+    let agents = fleet.healthy("agent");
+    let state = &fleet.checked.state;
+    assert_eq!(agents.len(), 1);
+    assert_eq!(state.loaded[&agents[0].loaded].name, "bbbb222");
+}
+
+/// Bounds of 100 to 150 % allow a surge for two frontends, but not for one.
+#[test]
+fn a_rollback_works_when_the_old_count_allows_no_surge() {
+    let tight = |service: &mut Service| {
+        service.deployment.minimum = 100;
+        service.deployment.maximum = 150;
+    };
+    let mut fleet = Fleet::of(3, &[("web", count(1, tight))]);
+    fleet.promote("bbbb222", &[("web", count(2, tight))]);
+    while !matches!(fleet.phase(), Phase::Guarding { .. }) {
+        fleet.advance(1);
+    }
+    fleet.commit(Command::CancelRollout {
+        environment: prod(),
+    });
+    for _ in 0..60 {
+        fleet.advance(1);
+        assert!(!fleet.healthy("web").is_empty(), "an outage");
+    }
+    assert!(matches!(fleet.phase(), Phase::Failed { .. }));
+    assert_eq!(fleet.active(), "aaaa111");
+    assert_eq!(fleet.healthy("web").len(), 1);
+}
+
+#[test]
+fn agents_are_restarted_one_after_another() {
+    let mut fleet = Fleet::of(3, &[("agent", agent())]);
+    let before = ids(&fleet.healthy("agent"));
+    fleet.restart("agent");
+    for _ in 0..30 {
+        fleet.plan();
+        assert!(fleet.healthy("agent").len() >= 2);
+        fleet.advance(1);
+    }
+    let after = ids(&fleet.healthy("agent"));
+    assert_eq!(after.len(), 3);
+    assert!(after.iter().all(|id| !before.contains(id)));
+}
+
+/// The other agents keep running while the first one crashes or its replacement fails to start.
+#[test]
+fn a_restarted_agent_that_fails_lets_no_other_stop() {
+    let mut fleet = Fleet::of(3, &[("agent", agent())]);
+    let before = fleet.healthy("agent");
+    fleet.restart("agent");
+    // No ingress has confirmed the withdrawal yet.
+    fleet.checked.settle(&fleet.observations, fleet.now);
+    fleet.commit(report(&before[0], frontend::Phase::Failed));
+    fleet.checked.settle(&fleet.observations, fleet.now);
+    assert_eq!(fleet.healthy("agent").len(), 2);
+    for _ in 0..3 {
+        let newest = loop {
+            fleet.plan();
+            let frontends = &fleet.checked.state.frontends;
+            let newest = frontends.values().next_back().cloned().unwrap();
+            if newest.id > before[2].id {
+                break newest;
+            }
+            fleet.now = fleet.now.plus(Millis::seconds(1));
+        };
+        fleet.commit(report(&newest, frontend::Phase::Failed));
+        fleet.plan();
+        assert_eq!(fleet.healthy("agent").len(), 2);
+    }
+    fleet.advance(30);
+    let after = fleet.healthy("agent");
+    assert!(after.len() == 3 && after.iter().all(|f| f.id > before[2].id));
+}
+
+#[test]
+fn a_singleton_is_restarted_only_if_its_replacement_can_be_placed() {
+    // It requests the whole node, so its replacement fits only after it has stopped.
+    let pinned = count(1, |service| {
+        *service = singleton();
+        service.requests.cpu_millicores = Some(1_000);
+        service.node_selector = [("zone".to_owned(), "z1".to_owned())].into();
+    });
+    let mut fleet = Fleet::of(2, &[("job", pinned)]);
+    let facts = Facts {
+        cpu_millicores: 1_000,
+        ..Facts::default()
+    };
+    let node = NodeId(1);
+    fleet.commit(Command::RecordFacts { node, facts });
+    let first = ids(&fleet.healthy("job"));
+    fleet.restart("job");
+    fleet.advance(10);
+    let second = ids(&fleet.healthy("job"));
+    assert!(second.len() == 1 && second != first);
+
+    let zone = |name: &str| NodeChange::SetLabels {
+        set: [("zone".to_owned(), name.to_owned())].into(),
+        unset: [].into(),
+    };
+    fleet.commit(change(node, zone("z3")));
+    fleet.restart("job");
+    fleet.advance(10);
+    assert_eq!(ids(&fleet.healthy("job")), second);
+    let waiting = fleet.checked.settle(&fleet.observations, fleet.now).waiting;
+    assert_eq!(
+        waiting[0].reason.to_string(),
+        "job-2 is not restarted because no node can take its replacement: 2 do not match its node selector"
+    );
+    fleet.commit(change(node, zone("z1")));
+    fleet.advance(10);
+    let third = ids(&fleet.healthy("job"));
+    assert!(third.len() == 1 && third != second);
+}
+
+#[test]
+fn the_count_of_an_agent_cannot_be_set() {
+    let mut everywhere = agent();
+    everywhere.scale = None;
+    let mut fleet = Fleet::of(3, &[("agent", everywhere), ("web", web())]);
+    let before = ids(&fleet.healthy("agent"));
+    fleet.commit(Command::SetDesired {
+        environment: prod(),
+        reference: None,
+        count: 4,
+    });
+    fleet.advance(5);
+    assert_eq!(fleet.healthy("web").len(), 4);
+    fleet.commit(Command::SetDesired {
+        environment: prod(),
+        reference: None,
+        count: 2,
+    });
+    fleet.advance(5);
+    assert_eq!(ids(&fleet.healthy("agent")), before);
+    let scale = Scale {
+        environment: prod(),
+        service: "agent".to_owned(),
+        count: Some(1),
+        min: None,
+        max: None,
+        cpu_millicores: None,
+        memory_bytes: None,
+    };
+    let refused = fleet.checked.commit(fleet.now, Command::Scale(scale));
+    let refused = refused.unwrap_err();
+    assert_eq!(refused.code, Code::InvalidValue);
+    assert!(refused.to_string().starts_with("agent is an agent: "));
+}
+
+/// A node has two ingress processes while one is replaced, and the old one may report last. Until
+/// every process must have reported, a frontend without known requests may still be busy.
+#[test]
+fn a_new_leader_waits_for_all_ingresses_before_it_stops_a_frontend() {
+    let mut fleet = Fleet::of(2, &[("web", count(1, |_| {}))]);
+    let before = fleet.healthy("web")[0].id;
+    fleet.observations = Observations {
+        since: fleet.now,
+        ..Observations::default()
+    };
+    fleet.restart("web");
+    fleet.advance(LOST_AFTER.0 / 1_000 - 1);
+    let desired = fleet.checked.state.frontends[&before].desired;
+    assert!(matches!(desired, Desired::Withdrawn { .. }), "{desired:?}");
+    fleet.advance(3);
+    assert!(!fleet.checked.state.frontends.contains_key(&before));
+}

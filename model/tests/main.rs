@@ -1,0 +1,40 @@
+//! Tests of the model through its two entry points, `State::apply` and `plan`.
+//!
+//! [`common::Checked`] checks the invariants after every command. [`properties`] applies random
+//! command sequences, [`simulation`] runs simulated workers and ingresses with seeded faults, and
+//! [`scripts`] compares commands with their expected output. The other modules each test one topic.
+
+#![allow(clippy::unwrap_used, unreachable_pub)]
+// Unlike the model, its tests print their seeds and can rewrite the expected output of scripts.
+#![allow(clippy::print_stderr, clippy::disallowed_methods)]
+
+mod access;
+mod acme;
+mod activations;
+mod base;
+mod builds;
+mod certificates;
+mod clocks;
+mod common;
+mod control_nodes;
+mod disks;
+mod events;
+mod format;
+mod git;
+mod jobs;
+mod liveness;
+mod nodes;
+mod properties;
+mod recovery;
+mod regressions;
+mod requests;
+mod scaling;
+mod scripts;
+mod sessions;
+mod simulation;
+mod singletons;
+mod ssh;
+mod standby;
+mod timers;
+mod trust;
+mod variables;

@@ -1,0 +1,116 @@
+//! The leader's clocks and their faults. [`World::now`] is true time, which only the checks see.
+
+use std::collections::BTreeMap;
+
+use fleet_model::{
+    Command, Time,
+    frontend::Frontend,
+    ids::FrontendId,
+    plan::clock::{Adjustment, adjustment},
+    time::Millis,
+};
+
+use super::run::{Faults, World};
+
+const DAY: u64 = 86_400;
+/// Added to true time, so that a clock can be years behind.
+const EPOCH: Millis = Millis::seconds(20_000 * DAY);
+/// By how many seconds a wall clock is wrong.
+const ERRORS: [u64; 7] = [0, 1, 5, 20, 3_000, 30 * DAY, 3_650 * DAY];
+
+#[derive(Debug)]
+pub struct Clocks {
+    pub cluster: Time,
+    pub wall: Time,
+    faulty: bool,
+    /// True time at which the leader's machine resumes.
+    pub suspended_until: Time,
+    /// True time at which each frontend was withdrawn.
+    withdrawn: BTreeMap<FrontendId, Time>,
+}
+
+impl Clocks {
+    pub fn new(now: Time) -> Self {
+        Self {
+            cluster: now.plus(EPOCH),
+            wall: now.plus(EPOCH),
+            faulty: false,
+            suspended_until: Time::default(),
+            withdrawn: BTreeMap::new(),
+        }
+    }
+}
+
+impl World {
+    pub fn break_clocks(&mut self) {
+        self.clocks.faulty = true;
+    }
+
+    pub fn correct_clocks(&mut self) {
+        self.clocks.faulty = false;
+        self.clocks.suspended_until = self.now;
+        self.clocks.wall = self.now.plus(EPOCH);
+    }
+
+    pub fn suspended(&self) -> bool {
+        self.now < self.clocks.suspended_until
+    }
+
+    pub fn advance_clocks(&mut self, elapsed: Millis) {
+        for frontend in self.checked.state.leaving() {
+            let at = self.withdrawn_at(frontend);
+            self.clocks.withdrawn.insert(frontend.id, at);
+        }
+        self.now = self.now.plus(elapsed);
+        self.clocks.wall = self.clocks.wall.plus(elapsed);
+        if self.suspended() {
+            return;
+        }
+        self.clocks.cluster = self.clocks.cluster.plus(elapsed);
+        if self.clocks.faulty && self.random.one_in(400) {
+            let may_suspend = self.faults == Faults::On && self.leader.leads(self.now);
+            if may_suspend && self.random.one_in(4) {
+                let span = Millis(self.random.between(1_000, 40_000));
+                self.clocks.suspended_until = self.now.plus(span);
+                self.disconnect_all();
+            } else {
+                self.change_wall_clock();
+            }
+        }
+    }
+
+    /// The wall clock is stepped, or is that of another leader.
+    pub fn change_wall_clock(&mut self) {
+        if self.clocks.faulty {
+            let error = Millis::seconds(*self.random.pick(&ERRORS).unwrap());
+            self.clocks.wall = match self.random.one_in(2) {
+                true => self.now.plus(EPOCH).plus(error),
+                false => self.now.plus(EPOCH).minus(error),
+            };
+        }
+    }
+
+    /// What the reconciler does before a plan. Returns whether cluster time was changed.
+    pub fn adjust_clock(&mut self) -> bool {
+        let Clocks { cluster, wall, .. } = self.clocks;
+        self.clocks.cluster = match adjustment(&self.checked.state, cluster, Some(wall)) {
+            None => return false,
+            Some(Adjustment::Advance(to)) => to,
+            Some(Adjustment::Step(to)) => {
+                let step = Command::SetClock { to };
+                self.checked.commit(cluster, step).unwrap();
+                to
+            }
+        };
+        self.leader.observations.restart(self.clocks.cluster);
+        self.stats.clock_steps += 1;
+        true
+    }
+
+    /// In true time.
+    pub fn withdrawn_at(&self, frontend: &Frontend) -> Time {
+        let ago = self.clocks.cluster.since(frontend.desired_since);
+        let known = self.clocks.withdrawn.get(&frontend.id).copied();
+        known.unwrap_or(self.now.minus(ago))
+    }
+}

@@ -1,0 +1,354 @@
+//! The simulated leader: its observations, its planning loop, and checks of its decisions.
+
+use std::collections::BTreeMap;
+
+use fleet_model::{
+    Command, Time,
+    command::{Action, Advance},
+    frontend,
+    ids::{FrontendId, NodeId},
+    node::{LOST_AFTER, Lease},
+    plan::{IngressObservation, Observations, plan},
+    rollout::{Phase, SILENT_INGRESS_HOLD},
+    route,
+    time::Millis,
+};
+
+use super::{
+    network::{Assignment, Message, Peer, Session, Table},
+    run::World,
+};
+
+#[derive(Debug)]
+pub struct Leader {
+    pub observations: Observations,
+    /// There is no leader before this time.
+    pub leads_from: Time,
+    /// True time of the last heartbeat of each worker.
+    heartbeats: BTreeMap<NodeId, Time>,
+    planned_at: u64,
+    changes: bool,
+    wake: Option<Time>,
+    sent_assignments: BTreeMap<NodeId, (u64, BTreeMap<FrontendId, Assignment>)>,
+    sent_table: BTreeMap<NodeId, (u64, u64)>,
+}
+
+impl Leader {
+    /// Creates a leader that is elected at true time `leads_from` and cluster time `since`.
+    pub fn new(leads_from: Time, since: Time) -> Self {
+        Self {
+            observations: Observations {
+                since,
+                ..Observations::default()
+            },
+            leads_from,
+            heartbeats: BTreeMap::new(),
+            planned_at: 0,
+            changes: true,
+            wake: None,
+            sent_assignments: BTreeMap::new(),
+            sent_table: BTreeMap::new(),
+        }
+    }
+
+    pub fn leads(&self, now: Time) -> bool {
+        self.leads_from <= now
+    }
+
+    /// A heartbeat triggers a plan only if it could change the lease.
+    pub fn on_worker_message(&mut self, node: NodeId, now: Time) {
+        let before = self.observations.workers.insert(node, now);
+        let silence = before.map(|at| now.since(at));
+        self.changes |= silence.is_none_or(|silence| silence >= Millis::seconds(3));
+    }
+
+    pub fn on_ingress_status(&mut self, node: NodeId, facts: IngressObservation, now: Time) {
+        let facts = IngressObservation {
+            last_seen: now,
+            ..facts
+        };
+        let processes = self.observations.ingresses.entry(node).or_default();
+        let before = processes.insert(1, facts.clone());
+        self.changes |= before.is_none_or(|before| {
+            before.applied != facts.applied
+                || !before.busy.is_subset(&facts.busy)
+                || before.outdated != facts.outdated
+                || now.since(before.last_seen) >= Millis::seconds(3)
+        });
+    }
+}
+
+impl World {
+    /// Plans after a new log entry or a relevant report, or at the wake time of the last plan.
+    pub fn lead(&mut self) {
+        if !self.leader.leads(self.now) || self.suspended() {
+            return;
+        }
+        self.leader.changes |= self.adjust_clock();
+        let now = self.clocks.cluster;
+        let due = self.leader.wake.is_some_and(|wake| wake <= now);
+        if due || self.leader.changes || self.leader.planned_at != self.checked.state.index {
+            self.leader.changes = false;
+            self.settle();
+        }
+        self.send_assignments();
+        self.send_tables();
+    }
+
+    fn settle(&mut self) {
+        let now = self.clocks.cluster;
+        for _ in 0..12 {
+            let planned = plan(&self.checked.state, &self.leader.observations, now);
+            if planned.commands.is_empty() {
+                self.leader.wake = planned.next_wake;
+                self.leader.planned_at = self.checked.state.index;
+                self.waiting = planned.waiting;
+                if self.random.one_in(200) {
+                    self.check_idle_wakes(planned.next_wake);
+                }
+                return;
+            }
+            for command in planned.commands {
+                self.check_stops(&command);
+                self.check_lease_expiry(&command);
+                self.stats.count(&command);
+                self.checked.planned(now, command.clone());
+                self.check_switch_confirmed(&command);
+            }
+        }
+        let rest = plan(&self.checked.state, &self.leader.observations, now);
+        panic!("the plan does not become empty: {:#?}", rest.commands);
+    }
+
+    /// Checks that an idle planner does not wake continuously.
+    fn check_idle_wakes(&self, first: Option<Time>) {
+        let mut next = first;
+        let mut idle = 0;
+        while let Some(wake) =
+            next.filter(|wake| wake.since(self.clocks.cluster) < Millis::seconds(60))
+        {
+            let planned = plan(&self.checked.state, &self.leader.observations, wake);
+            if !planned.commands.is_empty() {
+                return;
+            }
+            idle += 1;
+            assert!(
+                idle < 60,
+                "{idle} idle wakes until {wake:?} from {:?}",
+                self.now
+            );
+            next = planned.next_wake;
+        }
+    }
+
+    /// Singletons rely on this: a worker is lost only after a whole lease of true time.
+    fn check_lease_expiry(&self, command: &Command) {
+        if let Command::MarkNode { node, to, .. } = command
+            && *to == Lease::Lost
+        {
+            let last = self.leader.heartbeats.get(node).copied();
+            let silence = self.now.since(last.unwrap_or(self.leader.leads_from));
+            assert!(silence >= LOST_AFTER, "n{node} is lost after {silence}");
+        }
+    }
+
+    /// A frontend is stopped only when no ingress routes to it, and its requests have ended or
+    /// exceeded the drain time. Ingresses that have been silent for [`SILENT_INGRESS_HOLD`] are
+    /// exempt.
+    fn check_stops(&self, command: &Command) {
+        let Command::Step(steps) = command else {
+            return;
+        };
+        let stops = steps
+            .iter()
+            .filter(|step| matches!(step.action, Action::Stop { .. }));
+        for step in stops {
+            let state = &self.checked.state;
+            let Some(frontend) = state.frontends.get(&step.frontend) else {
+                continue;
+            };
+            let environment = state.environments.get(&frontend.loaded.environment);
+            let drain = environment.map_or(Millis(0), |e| e.settings.drain);
+            let drained = self.withdrawn_at(frontend).plus(drain) <= self.now;
+            for ingress in self.ingresses.values() {
+                if self.silence(ingress.node) >= SILENT_INGRESS_HOLD
+                    || !self.powered(ingress.node)
+                    || !self.responds(frontend.id)
+                {
+                    continue;
+                }
+                assert!(
+                    !ingress.table.routes_to(frontend.id),
+                    "{} is stopped while n{} routes to it: {frontend:#?}",
+                    frontend.name(),
+                    ingress.node
+                );
+                let in_flight = ingress.requests.iter().any(|r| r.frontend == frontend.id);
+                assert!(
+                    !in_flight || drained,
+                    "{} is stopped while n{} has requests there: {frontend:#?}",
+                    frontend.name(),
+                    ingress.node
+                );
+            }
+        }
+    }
+
+    /// When a rollout reports the switch, every live ingress has the new table.
+    fn check_switch_confirmed(&self, command: &Command) {
+        let Command::AdvanceRollout {
+            environment,
+            step: Advance::Settle | Advance::Guarded | Advance::Confirmed,
+            ..
+        } = command
+        else {
+            return;
+        };
+        let rollout = self.checked.state.rollouts.get(environment);
+        let Some(Phase::Complete { route_version } | Phase::Draining { route_version }) =
+            rollout.map(|rollout| &rollout.phase)
+        else {
+            return;
+        };
+        let observations = &self.leader.observations;
+        for ingress in self.ingresses.values() {
+            let facts = observations
+                .ingresses
+                .get(&ingress.node)
+                .and_then(|i| i.get(&1));
+            let last_seen = facts.map_or(observations.since, |facts| {
+                facts.last_seen.max(observations.since)
+            });
+            assert!(
+                ingress.table.route_version >= *route_version
+                    || self.clocks.cluster.since(last_seen) >= LOST_AFTER
+                    || !self.powered(ingress.node),
+                "n{} serves table {} when {route_version} is reported as confirmed",
+                ingress.node,
+                ingress.table.route_version
+            );
+        }
+    }
+
+    fn send_assignments(&mut self) {
+        for worker in self.workers.values() {
+            let Some(session) = worker.session else {
+                continue;
+            };
+            let assignments = self.assignments_for(worker.node);
+            let sent = Some(&(session.id, assignments.clone()));
+            if self.leader.sent_assignments.get(&worker.node) != sent {
+                self.leader
+                    .sent_assignments
+                    .insert(worker.node, (session.id, assignments.clone()));
+                let to = Peer::Worker(worker.node);
+                self.network
+                    .send(self.now, to, session, Message::Assignments(assignments));
+            }
+        }
+    }
+
+    fn assignments_for(&self, node: NodeId) -> BTreeMap<FrontendId, Assignment> {
+        let state = &self.checked.state;
+        let fails = |frontend: &fleet_model::frontend::Frontend| {
+            let loaded = state.loaded.get(&frontend.loaded);
+            loaded.is_some_and(|loaded| loaded.name.starts_with("bad"))
+        };
+        state
+            .frontends_on(node)
+            .map(|frontend| {
+                let assignment = Assignment {
+                    desired: frontend.desired,
+                    fails: fails(frontend),
+                };
+                (frontend.id, assignment)
+            })
+            .collect()
+    }
+
+    fn send_tables(&mut self) {
+        let state = &self.checked.state;
+        let table = || Table {
+            route_version: state.route_version,
+            environments: state
+                .environments
+                .keys()
+                .filter_map(|key| {
+                    let version = state.route_changes.get(key).copied().unwrap_or_default();
+                    Some((key.clone(), (version, route::environment(state, key)?)))
+                })
+                .collect(),
+        };
+        for ingress in self.ingresses.values() {
+            let Some(session) = ingress.session else {
+                continue;
+            };
+            let newest = (session.id, state.route_version);
+            if self.leader.sent_table.get(&ingress.node) != Some(&newest) {
+                self.leader.sent_table.insert(ingress.node, newest);
+                let to = Peer::Ingress(ingress.node);
+                self.network
+                    .send(self.now, to, session, Message::Table(table()));
+            }
+        }
+    }
+
+    pub fn deliver(&mut self) {
+        while let Some((peer, session, message)) = self.network.next(self.now) {
+            let current = |session: Option<Session>| session.map(|session| session.id);
+            let now = self.clocks.cluster;
+            match peer {
+                Peer::Worker(node) => {
+                    if current(self.workers[&node].session) != Some(session) {
+                        continue;
+                    }
+                    match message {
+                        Message::Reports(reports) => {
+                            self.leader.on_worker_message(node, now);
+                            if !reports.is_empty() {
+                                let observe = Command::Observe { node, reports };
+                                drop(self.checked.commit(now, observe));
+                            }
+                        }
+                        Message::Heartbeat => {
+                            self.leader.heartbeats.insert(node, self.now);
+                            self.leader.on_worker_message(node, now);
+                        }
+                        Message::Assignments(assignments) => {
+                            self.check_assignments(node, &assignments);
+                            if let Some(worker) = self.workers.get_mut(&node) {
+                                worker.apply(&assignments, self.now, &mut self.random);
+                            }
+                        }
+                        Message::Status(_) | Message::Table(_) => {}
+                    }
+                }
+                Peer::Ingress(node) => {
+                    let Some(ingress) = self.ingresses.get_mut(&node) else {
+                        continue;
+                    };
+                    if current(ingress.session) != Some(session) {
+                        continue;
+                    }
+                    match message {
+                        Message::Status(facts) => self.leader.on_ingress_status(node, facts, now),
+                        Message::Table(table) => ingress.table = table,
+                        Message::Reports(_) | Message::Heartbeat | Message::Assignments(_) => {}
+                    }
+                }
+            }
+        }
+    }
+
+    /// Without faults, a running frontend is never removed from a worker's assignments before it is
+    /// told to stop.
+    fn check_assignments(&self, node: NodeId, assignments: &BTreeMap<FrontendId, Assignment>) {
+        for (id, phase) in self.workers[&node].processes() {
+            let forgotten = !assignments.contains_key(&id) && !phase.has_ended();
+            assert!(
+                !forgotten || phase == frontend::Phase::Stopping || self.has_faults(),
+                "{id} was forgotten"
+            );
+        }
+    }
+}

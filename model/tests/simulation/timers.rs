@@ -1,0 +1,291 @@
+//! One-minute timers for 30 days, with failing leaders and nodes. The checks use the processes
+//! that workers start, not the history in the state.
+//!
+//! It has no frontends and ingresses, and longer ticks than `World`, to finish in seconds.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use fleet_model::{
+    Command, Entry, State, Time, check,
+    command::{Report, TimerCommand, system_actor},
+    frontend::{Exit, Phase},
+    ids::{FrontendId, NodeId},
+    job::{JOBS, Job},
+    manifest::{Concurrency, Timer},
+    node::{Capability, Facts, SINGLETONS_KILLED_AFTER},
+    plan::{Observations, plan},
+    time::Millis,
+};
+
+use crate::{
+    common::Random,
+    timers::{MINUTE, cluster, minute_of, timer},
+};
+
+const MINUTES: std::ops::Range<u64> = 2..2 + 30 * 1440;
+
+#[derive(Default)]
+struct Worker {
+    unreachable_until: Time,
+    last_contact: Time,
+    /// Survives reboots.
+    ledger: BTreeMap<FrontendId, Process>,
+}
+
+struct Process {
+    timer: String,
+    singleton: bool,
+    ends: Time,
+}
+
+struct Simulation {
+    state: State,
+    now: Time,
+    random: Random,
+    /// There is no leader before `load.since`.
+    observations: Observations,
+    workers: BTreeMap<NodeId, Worker>,
+    /// Proposals of the previous leader, which may still be committed.
+    delayed: Vec<Command>,
+    /// The scheduled minutes of the processes that each timer started.
+    started: BTreeMap<String, BTreeSet<u64>>,
+    /// The minutes that had a leader. The next two sets have those during or next to a fault, and
+    /// those that began with `forbid` running.
+    led: BTreeSet<u64>,
+    faulty: BTreeSet<u64>,
+    busy: BTreeSet<u64>,
+    replaced: usize,
+}
+
+#[test]
+fn each_scheduled_time_runs_once_for_30_days() {
+    let mut sim = Simulation::new();
+    while sim.now.0 < (MINUTES.end + 30) * MINUTE {
+        sim.tick();
+    }
+    for minute in MINUTES {
+        let ran = |timer: &str| sim.started[timer].contains(&minute);
+        assert_eq!(ran("allow"), sim.led.contains(&minute), "minute {minute}");
+        if !sim.faulty.contains(&minute) {
+            assert!(ran("replace"), "minute {minute}");
+            assert_ne!(ran("forbid"), sim.busy.contains(&minute), "minute {minute}");
+        }
+    }
+    let missed = MINUTES.filter(|minute| !sim.led.contains(minute)).count();
+    let (faulty, busy, replaced) = (sim.faulty.len(), sim.busy.len(), sim.replaced);
+    eprintln!(
+        "minutes: {missed} without leader, {faulty} faulty, {busy} busy, {replaced} replaced"
+    );
+    for count in [missed, faulty, busy, replaced] {
+        assert!(count > 0 && count < MINUTES.count() / 2);
+    }
+}
+
+impl Simulation {
+    fn new() -> Self {
+        let with = |concurrency| Timer {
+            concurrency,
+            ..timer("* * * * *")
+        };
+        let timers = [
+            ("allow", with(Concurrency::Allow)),
+            ("forbid", with(Concurrency::Forbid)),
+            ("replace", with(Concurrency::Replace)),
+        ];
+        let mut fleet = cluster(0, &timers);
+        let mut workers = BTreeMap::new();
+        for node in fleet.nodes() {
+            let mut facts = Facts::default();
+            facts.capabilities.push(Capability {
+                name: JOBS.to_owned(),
+                enforced: true,
+                detail: String::new(),
+            });
+            fleet.commit(Command::RecordFacts { node, facts });
+            workers.insert(node, Worker::default());
+        }
+        Self {
+            state: fleet.checked.state,
+            now: fleet.now,
+            random: Random::new(1),
+            observations: Observations::default(),
+            workers,
+            delayed: Vec::new(),
+            started: BTreeMap::new(),
+            led: BTreeSet::new(),
+            faulty: BTreeSet::new(),
+            busy: BTreeSet::new(),
+            replaced: 0,
+        }
+    }
+
+    /// One step of the workers and one plan, so a fault can occur between any two steps of a run.
+    fn tick(&mut self) {
+        let (index, minute) = (self.state.index, self.now.0 / MINUTE);
+        if self.now.0.is_multiple_of(MINUTE) && self.is_running("forbid") {
+            self.busy.insert(minute);
+        }
+        for node in Vec::from_iter(self.workers.keys().copied()) {
+            if self.random.one_in(1500) {
+                self.fail_node(node);
+            }
+            self.work(node);
+        }
+        if self.observations.since <= self.now {
+            self.lead();
+        }
+        let step = if self.state.index == index {
+            10_000
+        } else {
+            1_000
+        };
+        self.now = Time((self.now.0 + step).min((minute + 1) * MINUTE));
+    }
+
+    fn lead(&mut self) {
+        let commands = plan(&self.state, &self.observations, self.now).commands;
+        if self.random.one_in(300) {
+            let longest = if self.random.one_in(20) { 300 } else { 20 };
+            self.observations = Observations {
+                since: self.fault(longest),
+                ..Observations::default()
+            };
+            self.delayed = commands;
+            assert_eq!(check::violations(&self.state), Vec::<String>::new());
+            return;
+        }
+        self.led.insert(self.now.0 / MINUTE);
+        for command in commands {
+            self.commit(command);
+        }
+        for command in std::mem::take(&mut self.delayed) {
+            // The previous leader did serve its last minute if its proposal takes effect.
+            if self.commit(command.clone())
+                && let Command::Timer(TimerCommand::Fire { last, .. }) = command
+            {
+                self.led.insert(last.0 / MINUTE);
+            }
+        }
+    }
+
+    /// A partition or a power cut.
+    fn fail_node(&mut self, node: NodeId) {
+        let until = self.fault(180);
+        let worker = self.workers.get_mut(&node).unwrap();
+        worker.unreachable_until = until;
+        if self.random.one_in(2) {
+            for process in worker.ledger.values_mut() {
+                process.ends = self.now;
+            }
+        }
+    }
+
+    /// Returns the end of a fault that starts now.
+    fn fault(&mut self, max_seconds: u64) -> Time {
+        let until = self
+            .now
+            .plus(Millis::seconds(self.random.between(1, max_seconds)));
+        self.faulty
+            .extend(self.now.0 / MINUTE..=until.0 / MINUTE + 1);
+        until
+    }
+
+    fn work(&mut self, node: NodeId) {
+        let now = self.now;
+        let worker = self.workers.get_mut(&node).unwrap();
+        if now < worker.unreachable_until.max(self.observations.since) {
+            let lease = worker.last_contact.plus(SINGLETONS_KILLED_AFTER);
+            for process in worker.ledger.values_mut().filter(|p| p.singleton) {
+                process.ends = process.ends.min(lease);
+            }
+            return;
+        }
+        worker.last_contact = now;
+        self.observations.workers.insert(node, now);
+        let jobs = self.state.jobs.clone();
+        worker
+            .ledger
+            .retain(|id, _| jobs.active_on(node).any(|job| job.id == *id));
+        let reports = Vec::from_iter(jobs.active_on(node).filter_map(|job| {
+            let phase = self.supervise(node, job)?;
+            Some(Report {
+                frontend: job.id,
+                phase,
+                address: None,
+                pid: None,
+                reason: String::new(),
+                exit: phase.has_ended().then(|| Exit {
+                    code: Some(0),
+                    signal: None,
+                    out_of_memory: false,
+                    output: Vec::new(),
+                }),
+            })
+        }));
+        if !reports.is_empty() {
+            self.commit(Command::Observe { node, reports });
+        }
+    }
+
+    /// Returns the phase to report.
+    fn supervise(&mut self, node: NodeId, job: &Job) -> Option<Phase> {
+        let (now, stopping) = (self.now, job.stopping.is_some());
+        match self.workers.get_mut(&node)?.ledger.get_mut(&job.id) {
+            None if job.started.is_none() => return Some(Phase::Starting),
+            None if stopping => return Some(Phase::Stopped),
+            None => self.start(node, job),
+            Some(process) if process.ends <= now => {
+                self.replaced += usize::from(stopping);
+                return Some(if stopping {
+                    Phase::Stopped
+                } else {
+                    Phase::Failed
+                });
+            }
+            Some(process) if stopping => process.ends = process.ends.min(now.plus(Millis(8_000))),
+            Some(_) => {}
+        }
+        None
+    }
+
+    fn start(&mut self, node: NodeId, job: &Job) {
+        let (timer, minute) = (job.timer().unwrap(), minute_of(job).unwrap());
+        assert!(minute * MINUTE <= self.now.0, "early: {job:?}");
+        assert!(
+            timer == "allow" || !self.is_running(timer),
+            "overlaps: {job:?}"
+        );
+        let started = self.started.entry(timer.to_owned()).or_default();
+        assert!(started.insert(minute), "runs twice: {job:?}");
+        let longest = if self.random.one_in(4) { 200 } else { 5 };
+        let process = Process {
+            timer: timer.to_owned(),
+            singleton: job.spec.options.singleton,
+            ends: self
+                .now
+                .plus(Millis::seconds(self.random.between(1, longest))),
+        };
+        self.workers
+            .get_mut(&node)
+            .unwrap()
+            .ledger
+            .insert(job.id, process);
+    }
+
+    fn is_running(&self, timer: &str) -> bool {
+        let mut all = self.workers.values().flat_map(|w| w.ledger.values());
+        all.any(|process| process.timer == timer && self.now < process.ends)
+    }
+
+    /// Returns false if the command is out of date.
+    fn commit(&mut self, command: Command) -> bool {
+        let entry = Entry {
+            index: self.state.index + 1,
+            time: self.now,
+            request: None,
+            actor: system_actor(),
+            command,
+        };
+        self.state.apply(entry).is_ok()
+    }
+}

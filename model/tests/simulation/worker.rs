@@ -1,0 +1,162 @@
+//! A simulated worker: its processes, and a ledger that survives reboots.
+
+use std::collections::BTreeMap;
+
+use fleet_model::{
+    Time,
+    command::Report,
+    frontend::{Desired, Exit, Phase},
+    ids::{FrontendId, NodeId},
+    time::Millis,
+};
+
+use super::{
+    network::{Assignment, Session},
+    run::Faults,
+};
+use crate::common::Random;
+
+#[derive(Debug)]
+pub struct Worker {
+    pub node: NodeId,
+    pub session: Option<Session>,
+    /// The assigned frontends and their state.
+    ledger: BTreeMap<FrontendId, Process>,
+    /// Frontends whose report has not been sent.
+    changes: Vec<FrontendId>,
+}
+
+#[derive(Clone, Debug)]
+struct Process {
+    phase: Phase,
+    /// When it finishes starting or stopping.
+    transition_at: Time,
+    fails: bool,
+}
+
+impl Worker {
+    pub fn new(node: NodeId) -> Self {
+        Self {
+            node,
+            session: None,
+            ledger: BTreeMap::new(),
+            changes: Vec::new(),
+        }
+    }
+
+    pub fn apply(
+        &mut self,
+        assignments: &BTreeMap<FrontendId, Assignment>,
+        now: Time,
+        random: &mut Random,
+    ) {
+        // Frontends that are no longer assigned are removed.
+        self.ledger.retain(|id, _| assignments.contains_key(id));
+        for (id, assignment) in assignments {
+            let process = self.ledger.get_mut(id);
+            match (assignment.desired, process) {
+                (Desired::Run, None) => self.start(*id, assignment.fails, now, random),
+                (Desired::Run | Desired::Withdrawn { .. }, Some(_)) => {}
+                (_, None) => {
+                    let never = Process {
+                        phase: Phase::Stopped,
+                        transition_at: now,
+                        fails: false,
+                    };
+                    self.ledger.insert(*id, never);
+                    self.changes.push(*id);
+                }
+                (Desired::Stop, Some(process)) => {
+                    if !process.phase.has_ended() && process.phase != Phase::Stopping {
+                        process.phase = Phase::Stopping;
+                        process.transition_at = now.plus(Millis(random.between(10, 2_000)));
+                        self.changes.push(*id);
+                    }
+                }
+            }
+        }
+    }
+
+    fn start(&mut self, id: FrontendId, fails: bool, now: Time, random: &mut Random) {
+        let process = Process {
+            phase: Phase::Starting,
+            transition_at: now.plus(Millis(random.between(100, 4_000))),
+            fails,
+        };
+        self.ledger.insert(id, process);
+        self.changes.push(id);
+    }
+
+    /// Advances the processes. With faults enabled, some of them fail.
+    pub fn tick(&mut self, now: Time, faults: Faults, random: &mut Random) {
+        for (id, process) in &mut self.ledger {
+            let has_faults = faults == Faults::On;
+            let next = match process.phase {
+                Phase::Starting if process.transition_at <= now && process.fails => Phase::Failed,
+                Phase::Starting if process.transition_at <= now => Phase::Healthy,
+                Phase::Stopping if process.transition_at <= now => Phase::Stopped,
+                Phase::Starting if has_faults && random.one_in(2_000) => Phase::Failed,
+                Phase::Healthy if has_faults && random.one_in(4_000) => Phase::Unhealthy,
+                Phase::Healthy if has_faults && random.one_in(8_000) => Phase::Failed,
+                Phase::Unhealthy if !has_faults || random.one_in(100) => Phase::Healthy,
+                _ => continue,
+            };
+            process.phase = next;
+            self.changes.push(*id);
+        }
+    }
+
+    /// Simulates a power failure until `back`. Afterwards, the frontends in the ledger start again
+    /// or fail.
+    pub fn restart(&mut self, back: Time, random: &mut Random) {
+        for process in self.ledger.values_mut() {
+            process.phase = match process.phase {
+                Phase::Stopping => Phase::Stopped,
+                phase if phase.has_ended() => phase,
+                _ if random.one_in(4) => Phase::Failed,
+                _ => Phase::Starting,
+            };
+            process.transition_at = back.plus(Millis(random.between(3_000, 6_000)));
+        }
+    }
+
+    /// Returns the reports of all frontends, for a new session.
+    pub fn all(&mut self) -> Vec<Report> {
+        self.changes = self.ledger.keys().copied().collect();
+        self.changes()
+    }
+
+    /// Returns the reports of the frontends that changed since the last call.
+    pub fn changes(&mut self) -> Vec<Report> {
+        let changed = std::mem::take(&mut self.changes);
+        let node = self.node;
+        let report = |id: FrontendId| {
+            let process = self.ledger.get(&id)?;
+            let failed = process.phase == Phase::Failed;
+            Some(Report {
+                frontend: id,
+                phase: process.phase,
+                address: Some(format!("10.0.0.{node}:{}", 20_000 + id.0)),
+                pid: None,
+                reason: if failed { "it ended" } else { "" }.to_owned(),
+                exit: failed.then(|| Exit {
+                    code: Some(1),
+                    signal: None,
+                    out_of_memory: false,
+                    output: vec!["last output".to_owned()],
+                }),
+            })
+        };
+        changed.into_iter().filter_map(report).collect()
+    }
+
+    /// Whether the frontend would respond to a request.
+    pub fn responds(&self, id: FrontendId) -> bool {
+        let phase = self.ledger.get(&id).map(|process| process.phase);
+        matches!(phase, Some(Phase::Healthy | Phase::Unhealthy))
+    }
+
+    pub fn processes(&self) -> impl Iterator<Item = (FrontendId, Phase)> + '_ {
+        self.ledger.iter().map(|(id, process)| (*id, process.phase))
+    }
+}

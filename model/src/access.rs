@@ -4,10 +4,8 @@ use std::collections::BTreeSet;
 
 use fleet_wire::{Wire, with};
 
-use crate::{State, Time, environment::Environment, ids::EnvironmentKey, network::Network};
-
-/// The built-in, read-only whitelist that allows all clients.
-pub const ALLOW_ALL: &str = "allow-all";
+pub use crate::builtin::ALLOW_ALL;
+use crate::{Time, network::Network};
 
 /// The maximum number of rules in one whitelist.
 pub const MAX_RULES: usize = 50;
@@ -78,28 +76,4 @@ pub struct RequestLimits {
     /// The maximum size of a request body, in bytes.
     #[wire(502, with = with::zero_is_none)]
     pub body: Option<u64>,
-}
-
-impl State {
-    /// Returns the environments that use the whitelist `name`.
-    pub fn environments_with_whitelist<'a>(
-        &'a self,
-        name: &'a str,
-    ) -> impl Iterator<Item = &'a EnvironmentKey> {
-        let all = self.environments.values();
-        all.filter(move |environment| environment.settings.whitelist == name)
-            .map(|environment| &environment.key)
-    }
-
-    /// Returns the networks that may reach an environment, or `None` if all may. A missing
-    /// whitelist denies all clients.
-    #[must_use]
-    pub fn allowed_networks(&self, environment: &Environment) -> Option<Vec<Network>> {
-        let name = environment.settings.whitelist.as_str();
-        if name == ALLOW_ALL {
-            return None;
-        }
-        let rules = self.whitelists.get(name).map(|list| &list.rules);
-        Some(rules.into_iter().flatten().copied().collect())
-    }
 }

@@ -2,7 +2,7 @@
 
 use fleet_wire::Wire;
 
-use crate::{State, Time, frontend::Desired, frontend::Frontend, ids::FrontendId, time::Millis};
+use crate::{Time, ids::FrontendId, time::Millis};
 
 /// The state of rebalancing, which moves frontends to nodes that joined or returned.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
@@ -41,28 +41,5 @@ impl Balance {
     #[must_use]
     pub fn interval(&self) -> Option<Millis> {
         60_000_u64.checked_div(self.per_minute.into()).map(Millis)
-    }
-}
-
-impl State {
-    /// Whether rebalancing is moving this frontend. A rollout in its environment suspends the move.
-    #[must_use]
-    pub fn is_moving(&self, frontend: &Frontend) -> bool {
-        self.balance.moving == Some(frontend.id)
-            && frontend.desired == Desired::Run
-            && !self.is_rolling(&frontend.loaded.environment)
-    }
-
-    /// Whether a rollout is in progress in an environment.
-    #[must_use]
-    pub fn is_rolling(&self, environment: &crate::ids::EnvironmentKey) -> bool {
-        let rollout = self.rollouts.get(environment);
-        rollout.is_some_and(|rollout| !rollout.phase.has_ended())
-    }
-
-    /// Postpones rebalancing after a node has become available.
-    pub(crate) fn settle_balance(&mut self) {
-        let settled = self.now.plus(SETTLE_TIME);
-        self.balance.not_before = self.balance.not_before.max(settled);
     }
 }

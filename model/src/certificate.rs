@@ -7,12 +7,8 @@ use std::sync::Arc;
 
 use fleet_wire::Wire;
 
-use crate::{
-    State, Time, acme::Managed, environment::Environment, ids::EnvironmentKey, route, time::Millis,
-};
-
-/// The name of the built-in certificate, which environments use by default.
-pub const SELF_SIGNED: &str = "self-signed";
+pub use crate::builtin::SELF_SIGNED;
+use crate::{Time, acme::Managed, time::Millis};
 
 /// The maximum number of certificates. Each has 2 to 6 KiB, and an ingress without a route table
 /// receives all of them in one message.
@@ -202,68 +198,6 @@ pub fn days_until(end: Time, now: Time) -> i64 {
 
 const fn days_long(days: u32) -> Millis {
     Millis(DAY.0 * days as u64)
-}
-
-impl State {
-    /// Returns a custom domain of the environment that the certificate does not cover. Without
-    /// custom domains, returns the first generated host if the certificate covers none of them.
-    #[must_use]
-    pub fn uncovered_host(&self, key: &EnvironmentKey, certificate: &str) -> Option<String> {
-        let issued = self.certificates.get(certificate)?.issued.as_deref()?;
-        if certificate == SELF_SIGNED {
-            return None;
-        }
-        let hosts = route::environment(self, key)?.hosts;
-        let hosts = hosts.into_keys().filter(|host| !host.starts_with("*."));
-        let (given, own): (Vec<_>, Vec<_>) =
-            hosts.partition(|host| self.is_under_cluster_domain(host));
-        match own.is_empty() {
-            false => own.into_iter().find(|host| !issued.covers(host)),
-            true if given.iter().any(|host| issued.covers(host)) => None,
-            true => given.into_iter().next(),
-        }
-    }
-
-    /// Returns the name of the certificate that serves an environment: the configured one, or the
-    /// self-signed one until that is issued.
-    #[must_use]
-    pub fn certificate_of<'a>(&self, environment: &'a Environment) -> &'a str {
-        let named = environment.settings.certificate.as_str();
-        match self.certificates.get(named) {
-            Some(certificate) if certificate.issued.is_some() => named,
-            _ => SELF_SIGNED,
-        }
-    }
-
-    /// Whether HTTP is redirected to HTTPS: the setting is on and the certificate is not
-    /// self-signed.
-    #[must_use]
-    pub fn redirects(&self, environment: &Environment) -> bool {
-        environment.settings.redirect && self.certificate_of(environment) != SELF_SIGNED
-    }
-
-    /// Whether the self-signed certificate must be issued: it is missing, is for another domain, or
-    /// has passed two thirds of its lifetime.
-    #[must_use]
-    pub fn self_signed_due(&self, now: Time) -> bool {
-        if self.cluster.id.is_empty() {
-            return false;
-        }
-        let own = self.certificates.get(SELF_SIGNED);
-        let Some(issued) = own.and_then(|own| own.issued.as_deref()) else {
-            return true;
-        };
-        let life = issued.expires.since(issued.begins);
-        let fits = issued.names.contains(&self.cluster.domain);
-        !fits || now >= issued.begins.plus(Millis(life.0 / 3 * 2))
-    }
-
-    /// Returns the environments that are configured to use a certificate.
-    pub fn served_by<'a>(&'a self, certificate: &'a str) -> impl Iterator<Item = &'a Environment> {
-        self.environments
-            .values()
-            .filter(move |environment| environment.settings.certificate == certificate)
-    }
 }
 
 #[cfg(test)]

@@ -4,12 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{
     State,
-    access::{ALLOW_ALL, MAX_RULES, MAX_WHITELISTS, Whitelist},
+    access::{MAX_RULES, MAX_WHITELISTS, Whitelist},
     acme::{Account, MAX_ACCOUNTS, MAX_CONCURRENT_ORDERS, ORDERS_PER_WINDOW},
     build::{BuildStatus, STEP_ATTEMPTS, STEPS_PER_NODE},
-    certificate::{MAX_CERTIFICATES, SELF_SIGNED, TICKET_KEYS},
+    builtin::{ALLOW_ALL, SELF_SIGNED},
+    certificate::{MAX_CERTIFICATES, TICKET_KEYS},
     environment::LoadedStatus,
     frontend::Desired,
+    git::MAX_BRANCHES,
     ids::{FrontendId, LoadedKey, NodeId},
     job,
     rollout::Phase,
@@ -32,11 +34,11 @@ pub fn violations(state: &State) -> Vec<String> {
     log_settings_are_valid(state, &mut found);
     build_steps_are_valid(state, &mut found);
     timers_have_state(state, &mut found);
-    crate::git::check(state, &mut found);
+    repositories_are_consistent(state, &mut found);
     trust_is_consistent(state, &mut found);
     certificates_are_consistent(state, &mut found);
     whitelists_are_consistent(state, &mut found);
-    crate::ssh::check(state, &mut found);
+    ssh_keys_are_consistent(state, &mut found);
     acme_is_consistent(state, &mut found);
     found
 }
@@ -403,4 +405,37 @@ fn memory_is_bounded(state: &State, found: &mut Vec<String>) {
         let kept = history.decisions.len();
         format!("{kept} decisions about {service} are kept")
     }));
+}
+
+fn repositories_are_consistent(state: &State, found: &mut Vec<String>) {
+    for (app, repository) in &state.repositories {
+        if !state.apps.contains_key(app) {
+            found.push(format!("the deleted app {app} has a repository"));
+        }
+        if repository.untracked().count() > MAX_BRANCHES {
+            found.push(format!("{app} has too many branches"));
+        }
+        for (name, tracker) in &repository.trackers {
+            let environment = state.environments_of(app).find(|e| e.key.name == *name);
+            if environment.is_none_or(|e| e.settings.tracked_branches != [tracker.branch.as_str()])
+            {
+                found.push(format!("{app}/{name} does not list its tracked branch"));
+            }
+        }
+    }
+}
+
+/// Names are unique, and restrictions refer to environments that exist.
+fn ssh_keys_are_consistent(state: &State, found: &mut Vec<String>) {
+    let mut names = BTreeSet::new();
+    for key in state.ssh_keys.values() {
+        if !names.insert(&key.name) {
+            found.push(format!("two keys are named {}", key.name));
+        }
+        for environment in key.environments.iter().flatten() {
+            if !state.environments.contains_key(environment) {
+                found.push(format!("key {} allows the unknown {environment}", key.name));
+            }
+        }
+    }
 }

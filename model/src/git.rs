@@ -3,6 +3,7 @@
 //! Nothing here refers to a node or a time, so restores and clock steps need not adjust it.
 
 mod names;
+mod pushes;
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -10,11 +11,8 @@ use fleet_wire::Wire;
 use imbl::OrdMap;
 
 pub use self::names::{BranchName, CommitId, Remote};
-use crate::{
-    State,
-    build::BuildStatus,
-    ids::{AppName, BuildId, EnvironmentKey, EnvironmentName, ReleaseId, RolloutId},
-};
+pub(crate) use self::pushes::can_start;
+use crate::ids::{BuildId, EnvironmentName, ReleaseId, RolloutId};
 
 /// Untracked branches per app. The one that changed least recently is forgotten first.
 pub const MAX_BRANCHES: usize = 50;
@@ -135,25 +133,6 @@ pub enum Attempt {
     Refused(String),
 }
 
-impl State {
-    /// Empty for an app that has never used Git.
-    #[must_use]
-    pub fn repository(&self, app: &AppName) -> Repository {
-        self.repositories.get(app).cloned().unwrap_or_default()
-    }
-
-    /// The environments that get a release of each commit of a branch.
-    #[must_use]
-    pub fn tracking(&self, app: &AppName, branch: &BranchName) -> Vec<EnvironmentKey> {
-        let trackers = self.repository(app).trackers;
-        self.environments_of(app)
-            .filter(|environment| !environment.destroying)
-            .map(|environment| environment.key.clone())
-            .filter(|key| trackers.get(&key.name).is_some_and(|t| t.branch == *branch))
-            .collect()
-    }
-}
-
 impl Repository {
     #[must_use]
     pub fn tip(&self, branch: &BranchName) -> Option<&CommitId> {
@@ -196,43 +175,5 @@ impl Branch {
     pub fn needs(&self, fetched: &CommitId) -> bool {
         let contains = |tip: &Commit| tip.id == *fetched || tip.ancestors.contains(fetched);
         self.fetched.as_ref() != Some(fetched) && !self.tip().is_some_and(contains)
-    }
-}
-
-impl Push {
-    /// Whether all its builds succeeded; `None` while that is undecided.
-    pub(crate) fn succeeded(&self, state: &State) -> Option<bool> {
-        let mut result = Some(true);
-        for id in self.builds.values() {
-            match state.builds.get(id).map(|build| &build.status) {
-                Some(BuildStatus::Complete) => {}
-                Some(BuildStatus::Running) => result = None,
-                Some(BuildStatus::Failed { .. }) | None => return Some(false),
-            }
-        }
-        result
-    }
-}
-
-/// Whether the queued build of an environment can start now.
-pub(crate) fn can_start(state: &State, key: &EnvironmentKey, tracker: &Tracker) -> bool {
-    tracker.queued.is_some() && state.rollouts.get(key).is_none_or(|r| r.phase.has_ended())
-}
-
-pub(crate) fn check(state: &State, found: &mut Vec<String>) {
-    for (app, repository) in &state.repositories {
-        if !state.apps.contains_key(app) {
-            found.push(format!("the deleted app {app} has a repository"));
-        }
-        if repository.untracked().count() > MAX_BRANCHES {
-            found.push(format!("{app} has too many branches"));
-        }
-        for (name, tracker) in &repository.trackers {
-            let environment = state.environments_of(app).find(|e| e.key.name == *name);
-            if environment.is_none_or(|e| e.settings.tracked_branches != [tracker.branch.as_str()])
-            {
-                found.push(format!("{app}/{name} does not list its tracked branch"));
-            }
-        }
     }
 }

@@ -3,18 +3,18 @@
 //! A job starts at most once. Its worker first fetches the code and reports that it is ready, and
 //! starts the process only after that report is committed. Until then the job can move to another node.
 
+mod lifecycle;
+
 use std::{collections::BTreeMap, fmt, sync::Arc};
 
 use fleet_wire::{Wire, with};
 use imbl::OrdMap;
 
 use crate::{
-    State, Time,
-    build::Build,
+    Time,
     frontend::Exit,
     ids::{EnvironmentKey, FrontendId, LoadedKey, NodeId, ReleaseId, ServiceName},
-    manifest::{Manifest, Resources, Run},
-    node::{LOST_AFTER, Lease},
+    manifest::{Resources, Run},
     time::Millis,
 };
 
@@ -206,87 +206,6 @@ impl Job {
         LoadedKey {
             environment: self.spec.environment.clone(),
             release: self.release.clone(),
-        }
-    }
-
-    #[must_use]
-    pub fn build<'a>(&self, state: &'a State) -> Option<&'a Build> {
-        let release = state.releases.get(&self.release)?;
-        state.builds.get(release.build.as_ref()?)
-    }
-
-    /// The manifest with the variables of its release filled in.
-    #[must_use]
-    pub fn manifest(&self, state: &State) -> Option<Arc<Manifest>> {
-        if let Some(loaded) = state.loaded.get(&self.release_key()) {
-            return Some(loaded.manifest.clone());
-        }
-        let variables = &state.releases.get(&self.release)?.variables;
-        let manifest = self.build(state)?.manifest.interpolate(variables);
-        manifest.ok().map(Arc::new)
-    }
-
-    /// Whether it has not started, and has no node that responds.
-    #[must_use]
-    pub fn needs_node(&self, state: &State) -> bool {
-        let node = self.node.and_then(|node| state.nodes.get(&node));
-        self.status(state) == Status::Pending && node.is_none_or(|node| node.lease != Lease::Ready)
-    }
-
-    /// The earliest deadline of a job that has not ended.
-    pub(crate) fn deadline(&self, state: &State) -> Option<(Time, Expiry)> {
-        let mut deadlines = Vec::new();
-        let node = self.node.and_then(|node| state.nodes.get(&node));
-        if self.stopping.is_none() {
-            if self.started.is_none() {
-                let reason = format!("did not start within {START_DEADLINE}");
-                deadlines.push((self.created.plus(START_DEADLINE), Expiry::Abandon(reason)));
-            }
-            if let Some((started, timeout)) = self.started.zip(self.spec.options.timeout) {
-                let reason = format!("timed out after {timeout}");
-                deadlines.push((started.plus(timeout), Expiry::Stop(reason)));
-            }
-            if let Some(until) = node.and_then(|node| node.drain_until) {
-                let reason = "its node reached the deadline of a drain".to_owned();
-                deadlines.push((until, Expiry::Stop(reason)));
-            }
-        }
-        if let (None, Some(id)) = (self.started, self.spec.options.node)
-            && state
-                .nodes
-                .get(&id)
-                .is_none_or(|node| node.lease == Lease::Lost)
-        {
-            let reason = "did not start because its node is lost".to_owned();
-            deadlines.push((self.created, Expiry::Abandon(reason)));
-        }
-        if let Some((node, started)) = node.zip(self.started)
-            && node.lease == Lease::Lost
-        {
-            // A returning worker can report a job before its node is marked as ready.
-            let at = match self.spec.options.singleton {
-                true => node.lease_since.max(started.plus(LOST_AFTER)),
-                false => node.lease_since.max(started).plus(LOST_DEADLINE),
-            };
-            deadlines.push((
-                at,
-                Expiry::Abandon(format!("was lost with node {}", node.name)),
-            ));
-        }
-        deadlines.into_iter().min_by_key(|(at, _)| *at)
-    }
-
-    #[must_use]
-    pub fn status(&self, state: &State) -> Status {
-        let node = self.node.and_then(|node| state.nodes.get(&node));
-        match &self.end {
-            Some(end) if end.is_success() => Status::Complete,
-            Some(_) => Status::Failed,
-            None if self.started.is_none() => Status::Pending,
-            None if node.is_some_and(|node| node.lease == Lease::Lost) => Status::Lost,
-            None if self.stopping.is_some() => Status::Stopping,
-            None if self.pid.is_some() => Status::Running,
-            None => Status::Starting,
         }
     }
 

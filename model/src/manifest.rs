@@ -5,6 +5,7 @@
 //! release is loaded.
 
 pub mod check;
+mod declared;
 mod health;
 mod interpolate;
 mod scale;
@@ -18,6 +19,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 pub use self::{
     check::{Requirement, domain, health_path, network},
+    declared::{Declared, Variable},
     health::{Health, Liveness, Startup, Timings},
     interpolate::{interpolated, names_in},
     scale::{Resources, Scale, Targets},
@@ -27,7 +29,6 @@ pub use self::{
         RuntimeOptions, Scheme, Service, SourceStep,
     },
     timer::{Concurrency, MAX_TIMERS, Parallelism, Timer},
-    variables::{Declared, Variable},
 };
 use fleet_wire::{Wire, with};
 

@@ -4,11 +4,13 @@
 //! (`192.0.2.7/32`), host bits are rejected, and an IPv4-mapped IPv6 address (RFC 4291, 2.5.5.2)
 //! becomes IPv4.
 
-use std::fmt;
-use std::net::{IpAddr, Ipv6Addr};
-use std::str::FromStr;
+use std::{
+    fmt,
+    net::{IpAddr, Ipv6Addr},
+    str::FromStr,
+};
 
-use crate::command::{Code, Rejection};
+use crate::{Rejection, rejection::Code};
 
 /// An IP network. Networks sort by address family, then numerically.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -23,7 +23,7 @@ pub mod ingress;
 mod jobs;
 pub mod lease;
 pub mod loading;
-pub mod mass_failure;
+mod mass_failure;
 pub mod membership;
 pub mod placement;
 mod promotion;
@@ -34,6 +34,7 @@ pub mod slots;
 pub mod standby;
 mod timers;
 mod trust;
+mod waits;
 pub mod warm_up;
 pub mod withdrawal;
 

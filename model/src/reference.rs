@@ -6,11 +6,11 @@
 use std::cmp::Reverse;
 
 use crate::{
-    State,
+    Rejection, State,
     build::{Build, BuildStatus},
-    command::{Code, Rejection, builds_newest_first},
     environment::{Environment, Loaded, LoadedStatus, Previous},
     ids::{AppName, BuildId, EnvironmentKey, LoadedKey, ReleaseId},
+    rejection::Code,
 };
 
 /// Returns an environment, or a rejection that suggests similar names.
@@ -268,7 +268,7 @@ pub fn build<'a>(
     app: &'a AppName,
     reference: &str,
 ) -> Result<&'a Build, Rejection> {
-    let builds = builds_newest_first(state, app);
+    let builds = state.builds_newest_first(app);
     let matching: Vec<&Build> = builds
         .iter()
         .copied()
@@ -316,7 +316,7 @@ pub fn only_build<'a>(
     reference: &str,
 ) -> Result<&'a Build, Rejection> {
     let found = build(state, app, reference)?;
-    let mut same = builds_newest_first(state, app);
+    let mut same = state.builds_newest_first(app);
     same.retain(|other| other.name == found.name);
     if same.len() == 1 || found.id.as_str() == reference || !state.is_v2() {
         return Ok(found);
@@ -365,65 +365,9 @@ fn is_hex(text: &str) -> bool {
     text.len() >= 2 && text.bytes().all(|b| matches!(b, b'0'..=b'9' | b'a'..=b'f'))
 }
 
-impl Rejection {
-    fn hint_if_none(mut self, hint: String) -> Self {
-        self.hint.get_or_insert(hint);
-        self
-    }
-}
-
-/// Returns up to three names similar to `requested`: those within an edit distance of a third of its
-/// length, and those that begin with it.
-pub fn nearest<'a>(requested: &str, existing: impl Iterator<Item = &'a str>) -> Vec<String> {
-    let max_distance = (requested.chars().count() / 3).max(1);
-    let mut ranked: Vec<(usize, &str)> = existing
-        .map(|name| (distance(requested, name), name))
-        .filter(|(distance, name)| {
-            *distance <= max_distance || requested.len() >= 3 && name.starts_with(requested)
-        })
-        .collect();
-    ranked.sort_unstable();
-    ranked.dedup();
-    ranked
-        .into_iter()
-        .take(3)
-        .map(|(_, name)| name.to_owned())
-        .collect()
-}
-
-/// Returns the optimal string alignment distance (Damerau, 1964): a swap of adjacent characters is
-/// one edit.
-fn distance(a: &str, b: &str) -> usize {
-    let (a, b): (Vec<char>, Vec<char>) = (a.chars().collect(), b.chars().collect());
-    let mut rows = vec![vec![0; b.len() + 1]; a.len() + 1];
-    rows[0] = (0..=b.len()).collect();
-    for i in 1..=a.len() {
-        rows[i][0] = i;
-        for j in 1..=b.len() {
-            let replace = rows[i - 1][j - 1] + usize::from(a[i - 1] != b[j - 1]);
-            let mut least = replace.min(rows[i - 1][j] + 1).min(rows[i][j - 1] + 1);
-            if i > 1 && j > 1 && a[i - 1] == b[j - 2] && a[i - 2] == b[j - 1] {
-                least = least.min(rows[i - 2][j - 2] + 1);
-            }
-            rows[i][j] = least;
-        }
-    }
-    rows[a.len()][b.len()]
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn similar_names_are_suggested() {
-        let names = ["prod", "staging", "preview"];
-        assert_eq!(nearest("prdo", names.into_iter()), ["prod"]);
-        assert_eq!(nearest("prd", names.into_iter()), ["prod"]);
-        assert_eq!(nearest("stagin", names.into_iter()), ["staging"]);
-        assert!(nearest("database", names.into_iter()).is_empty());
-        assert_eq!(distance("kitten", "sitting"), 3);
-    }
 
     #[test]
     fn the_stem_of_a_loaded_name_is_its_build() {

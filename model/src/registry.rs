@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use fleet_wire::{Wire, with};
 
-use crate::{Rejection, command::Code};
+use crate::{Rejection, rejection::Code};
 
 pub const MAX_REGISTRIES: usize = 100;
 pub const MAX_MIRRORS: usize = 10;

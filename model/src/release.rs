@@ -6,9 +6,8 @@ use fleet_wire::Wire;
 use imbl::OrdMap;
 
 use crate::{
-    State, Time,
-    environment::Environment,
-    ids::{BuildId, EnvironmentKey, LoadedKey, ReleaseId},
+    Time,
+    ids::{BuildId, EnvironmentKey, ReleaseId},
 };
 
 /// Variables by name. The map is ordered, so all data derived from it is deterministic.
@@ -78,64 +77,4 @@ pub enum Status {
     Ended(Outcome),
     /// Replaced or superseded by a later release.
     Inactive,
-}
-
-impl State {
-    #[must_use]
-    pub fn release_status(&self, release: &Release) -> Status {
-        let Some(environment) = self.environments.get(&release.environment) else {
-            return Status::Inactive;
-        };
-        let id = Some(&release.id);
-        let rollout = self.rollouts.get(&release.environment);
-        let incoming = rollout.is_some_and(|r| r.advances() && r.incoming.as_ref() == id);
-        let next = self.next_release(environment).map(|next| &next.id) == id;
-        match release.outcome {
-            _ if environment.active.as_ref() == id => Status::Active,
-            // Level 1 does not record failures, so a failed release would look pending.
-            _ if !self.is_v2() => Status::Inactive,
-            _ if incoming => Status::Pending,
-            Some(outcome) => Status::Ended(outcome),
-            None if next && release.activated.is_none() => Status::Pending,
-            None => Status::Inactive,
-        }
-    }
-
-    /// The release that has the active release's content plus all pending changes, if one exists.
-    #[must_use]
-    pub fn next_release(&self, environment: &Environment) -> Option<&Release> {
-        let newest = self.releases.get(environment.newest.as_ref()?)?;
-        (newest.variables == environment.variables).then_some(newest)
-    }
-
-    /// The git name of a release: its name in the environment while it is loaded, else its build's.
-    #[must_use]
-    pub fn release_name(&self, id: &ReleaseId) -> Option<&str> {
-        let release = self.releases.get(id)?;
-        let key = LoadedKey {
-            environment: release.environment.clone(),
-            release: id.clone(),
-        };
-        match self.loaded.get(&key) {
-            Some(loaded) => Some(&loaded.name),
-            None => Some(&self.builds.get(release.build.as_ref()?)?.name),
-        }
-    }
-
-    /// Both names of a release, as messages show them: `RBCDEFGHIJK (8ef9d2f)`.
-    #[must_use]
-    pub fn label(&self, id: &ReleaseId) -> String {
-        match self.release_name(id) {
-            Some(name) => format!("{id} ({name})"),
-            None => id.to_string(),
-        }
-    }
-
-    /// [`State::label`] for text that `apply` stores. Level 1 must store the single name `v1`.
-    pub(crate) fn stored_label(&self, id: &ReleaseId, v1: impl ToString) -> String {
-        match self.is_v2() {
-            true => self.label(id),
-            false => v1.to_string(),
-        }
-    }
 }

@@ -5,7 +5,7 @@ use std::fmt;
 use crate::{
     Time,
     ids::{EnvironmentKey, NodeId, ReleaseId, ServiceName},
-    plan::mass_failure::MassFailure,
+    mass_failure::MassFailure,
     time::Millis,
 };
 

@@ -6,7 +6,7 @@ use fleet_wire::{Wire, with};
 use imbl::OrdMap;
 
 use crate::{
-    State, Time,
+    Time,
     environment::Previous,
     ids::{EnvironmentKey, LoadedKey, ReleaseId, RolloutId, ServiceName},
     time::Millis,
@@ -231,16 +231,6 @@ impl Rollout {
         }
     }
 
-    /// Returns the guard period of this promotion. It is zero for a first or known good release.
-    #[must_use]
-    pub fn guard(&self, state: &State) -> Millis {
-        let guarded = self.outgoing.is_some() && self.roll().is_some_and(|roll| !roll.known_good);
-        let environment = state.environments.get(&self.environment);
-        environment
-            .filter(|_| guarded)
-            .map_or(Millis(0), |environment| environment.settings.guard)
-    }
-
     /// Whether it is in progress and not being rolled back.
     #[must_use]
     pub fn advances(&self) -> bool {
@@ -273,6 +263,15 @@ impl Rollout {
             Phase::Rolling | Phase::Guarding { .. } => self.outgoing.as_ref(),
             Phase::Reverting { .. } => self.incoming.as_ref(),
             _ => None,
+        }
+    }
+
+    /// Returns the counts that a promotion, or its rollback, is moving towards.
+    pub(crate) fn target_counts(&self) -> Option<&OrdMap<ServiceName, u32>> {
+        match (&self.strategy, &self.phase) {
+            (Strategy::Roll(roll), Phase::Reverting { .. }) => Some(&roll.outgoing),
+            (Strategy::Roll(roll), _) => Some(&roll.targets),
+            (Strategy::Switch { .. }, _) => None,
         }
     }
 

@@ -21,6 +21,7 @@ mod signals;
 mod subject;
 mod window;
 
+pub(crate) use self::subject::{Subject, policy_of};
 pub use self::{
     decide::{Coverage, DecisionInput, Gate, Gates, decide},
     decision::{Cause, Decision, Hold, KEPT_DECISIONS, Reading, ScalingHistory, Signal},
@@ -33,8 +34,4 @@ pub use self::{
         FrontendTraffic, FrontendUsage, MAX_SAMPLE_AGE, SWEEP_INTERVAL, ServiceKey, Signals,
     },
     window::{ServiceSignals, Totals},
-};
-pub(crate) use self::{
-    policy::policy_of,
-    subject::{Subject, target_counts},
 };

@@ -4,13 +4,13 @@ use std::{collections::BTreeSet, net::SocketAddr};
 
 use crate::{
     Rejection, State,
-    command::Code,
     frontend::{Desired, Frontend, Phase},
     ids::{EnvironmentKey, FrontendId, NodeId},
     job::Job,
     manifest::Service,
     node::Lease,
     reference,
+    rejection::Code,
 };
 
 /// Preferred when no service is named.

@@ -5,8 +5,7 @@ use std::{collections::BTreeSet, net::IpAddr};
 use fleet_wire::Wire;
 
 use crate::{
-    Rejection, State, Time,
-    command::Code,
+    Time,
     ids::{AppName, EnvironmentKey, EnvironmentName},
 };
 
@@ -106,7 +105,7 @@ pub enum Denied {
 }
 
 impl Destination {
-    fn parse(user: &str) -> Option<Self> {
+    pub(crate) fn parse(user: &str) -> Option<Self> {
         let mut labels = user.rsplitn(3, '.');
         let app = AppName::parse(labels.next()?).ok()?;
         let name = EnvironmentName::parse(labels.next()?).ok()?;
@@ -114,66 +113,5 @@ impl Destination {
             environment: EnvironmentKey { app, name },
             target: labels.next().unwrap_or_default().to_owned(),
         })
-    }
-}
-
-impl State {
-    /// # Errors
-    /// If no key has this name.
-    pub fn ssh_key_named(&self, name: &str) -> Result<&SshKey, Rejection> {
-        self.ssh_keys
-            .values()
-            .find(|key| key.name == name)
-            .ok_or_else(|| {
-                let names = self.ssh_keys.values().map(|key| key.name.as_str());
-                Rejection::unknown(Code::UnknownKey, "key", name, names)
-            })
-    }
-
-    /// Decides whether a client may start or continue a session as `user`.
-    ///
-    /// # Errors
-    /// If not. A restricted key does not learn which other environments exist.
-    pub fn authorize_ssh(
-        &self,
-        fingerprint: &str,
-        user: &str,
-        client: IpAddr,
-    ) -> Result<Destination, Denied> {
-        let key = self.ssh_keys.get(fingerprint).ok_or(Denied::UnknownKey)?;
-        let destination = Destination::parse(user).ok_or(Denied::UserName)?;
-        let environment = destination.environment.clone();
-        if !key.may_enter(&environment) {
-            let key = key.name.clone();
-            return Err(Denied::Restricted { key, environment });
-        }
-        let Some(found) = self.environments.get(&environment) else {
-            return Err(Denied::UnknownEnvironment(environment));
-        };
-        if self
-            .allowed_networks(found)
-            .is_some_and(|rules| !rules.iter().any(|rule| rule.contains(client)))
-        {
-            return Err(Denied::Whitelist {
-                environment,
-                client,
-            });
-        }
-        Ok(destination)
-    }
-}
-
-/// Names are unique, and restrictions refer to environments that exist.
-pub(crate) fn check(state: &State, found: &mut Vec<String>) {
-    let mut names = BTreeSet::new();
-    for key in state.ssh_keys.values() {
-        if !names.insert(&key.name) {
-            found.push(format!("two keys are named {}", key.name));
-        }
-        for environment in key.environments.iter().flatten() {
-            if !state.environments.contains_key(environment) {
-                found.push(format!("key {} allows the unknown {environment}", key.name));
-            }
-        }
     }
 }

@@ -1,6 +1,16 @@
 //! The replicated state of the cluster.
 
+mod access;
+mod acme;
+mod balance;
+mod certificates;
+mod format;
+mod git;
 mod group;
+mod releases;
+mod rollouts;
+mod ssh;
+mod trust;
 
 use std::sync::Arc;
 
@@ -9,15 +19,15 @@ use imbl::{OrdMap, OrdSet};
 
 pub use self::group::Group;
 use crate::{
-    Time,
-    access::{ALLOW_ALL, Whitelist},
+    Outcome, Rejection, Time,
+    access::Whitelist,
     acme::Account,
     app::App,
     backup::Backups,
     balance::Balance,
     build::Build,
-    certificate::{Certificate, SELF_SIGNED, Tls},
-    command::{Outcome, Rejection},
+    builtin::{ALLOW_ALL, SELF_SIGNED},
+    certificate::{Certificate, Tls},
     environment::{Environment, Loaded},
     event::Event,
     format::FormatLevel,
@@ -231,6 +241,17 @@ impl State {
                 .all(|e| self.is_unused(&e.key)),
             false => self.is_unused(key),
         }
+    }
+
+    /// Returns the builds of an app, newest first.
+    pub(crate) fn builds_newest_first<'a>(&'a self, app: &'a AppName) -> Vec<&'a Build> {
+        let mut builds: Vec<_> = self
+            .builds
+            .values()
+            .filter(|build| build.app == *app)
+            .collect();
+        builds.sort_by(|a, b| (b.created, b.revision, &b.id).cmp(&(a.created, a.revision, &a.id)));
+        builds
     }
 
     /// Environments of an app, by name.

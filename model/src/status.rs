@@ -90,7 +90,7 @@ impl Problem {
     }
 }
 
-/// Explained in docs/operating.md.
+/// Explained in docs/monitoring.md.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ProblemKind {
     NoLeader,

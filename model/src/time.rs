@@ -47,6 +47,17 @@ impl Millis {
     pub const fn seconds(seconds: u64) -> Self {
         Self(seconds.saturating_mul(1000))
     }
+
+    /// Formats the duration in its largest suitable unit: `90 s`, `8 min`, `30 days`.
+    pub(crate) fn rounded(self) -> String {
+        let (unit, name) = match self.0 / 1_000 {
+            0..120 => (1_000, "s"),
+            120..7_200 => (60_000, "min"),
+            7_200..172_800 => (3_600_000, "h"),
+            _ => (86_400_000, "days"),
+        };
+        format!("{} {name}", self.0.saturating_add(unit / 2) / unit)
+    }
 }
 
 /// Formats as `850 ms`, `12 s` or `3 min 20 s`.

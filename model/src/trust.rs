@@ -9,9 +9,9 @@ use fleet_wire::{Wire, with};
 use imbl::OrdMap;
 
 use crate::{
-    State, Time,
+    Time,
     ids::{Digest, NodeId},
-    node::{Lease, Role},
+    node::Role,
     time::Millis,
 };
 
@@ -150,43 +150,5 @@ impl Trust {
             .iter()
             .find(same)
             .map(|(number, _)| *number)
-    }
-}
-
-impl State {
-    /// Whether a certificate of this node is accepted. An id beyond the applied log index is
-    /// accepted, so that a lagging replica does not reject a new node.
-    #[must_use]
-    pub fn may_call(&self, node: NodeId) -> bool {
-        self.nodes.contains_key(&node) || node.0 > self.index
-    }
-
-    /// Whether the owner of `key` may replace an expired certificate of `node`. Keys that the node
-    /// has replaced since do not count.
-    #[must_use]
-    pub fn may_renew_expired(&self, node: NodeId, key: &Digest) -> bool {
-        let certificate = self.trust.node_certificates.get(&node);
-        certificate.is_some_and(|certificate| certificate.key == *key)
-    }
-
-    /// Returns the live nodes that have not confirmed the current stage of a rotation.
-    #[must_use]
-    pub fn rotation_awaits(&self) -> Vec<NodeId> {
-        let Some(rotation) = &self.trust.rotation else {
-            return Vec::new();
-        };
-        let Some((newest, _)) = self.trust.authorities.get_max() else {
-            return Vec::new();
-        };
-        let done = |certificate: &NodeCertificate| match rotation.stage {
-            Stage::Dual => certificate.trusted_authorities.contains(newest),
-            Stage::Reissue => certificate.issuer == *newest,
-        };
-        self.nodes
-            .values()
-            .filter(|node| node.lease != Lease::Lost)
-            .map(|node| node.id)
-            .filter(|id| !self.trust.node_certificates.get(id).is_some_and(done))
-            .collect()
     }
 }

@@ -2,11 +2,10 @@
 
 use fleet_wire::Wire;
 
-use super::{Managed, jitter_within};
+use super::jitter_within;
 use crate::{
-    State, Time,
+    Time,
     certificate::{Certificate, Issued},
-    format::FormatLevel,
     time::Millis,
 };
 
@@ -60,16 +59,5 @@ impl Certificate {
     pub fn issued_by_acme(&self) -> Option<&Issued> {
         let managed = self.managed.as_deref()?;
         self.issued.as_deref().filter(|_| !managed.needs_reissue)
-    }
-}
-
-impl State {
-    /// The certificates to query. None at format level 1: storing a window would raise the level.
-    pub fn needs_renewal_info(&self, now: Time) -> impl Iterator<Item = (&Certificate, &Managed)> {
-        self.managed().filter(move |(certificate, _)| {
-            let issued = certificate.issued_by_acme();
-            self.format_level() >= FormatLevel::V2
-                && issued.is_some_and(|issued| now < issued.expires)
-        })
     }
 }

@@ -1,4 +1,5 @@
 use super::*;
+use crate::certificate::Issued;
 
 const DAY: u64 = 86_400_000;
 

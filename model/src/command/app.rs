@@ -4,12 +4,17 @@ use std::sync::Arc;
 
 use super::{
     Code, Detail, Rejection,
-    environment::{self, new_environment, refuse_if_destroying, refuse_if_rolling},
+    checks::{
+        invalid, refuse_if_deleting, refuse_if_destroying, refuse_if_rolling,
+        refuse_if_used_by_jobs,
+    },
+    environment::{self, new_environment},
+    settings, system_actor,
 };
 use crate::{
     State,
     app::App,
-    environment::DEFAULT_NAME,
+    builtin::DEFAULT_ENVIRONMENT,
     event::Kind,
     ids::{AppName, EnvironmentKey, EnvironmentName},
     reference::{self, unknown_app},
@@ -24,7 +29,7 @@ pub(super) fn create(state: &mut State, name: &str, actor: &Arc<str>) -> Result<
             format!("app {name} exists already"),
         ));
     }
-    let default_environment = EnvironmentName::parse(DEFAULT_NAME).map_err(invalid)?;
+    let default_environment = EnvironmentName::parse(DEFAULT_ENVIRONMENT).map_err(invalid)?;
     let app = App {
         name: name.clone(),
         created: state.now,
@@ -76,7 +81,7 @@ pub(super) fn delete(
             refuse_if_rolling(state, key)?;
             continue;
         }
-        super::job::refuse_if_any(state.jobs.active_in(key), "app")?;
+        refuse_if_used_by_jobs(state.jobs.active_in(key), "app")?;
         if state.loaded_in(key).next().is_some() {
             return Err(Rejection::new(
                 Code::InUse,
@@ -102,7 +107,7 @@ pub(super) fn delete(
 }
 
 /// Removes an app in which nothing runs.
-pub(super) fn remove(state: &mut State, name: &AppName, actor: &Arc<str>) {
+fn remove(state: &mut State, name: &AppName, actor: &Arc<str>) {
     let keys: Vec<_> = state.environments_of(name).map(|e| e.key.clone()).collect();
     for key in keys {
         environment::forget(state, &key);
@@ -125,14 +130,6 @@ pub(super) fn remove(state: &mut State, name: &AppName, actor: &Arc<str>) {
         name.as_str(),
         format!("app {name} deleted"),
     );
-}
-
-pub(super) fn refuse_if_deleting(state: &State, app: &AppName) -> Result<(), Rejection> {
-    if !state.is_deleting(app) {
-        return Ok(());
-    }
-    let message = format!("app {app} is being deleted");
-    Err(Rejection::new(Code::Destroying, message).hint("try again when its frontends have stopped"))
 }
 
 /// Sets or clears the protection of an app against deletion.
@@ -171,7 +168,26 @@ pub(super) fn set_default_environment(
     Ok(Detail::Done)
 }
 
-pub(super) fn invalid(error: crate::ids::InvalidName) -> Rejection {
-    Rejection::new(Code::InvalidName, error.to_string())
-        .hint("lowercase letters, digits and dashes, beginning with a letter")
+/// From the planner: removes a destroyed environment that is now empty, and its app if that is being deleted.
+pub(super) fn remove_environment(
+    state: &mut State,
+    key: &EnvironmentKey,
+    assumed: u64,
+) -> Result<Detail, Rejection> {
+    let environment = reference::environment(state, key)?;
+    if environment.revision != assumed || !environment.destroying || !state.is_removable(key) {
+        return Err(Rejection::stale(format_args!("environment {key}")));
+    }
+    if state.is_deleting(&key.app) {
+        remove(state, &key.app, &system_actor());
+        return Ok(Detail::Done);
+    }
+    environment::forget(state, key);
+    settings::record(
+        state,
+        key,
+        format!("environment {} is gone", key.name),
+        &system_actor(),
+    );
+    Ok(Detail::Done)
 }

@@ -112,7 +112,7 @@ impl State {
             Command::RemoveEnvironment {
                 environment,
                 assumed,
-            } => environment::remove(self, &environment, assumed),
+            } => app::remove_environment(self, &environment, assumed),
             Command::Recount {
                 loaded,
                 assumed,
@@ -200,14 +200,14 @@ impl State {
                 rollout,
                 assumed,
                 step,
-            } => rollout::advance(self, &environment, rollout, assumed, step),
+            } => super::advance::advance(self, &environment, rollout, assumed, step),
             Command::Job(command) => super::job::apply(self, *command, actor),
             Command::Place(placements) => frontend::place(self, placements),
             Command::Move { frontend, assumed } => frontend::relocate(self, frontend, assumed),
             Command::SetClock { to } => Ok(clock::set(self, to)),
             Command::SetRebalanceRate { per_minute } => cluster::set_moves(self, per_minute, actor),
             Command::Step(steps) => frontend::step(self, steps),
-            Command::Observe { node, reports } => frontend::observe(self, node, reports),
+            Command::Observe { node, reports } => super::observe::observe(self, node, reports),
         }
     }
 }

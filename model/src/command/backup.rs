@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use fleet_wire::Wire;
 
-use super::{Code, Detail, Rejection, system_actor};
+use super::{Code, Detail, Rejection, checks::unknown_node, system_actor};
 use crate::{
     State, Time,
     backup::{Attempt, BackupFile, MAX_INTERVAL, MAX_KEPT, MIN_INTERVAL, Schedule},
@@ -100,7 +100,7 @@ pub(super) fn record(
         return Err(Rejection::stale("the schedule of backups"));
     }
     let Some(name) = state.nodes.get(&node).map(|node| node.name.clone()) else {
-        return Err(super::build::unknown_node(node));
+        return Err(unknown_node(node));
     };
     let (message, failure) = match result {
         BackupResult::Taken {

@@ -2,20 +2,55 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use fleet_wire::Wire;
+
 use super::{
-    Code, Detail, NewBuild, Rejection, environment::refuse_if_destroying, release, system_actor,
+    Code, Detail, Rejection,
+    checks::{refuse_if_destroying, refuse_if_used_by_jobs, unknown_node},
+    release, system_actor,
 };
 use crate::{
     State,
     build::{Blob, Build, BuildStatus, BuildStep, LOST_ARTEFACT},
     environment::{LoadedStatus, MAX_FRONTENDS},
     event::Kind,
-    ids::{AppName, BuildId, Digest, EnvironmentKey, NodeId},
+    ids::{AppName, BuildId, Digest, EnvironmentKey, EnvironmentName, NodeId},
     image::BuildImage,
     manifest::{Manifest, Scale},
     plan::copies,
     reference::{self, unknown_app},
 };
+
+/// An uploaded and inspected artefact that becomes a build.
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
+pub struct NewBuild {
+    #[wire(1)]
+    pub app: AppName,
+    #[wire(2)]
+    pub name: String,
+    #[wire(3)]
+    pub message: String,
+    #[wire(4)]
+    pub digest: Digest,
+    #[wire(5)]
+    pub size: u64,
+    #[wire(6)]
+    pub manifest: Arc<Manifest>,
+    /// The control node that received the upload.
+    #[wire(7)]
+    pub replica: NodeId,
+    /// Creates a release in this environment, with its newest variables.
+    #[wire(8)]
+    pub environment: Option<EnvironmentName>,
+    /// The description of that release. The default is `build NAME MESSAGE`.
+    #[wire(9)]
+    pub description: Option<String>,
+    #[wire(10)]
+    pub images: Vec<BuildImage>,
+    /// Digest and size of the layers uploaded to `replica`. Other builds provide the rest.
+    #[wire(11)]
+    pub layers: Vec<(Digest, u64)>,
+}
 
 pub(super) fn create(
     state: &mut State,
@@ -243,7 +278,7 @@ pub(super) fn destroy(
     refuse_if_loaded(state, &build)?;
     let jobs = state.jobs.active();
     let users = jobs.filter(|job| job.build(state).is_some_and(|used| used.id == build.id));
-    super::job::refuse_if_any(users, "release")?;
+    refuse_if_used_by_jobs(users, "release")?;
     let environments: Vec<_> = state.environments_of(app).map(|e| e.key.clone()).collect();
     for key in &environments {
         super::base::remove_build(state, key, &build.id);
@@ -323,10 +358,6 @@ fn check_counts(manifest: &Manifest) -> Result<(), Rejection> {
         }
     }
     Ok(())
-}
-
-pub(super) fn unknown_node(node: NodeId) -> Rejection {
-    Rejection::new(Code::UnknownNode, format!("there is no node {node}"))
 }
 
 /// A build's name becomes part of host names.

@@ -1,15 +1,17 @@
 //! Adds, replaces and removes certificates, and assigns them to environments.
 
+pub(super) mod acme;
+
 use std::sync::Arc;
 
 use fleet_wire::Wire;
 
-use super::{AcmeChange, Code, Detail, Rejection, acme, settings, system_actor};
+use super::{AcmeChange, Code, Detail, Rejection, settings, system_actor};
 use crate::{
     State, Time,
+    builtin::SELF_SIGNED,
     certificate::{
-        Certificate, Issued, MAX_CERTIFICATES, MAX_CHAIN_BYTES, SELF_SIGNED, TICKET_KEYS,
-        TicketKey, days_until,
+        Certificate, Issued, MAX_CERTIFICATES, MAX_CHAIN_BYTES, TICKET_KEYS, TicketKey, days_until,
     },
     event::Kind,
     ids::EnvironmentKey,

@@ -7,9 +7,7 @@ use std::{
     sync::Arc,
 };
 
-use imbl::OrdMap;
-
-use super::{Detail, system_actor};
+use super::{Detail, system_actor, update::update};
 use crate::{State, Time, environment::Loaded, event::Kind, rollout::Phase, time::Millis};
 
 pub(super) fn set(state: &mut State, to: Time) -> Detail {
@@ -25,7 +23,7 @@ pub(super) fn set(state: &mut State, to: Time) -> Detail {
         shift_build_deadlines(state, shift);
         "forward"
     };
-    let size = rounded(from.distance(to));
+    let size = from.distance(to).rounded();
     let message = format!("cluster time set {direction} by {size} to match the leader's clock");
     state.record(Kind::Cluster, &system_actor(), None, "clock", message);
     Detail::Done
@@ -170,23 +168,4 @@ fn keep_order(state: &mut State) {
         release.created = moved(release.created);
         release.served = release.served.map(moved);
     });
-}
-
-/// `OrdMap` has no `values_mut`.
-pub(super) fn update<K: Ord + Clone, V: Clone>(map: &mut OrdMap<K, V>, change: impl Fn(&mut V)) {
-    for key in map.clone().keys() {
-        if let Some(value) = map.get_mut(key) {
-            change(value);
-        }
-    }
-}
-
-pub(super) fn rounded(span: Millis) -> String {
-    let (unit, name) = match span.0 / 1_000 {
-        0..120 => (1_000, "s"),
-        120..7_200 => (60_000, "min"),
-        7_200..172_800 => (3_600_000, "h"),
-        _ => (86_400_000, "days"),
-    };
-    format!("{} {name}", span.0.saturating_add(unit / 2) / unit)
 }

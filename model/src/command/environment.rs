@@ -5,16 +5,16 @@ use std::sync::Arc;
 use fleet_wire::Wire;
 
 use super::{
-    Code, Detail, Rejection, access,
-    app::{self, invalid},
-    certificate, settings, system_actor,
+    Code, Detail, Rejection, access, certificate,
+    checks::{invalid, refuse_if_deleting, refuse_if_protected, refuse_if_rolling},
+    settings,
+    status::set_status,
 };
 use crate::{
     State,
     environment::{Environment, LoadedStatus, Previous, Settings, check_name},
     ids::{AppName, EnvironmentKey, EnvironmentName},
     reference::{self, unknown_app},
-    rollout::Phase,
 };
 
 /// The initial settings of an environment. Empty names select the defaults.
@@ -38,7 +38,7 @@ pub(super) fn create(
     if !state.apps.contains_key(app) {
         return Err(unknown_app(state, app.as_str()));
     }
-    app::refuse_if_deleting(state, app)?;
+    refuse_if_deleting(state, app)?;
     let name = EnvironmentName::parse(name).map_err(invalid)?;
     check_name(app, &name)?;
     let key = EnvironmentKey {
@@ -125,7 +125,7 @@ pub(super) fn unload_all(state: &mut State, key: &EnvironmentKey, actor: &Arc<st
         environment.revision = index;
     }
     for key in &loaded {
-        super::load::set_status(state, key, LoadedStatus::Unloading);
+        set_status(state, key, LoadedStatus::Unloading);
     }
     state.reroute(key);
     settings::record(
@@ -135,30 +135,6 @@ pub(super) fn unload_all(state: &mut State, key: &EnvironmentKey, actor: &Arc<st
         actor,
     );
     super::job::stop_all(state, key, "its environment is being destroyed");
-}
-
-/// From the planner: removes a destroyed environment that is now empty.
-pub(super) fn remove(
-    state: &mut State,
-    key: &EnvironmentKey,
-    assumed: u64,
-) -> Result<Detail, Rejection> {
-    let environment = reference::environment(state, key)?;
-    if environment.revision != assumed || !environment.destroying || !state.is_removable(key) {
-        return Err(Rejection::stale(format_args!("environment {key}")));
-    }
-    if state.is_deleting(&key.app) {
-        app::remove(state, &key.app, &system_actor());
-        return Ok(Detail::Done);
-    }
-    forget(state, key);
-    settings::record(
-        state,
-        key,
-        format!("environment {} is gone", key.name),
-        &system_actor(),
-    );
-    Ok(Detail::Done)
 }
 
 /// Removes an environment and everything that belongs only to it.
@@ -179,75 +155,4 @@ pub(super) fn forget(state: &mut State, key: &EnvironmentKey) {
     state.environments.remove(key);
     super::ssh::forget_environment(state, key);
     state.reroute(key);
-}
-
-pub(super) fn refuse_if_protected(environment: &Environment, what: &str) -> Result<(), Rejection> {
-    if !environment.settings.protected {
-        return Ok(());
-    }
-    let key = &environment.key;
-    Err(Rejection::new(
-        Code::Protected,
-        format!("environment {} is protected and cannot {what}", key.name),
-    )
-    .hint(format!(
-        "fleet env protected {} OFF -a {}",
-        key.name, key.app
-    )))
-}
-
-pub(super) fn refuse_if_destroying(environment: &Environment) -> Result<(), Rejection> {
-    if !environment.destroying {
-        return Ok(());
-    }
-    let name = &environment.key.name;
-    Err(Rejection::new(
-        Code::Destroying,
-        format!("environment {name} is being destroyed"),
-    ))
-}
-
-/// An environment has one rollout at a time. The rejection names the current one and its phase.
-pub(super) fn refuse_if_rolling(state: &State, key: &EnvironmentKey) -> Result<(), Rejection> {
-    let Some(rollout) = state
-        .rollouts
-        .get(key)
-        .filter(|rollout| !rollout.phase.has_ended())
-    else {
-        return Ok(());
-    };
-    let incoming = rollout.incoming_key();
-    let what = match incoming.and_then(|incoming| state.loaded.get(&incoming)) {
-        Some(loaded) if rollout.roll().is_some() => {
-            format!("the promotion of {} ({})", loaded.release, loaded.name)
-        }
-        Some(loaded) => {
-            let label = state.stored_label(&loaded.release, &loaded.name);
-            format!("the activation of {label}")
-        }
-        None => "the deactivation".to_owned(),
-    };
-    let (app, name) = (&key.app, &key.name);
-    let cancel = format!("fleet apps cancel -e {name} -a {app}");
-    let describe = format!("fleet env describe {name} -a {app}");
-    let (doing, hint) = match rollout.phase {
-        _ if !state.is_v2() => (rollout.phase.as_str(), format!("watch it: {describe}")),
-        Phase::Guarding { until, .. } if until > state.now => (
-            "being checked",
-            format!(
-                "it ends in {}; to roll it back now: {cancel}",
-                until.since(state.now)
-            ),
-        ),
-        Phase::Warming | Phase::Rolling => (
-            "in progress",
-            format!("try again when it has ended, or stop it: {cancel}"),
-        ),
-        _ => (
-            "finishing",
-            format!("it ends by itself; to see what it waits for: {describe}"),
-        ),
-    };
-    let message = format!("{what} in environment {name} is {doing}");
-    Err(Rejection::new(Code::RolloutInProgress, message).hint(hint))
 }

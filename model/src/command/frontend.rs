@@ -1,19 +1,15 @@
-//! Applies the planner's placements and steps, and the reports of workers.
-
-use std::collections::BTreeSet;
+//! Places, withdraws, stops and removes frontends.
 
 use fleet_wire::Wire;
 
-use super::{Code, Detail, Rejection, job, system_actor};
+use super::{Detail, Rejection, system_actor};
 use crate::{
     State,
-    environment::{Failure, Loaded},
+    environment::Loaded,
     event::Kind,
     frontend::{Desired, Exit, Frontend, Observed, Phase},
-    health::STABLE_AFTER,
     ids::{EnvironmentKey, FrontendId, LoadedKey, NodeId, ServiceName},
     plan::placement,
-    rollout,
 };
 
 /// The slot and node of a new frontend.
@@ -72,17 +68,6 @@ pub struct Report {
     pub reason: String,
     #[wire(6)]
     pub exit: Option<Exit>,
-}
-
-impl Report {
-    /// Whether the report would change `state`. Other reports need not be committed.
-    #[must_use]
-    pub fn changes_state(&self, state: &State, node: NodeId) -> bool {
-        let frontend = state.frontends.get(&self.frontend);
-        frontend.is_some_and(|frontend| {
-            frontend.node == node && observed(state, frontend, self.clone()).is_some()
-        }) || job::changed_by(state, node, self).is_some()
-    }
 }
 
 pub(super) fn place(state: &mut State, placements: Vec<Placement>) -> Result<Detail, Rejection> {
@@ -289,7 +274,7 @@ fn set_desired(state: &mut State, id: FrontendId, desired: Desired) {
     }
 }
 
-fn record(state: &mut State, frontend: &Frontend, message: String) {
+pub(super) fn record(state: &mut State, frontend: &Frontend, message: String) {
     let environment = frontend.loaded.environment.clone();
     state.record(
         Kind::Frontend,
@@ -298,162 +283,6 @@ fn record(state: &mut State, frontend: &Frontend, message: String) {
         frontend.name(),
         message,
     );
-}
-
-/// Applies a worker's reports. Reports about frontends that are not assigned to the node are
-/// ignored; the session sends the worker its current assignments.
-pub(super) fn observe(
-    state: &mut State,
-    node: NodeId,
-    reports: Vec<Report>,
-) -> Result<Detail, Rejection> {
-    if !state.nodes.contains_key(&node) {
-        return Err(Rejection::new(
-            Code::UnknownNode,
-            format!("there is no node {node}"),
-        ));
-    }
-    let (mut applied, mut stale) = (0, 0);
-    let mut rerouted: BTreeSet<EnvironmentKey> = BTreeSet::new();
-    for report in reports {
-        if let Some(job) = job::changed_by(state, node, &report).cloned() {
-            job::observe(state, job, report);
-            applied += 1;
-            continue;
-        }
-        let current = state
-            .frontends
-            .get(&report.frontend)
-            .filter(|f| f.node == node)
-            .cloned();
-        let next = current
-            .as_ref()
-            .and_then(|current| Some((current.clone(), observed(state, current, report)?)));
-        let Some((current, next)) = next else {
-            stale += 1;
-            continue;
-        };
-        applied += 1;
-        if next.routable() != current.routable()
-            || next.routable() && next.observed.address != current.observed.address
-        {
-            rerouted.insert(current.loaded.environment.clone());
-        }
-        record_phase_change(state, &current, &next);
-        state.put_frontend(next);
-    }
-    for environment in &rerouted {
-        state.reroute(environment);
-    }
-    Ok(Detail::Batch { applied, stale })
-}
-
-/// Returns the updated frontend, or `None` if the report changes nothing or its transition is
-/// invalid. Workers repeat their reports in each new session, which must not make planned steps
-/// stale.
-fn observed(state: &State, current: &Frontend, report: Report) -> Option<Frontend> {
-    let before = &current.observed;
-    let same_phase = report.phase == before.phase;
-    // Only the planner marks a frontend as lost.
-    if report.phase == Phase::Lost || !same_phase && !before.phase.may_become(report.phase) {
-        return None;
-    }
-    let observed = Observed {
-        phase: report.phase,
-        since: if same_phase { before.since } else { state.now },
-        address: report.address.or_else(|| before.address.clone()),
-        pid: report.pid.or(before.pid),
-        reason: report.reason,
-        exit: report.exit.or_else(|| before.exit.clone()),
-        served: match report.phase {
-            Phase::Healthy => true,
-            // Restarted in place: an ingress with an older table still sends requests to it.
-            Phase::Starting => before.served || before.phase > Phase::Starting,
-            _ => false,
-        },
-    };
-    (observed != *before).then(|| Frontend {
-        observed,
-        revision: state.index,
-        ..current.clone()
-    })
-}
-
-/// Records a phase change as an event, and a failure in the frontend's slot.
-fn record_phase_change(state: &mut State, before: &Frontend, after: &Frontend) {
-    if before.observed.phase == after.observed.phase {
-        return;
-    }
-    let name = after.name();
-    let reason = &after.observed.reason;
-    let message = match (after.observed.phase, after.desired) {
-        (Phase::Healthy, _) => format!("{name} is healthy"),
-        (Phase::Unhealthy, _) => format!("{name} is unhealthy and leaves routing: {reason}"),
-        (Phase::Starting, _)
-            if matches!(before.observed.phase, Phase::Healthy | Phase::Unhealthy) =>
-        {
-            format!("{name} is started again and leaves routing until it is healthy: {reason}")
-        }
-        (Phase::Failed, Desired::Stop) => format!("{name} ended while being stopped"),
-        (Phase::Failed, _) => format!("{name} failed: {reason}"),
-        // For example, a singleton whose lease was not confirmed.
-        (Phase::Stopped, Desired::Run) if !reason.is_empty() => {
-            format!("{name} was stopped by its worker: {reason}")
-        }
-        (Phase::Stopped, _) => format!("{name} stopped"),
-        _ => return,
-    };
-    record(state, after, message);
-    if after.desired != Desired::Run {
-        return;
-    }
-    // During a promotion, a new frontend that becomes unhealthy counts as a failure.
-    let became_unhealthy =
-        after.observed.phase == Phase::Unhealthy && is_being_promoted(state, after);
-    if after.observed.phase == Phase::Failed || became_unhealthy {
-        record_failure(state, before, after);
-    }
-}
-
-/// Whether the frontend belongs to a release that is being promoted.
-fn is_being_promoted(state: &State, frontend: &Frontend) -> bool {
-    let rollout = state.rollouts.get(&frontend.loaded.environment);
-    rollout.is_some_and(|rollout| {
-        matches!(
-            rollout.phase,
-            rollout::Phase::Rolling | rollout::Phase::Guarding { .. }
-        ) && rollout.incoming.as_ref() == Some(&frontend.loaded.release)
-    })
-}
-
-fn record_failure(state: &mut State, before: &Frontend, after: &Frontend) {
-    let now = state.now;
-    let stable =
-        before.observed.phase == Phase::Healthy && now.since(before.observed.since) >= STABLE_AFTER;
-    let Some(loaded) = state.loaded.get_mut(&after.loaded) else {
-        return;
-    };
-    let slot = loaded
-        .slots
-        .entry((after.service.clone(), after.slot))
-        .or_default();
-    let before = slot.failures;
-    slot.failures = if stable { 1 } else { before.saturating_add(1) };
-    loaded.failures = loaded.failures.saturating_sub(before) + slot.failures;
-    let reason = &after.observed.reason;
-    slot.last_failure = Some(Failure {
-        at: now,
-        reason: match after.observed.phase {
-            Phase::Unhealthy => format!("it was healthy and became unhealthy: {reason}"),
-            _ => reason.clone(),
-        },
-        output: after
-            .observed
-            .exit
-            .as_ref()
-            .map(|exit| exit.output.clone())
-            .unwrap_or_default(),
-    });
 }
 
 /// Marks a frontend of a lost node. If it was healthy, it stays in the route table until its

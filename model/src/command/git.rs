@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use fleet_wire::Wire;
 
-use super::{Code, Detail, Rejection, environment::refuse_if_destroying, load::touch};
+use super::{Code, Detail, Rejection, checks::refuse_if_destroying, status::touch};
 use crate::{
     State,
     event::Kind,

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use fleet_wire::Wire;
 
 use super::{
-    Action, Code, Detail, Rejection, Report, Step, environment::refuse_if_destroying, frontend,
-    load, system_actor,
+    Action, Code, Detail, Rejection, Report, Step, checks::refuse_if_destroying, frontend,
+    prepare::prepare, system_actor,
 };
 use crate::{
     State,
@@ -102,7 +102,7 @@ pub(super) fn create(
     };
     let loaded = match state.loaded.get(&key) {
         Some(loaded) => loaded,
-        None => &load::prepare(state, environment, release)?,
+        None => &prepare(state, environment, release)?,
     };
     spec.inherit(loaded, &environment.settings)?;
     check_count(state, &spec.environment)?;
@@ -222,20 +222,6 @@ pub(super) fn cancel_pending(state: &mut State) {
             stop(state, job.id, "the cluster returned to an earlier state");
         }
     }
-}
-
-/// Refuses to delete something that one of `jobs` needs.
-pub(super) fn refuse_if_any<'a>(
-    mut jobs: impl Iterator<Item = &'a Job>,
-    what: &str,
-) -> Result<(), Rejection> {
-    let Some(job) = jobs.next() else {
-        return Ok(());
-    };
-    let (name, key) = (job.name(), &job.spec.environment);
-    let message = format!("job {name} in {key} is using this {what}");
-    let hint = format!("wait, or stop it: fleet ps stop {name} -a {}", key.app);
-    Err(Rejection::new(Code::InUse, message).hint(hint))
 }
 
 /// The job that `report` changes, if any.

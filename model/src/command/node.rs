@@ -4,19 +4,41 @@
 mod change;
 mod forget;
 
-use std::sync::Arc;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use fleet_wire::Wire;
 
 pub use self::change::NodeChange;
 pub(super) use self::{change::change, forget::forget};
-
-use super::{Code, Detail, Registration, Rejection, system_actor};
+use super::{Code, Detail, Rejection, system_actor};
 use crate::{
     State, Time,
     event::Kind,
     ids::NodeId,
-    node::{FLAP_RESET_AFTER, Facts, Lease, Node, Vote},
-    plan::mass_failure::MassFailure,
+    mass_failure::MassFailure,
+    node::{FLAP_RESET_AFTER, Facts, Lease, Node, Role, Vote},
 };
+
+/// A node that requests to join.
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
+pub struct Registration {
+    #[wire(1)]
+    pub name: String,
+    #[wire(2)]
+    pub address: String,
+    #[wire(3)]
+    pub roles: BTreeSet<Role>,
+    #[wire(4)]
+    pub labels: BTreeMap<String, String>,
+    #[wire(5)]
+    pub architecture: String,
+    /// Set only by the first node, which needs its id before the log exists.
+    #[wire(6)]
+    pub id: Option<NodeId>,
+}
 
 pub(super) fn register(
     state: &mut State,

@@ -13,11 +13,12 @@ pub(super) use self::{
 };
 use super::{
     Code, Detail, Rejection,
+    checks::{refuse_if_destroying, refuse_if_rolling},
     domain::refuse_if_taken,
-    environment::{refuse_if_destroying, refuse_if_rolling},
-    load::{first_counts, prepare, release_of, touch, without_failures},
+    prepare::{first_counts, prepare, release_of, without_failures},
     release,
     rollout::begin,
+    status::touch,
     system_actor, variables,
 };
 use crate::{

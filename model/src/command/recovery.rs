@@ -7,7 +7,10 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use fleet_wire::Wire;
 
-use super::{Code, Detail, Registration, Rejection, build, certificate, node, system_actor};
+use super::{
+    Code, Detail, Registration, Rejection, build, certificate, checks::unknown_node, node,
+    system_actor,
+};
 use crate::{
     State,
     build::{BuildStatus, LOST_ARTEFACT},
@@ -139,7 +142,7 @@ pub(super) fn recover(
     } = *recovered;
     refuse_if_begun(state, log_epoch)?;
     let Some(node) = state.nodes.get(&survivor) else {
-        return Err(build::unknown_node(survivor));
+        return Err(unknown_node(survivor));
     };
     let name = node.name.clone();
     let others: BTreeSet<NodeId> = state

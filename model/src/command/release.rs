@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::{Code, Detail, Rejection, environment::refuse_if_destroying};
+use super::{Code, Detail, Rejection, checks::refuse_if_destroying};
 use crate::{
     State,
     environment::Previous,

@@ -2,12 +2,15 @@
 
 use std::sync::Arc;
 
+use fleet_wire::Wire;
+
 use super::{
-    Advance, Code, Detail, Rejection, base,
+    Code, Detail, Rejection, base,
+    checks::{refuse_if_destroying, refuse_if_protected, refuse_if_rolling},
     domain::refuse_if_taken,
-    environment::{refuse_if_destroying, refuse_if_protected, refuse_if_rolling},
-    load::{change_status, set_status, touch},
-    promotion, release, system_actor,
+    release,
+    status::{change_status, set_phase, set_status, touch},
+    system_actor,
 };
 use crate::{
     State,
@@ -19,6 +22,36 @@ use crate::{
     release::Outcome,
     rollout::{DEADLINE, Phase, Rollout, Strategy},
 };
+
+/// A step of a rollout.
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
+pub enum Advance {
+    /// The incoming release is warm: make it active.
+    #[wire(4)]
+    Switch,
+    /// Every live ingress confirmed the route version.
+    #[wire(5)]
+    Confirmed,
+    /// The last requests to the outgoing release ended.
+    #[wire(6)]
+    Drained,
+    #[wire(7)]
+    Fail { reason: String },
+    /// Promotion: change the counts as far as the committed state allows.
+    #[wire(8)]
+    Roll,
+    /// Promotion: the incoming release has replaced the outgoing one.
+    #[wire(9)]
+    Settle,
+    /// Promotion: the guard period has ended.
+    #[wire(10)]
+    Guarded,
+    #[wire(11)]
+    Revert { reason: String },
+    /// Promotion: the outgoing release is restored.
+    #[wire(12)]
+    Reverted,
+}
 
 pub(super) fn activate(
     state: &mut State,
@@ -245,7 +278,7 @@ pub(super) fn deactivate(
 }
 
 /// Switches traffic to the incoming release.
-fn switch(state: &mut State, key: &EnvironmentKey) -> Result<(), Rejection> {
+pub(super) fn switch(state: &mut State, key: &EnvironmentKey) -> Result<(), Rejection> {
     let Some(rollout) = state.rollouts.get(key).cloned() else {
         return Err(Rejection::stale("the rollout"));
     };
@@ -297,46 +330,7 @@ pub(super) fn move_pointer(
     Ok(())
 }
 
-/// From the planner: the next step of a rollout.
-pub(super) fn advance(
-    state: &mut State,
-    key: &EnvironmentKey,
-    id: RolloutId,
-    assumed: u64,
-    step: Advance,
-) -> Result<Detail, Rejection> {
-    let rollout = state
-        .rollouts
-        .get(key)
-        .filter(|rollout| rollout.id == id && rollout.revision == assumed)
-        .cloned()
-        .ok_or_else(|| Rejection::stale(format_args!("the rollout of {key}")))?;
-    let route_version = rollout.phase.route_version().unwrap_or_default();
-    match step {
-        _ if rollout.roll().is_some() => promotion::advance(state, key, &rollout, step)?,
-        Advance::Switch => {
-            let incoming = rollout.incoming_key();
-            if !incoming.is_some_and(|incoming| warm_up::of(state, &incoming).is_warm()) {
-                return Err(Rejection::stale("the warmth of the release"));
-            }
-            switch(state, key)?;
-        }
-        Advance::Confirmed => set_phase(state, key, Phase::Draining { route_version })?,
-        Advance::Drained => {
-            set_phase(state, key, Phase::Complete { route_version })?;
-            complete(state, key, &rollout);
-        }
-        Advance::Fail { reason } => fail(state, key, &rollout, &reason, Outcome::Failed)?,
-        Advance::Roll
-        | Advance::Settle
-        | Advance::Guarded
-        | Advance::Revert { .. }
-        | Advance::Reverted => return Err(Rejection::stale(format_args!("the rollout of {key}"))),
-    }
-    Ok(Detail::Done)
-}
-
-fn complete(state: &mut State, key: &EnvironmentKey, rollout: &Rollout) {
+pub(super) fn complete(state: &mut State, key: &EnvironmentKey, rollout: &Rollout) {
     let incoming = rollout.incoming_key();
     let name = incoming
         .and_then(|key| state.loaded.get(&key))
@@ -400,21 +394,4 @@ pub(super) fn fail(
         message,
     );
     Ok(())
-}
-
-pub(super) fn set_phase(
-    state: &mut State,
-    key: &EnvironmentKey,
-    next: Phase,
-) -> Result<(), Rejection> {
-    let (now, index) = (state.now, state.index);
-    match state.rollouts.get_mut(key) {
-        Some(rollout) if rollout.phase.may_become(&next) => {
-            rollout.phase = next;
-            rollout.since = now;
-            rollout.revision = index;
-            Ok(())
-        }
-        _ => Err(Rejection::stale(format_args!("the rollout of {key}"))),
-    }
 }

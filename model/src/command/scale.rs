@@ -6,7 +6,7 @@ use fleet_wire::Wire;
 
 use super::{
     Code, Detail, Rejection,
-    environment::{refuse_if_destroying, refuse_if_rolling},
+    checks::{refuse_if_destroying, refuse_if_rolling},
 };
 use crate::{
     State,

@@ -11,9 +11,7 @@ use crate::{
     event::Kind,
     ids::{EnvironmentKey, LoadedKey, ServiceName},
     rollout::{Phase, Strategy},
-    scaling::{
-        Autoscaling, Decision, MAX_COOLDOWN, MIN_GRACE, PolicyKind, Step, Target, target_counts,
-    },
+    scaling::{Autoscaling, Decision, MAX_COOLDOWN, MIN_GRACE, PolicyKind, Step, Target},
     time::Millis,
 };
 
@@ -288,7 +286,7 @@ fn rescale_one(state: &mut State, item: Rescale) -> Option<()> {
     let promotion = rollout.filter(|rollout| rollout.concerns(&key.release));
     let count = match promotion {
         Some(promotion) if promotion.shrinking_release() == Some(&key.release) => return None,
-        Some(promotion) => target_counts(promotion)?.get(&service),
+        Some(promotion) => promotion.target_counts()?.get(&service),
         None => loaded.desired.get(&service),
     };
     let rolling = rollout.is_some();

@@ -2,7 +2,7 @@
 
 use fleet_wire::Wire;
 
-use super::{Detail, Rejection, build as builds, system_actor};
+use super::{Detail, Rejection, build as builds, checks::unknown_node, system_actor};
 use crate::{
     State,
     build::{Blob, Build, BuildStatus, BuildStep, STEP_ATTEMPTS, STEPS_PER_NODE},
@@ -131,7 +131,7 @@ pub(super) fn report(state: &mut State, report: BuildReport) -> Result<Detail, R
         return Err(stale(build));
     }
     if !state.nodes.contains_key(&replica) {
-        return Err(builds::unknown_node(replica));
+        return Err(unknown_node(replica));
     }
     let mut made = None;
     if !matches!(end, Built::Failed { .. }) {

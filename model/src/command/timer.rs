@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use fleet_wire::{Field, Fields, Wire, Writer};
 
-use super::{Code, Detail, Rejection, clock::update, job, system_actor};
+use super::{Code, Detail, Rejection, job, system_actor, update::update};
 use crate::{
     State, Time,
     event::Kind,
@@ -97,7 +97,7 @@ fn fire(
         _ => return Err(Rejection::stale(format_args!("timer {name}"))),
     };
     if first < last {
-        let span = super::clock::rounded(last.since(first));
+        let span = last.since(first).rounded();
         let reason = format!("missed its runs for {span} (outage or clock step)");
         record(state, key, name, &reason, &system_actor());
         timer.skipped.push(Skipped {

@@ -1,15 +1,36 @@
 //! Changes the variables of environments. Every change creates a release.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
-use super::{Code, Detail, Rejection, VariableChange, environment::refuse_if_destroying, release};
+use fleet_wire::Wire;
+
+use super::{Code, Detail, Rejection, checks::refuse_if_destroying, release};
 use crate::{
     State,
+    builtin::SYSTEM_VARIABLES,
     event::Kind,
     ids::{EnvironmentKey, ReleaseId},
     reference,
     release::Variables,
 };
+
+/// A change of an environment's variables.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Wire)]
+pub struct VariableChange {
+    #[wire(2)]
+    pub set: BTreeMap<Arc<str>, Arc<str>>,
+    #[wire(3)]
+    pub unset: BTreeSet<Arc<str>>,
+    /// Starts from an empty set instead of the existing variables.
+    #[wire(4)]
+    pub replace: bool,
+    /// The release to start from. The default is the active one with the pending changes.
+    #[wire(5)]
+    pub base: Option<String>,
+}
 
 /// The maximum number of variables in a release.
 pub const MAX_VARIABLES: usize = 500;
@@ -278,17 +299,6 @@ fn name_problem(name: &str) -> Option<&'static str> {
         None
     }
 }
-
-/// The variables that fleet sets for every frontend.
-pub const SYSTEM_VARIABLES: [&str; 7] = [
-    "APP",
-    "BUILD",
-    "BUILD_DESCRIPTION",
-    "PORT",
-    "RACK",
-    "RELEASE",
-    "SERVICE",
-];
 
 #[cfg(test)]
 mod tests {

@@ -4,7 +4,7 @@ use std::{fmt, sync::Arc};
 
 use fleet_wire::{Wire, text_value};
 
-use crate::{Rejection, command::Code};
+use crate::{Rejection, rejection::Code};
 
 const MAX_BRANCH: usize = 200;
 const MAX_URL: usize = 1024;

@@ -6,11 +6,11 @@ use super::{BUILDER, BuildImage, CONTAINERS, Dockerfile, Image, ImageSource};
 use crate::{
     Rejection, State,
     build::BuildStatus,
-    command::{Code, builds_newest_first},
     format::FormatLevel,
     ids::{EnvironmentKey, ServiceName},
     manifest::{Build, Manifest, RuntimeOptions, Service, interpolated, names_in},
     node::{Node, Role},
+    rejection::Code,
 };
 
 /// The value of `build.manifest` for a plain process next to a Dockerfile.
@@ -252,7 +252,7 @@ impl Selector<'_> {
     /// Version 0.1.0 ran every service as a plain process in the root of the source, and recorded no
     /// directory. An upgrade must not change that, so it lasts until the service's `build` changes.
     fn predates_images(&self, name: &ServiceName, service: &Service) -> bool {
-        let builds = builds_newest_first(self.state, &self.input.environment.app);
+        let builds = self.state.builds_newest_first(&self.input.environment.app);
         let last = builds
             .into_iter()
             .filter(|build| build.status == BuildStatus::Complete)

@@ -6,39 +6,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use fleet_wire::Wire;
-
 use super::{Manifest, Service};
-use crate::{command::SYSTEM_VARIABLES, ids::ServiceName, release::Variables};
-
-/// An `environment` section.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Wire)]
-pub struct Declared {
-    /// `"*"`: all variables.
-    #[wire(1)]
-    pub everything: bool,
-    /// In manifest order. A later declaration of a name overrides an earlier one.
-    #[wire(2)]
-    pub variables: Vec<Variable>,
-}
-
-/// `NAME` or `NAME=default`.
-#[derive(Clone, Debug, PartialEq, Eq, Wire)]
-pub struct Variable {
-    #[wire(1)]
-    pub name: String,
-    /// `None` makes the variable required. An empty string is a valid default.
-    #[wire(2)]
-    pub default: Option<String>,
-}
-
-impl Declared {
-    /// Whether nothing is declared.
-    #[must_use]
-    pub fn is_empty(&self) -> bool {
-        !self.everything && self.variables.is_empty()
-    }
-}
+use crate::{builtin::SYSTEM_VARIABLES, ids::ServiceName, release::Variables};
 
 impl Manifest {
     /// Returns the required variables that are not set, sorted. A release cannot run without them.
@@ -103,7 +72,10 @@ impl Manifest {
 
 #[cfg(test)]
 mod tests {
-    use super::{super::Run, *};
+    use super::{
+        super::{Declared, Run, Variable},
+        *,
+    };
 
     fn declared(names: &[&str]) -> Declared {
         let variable = |name: &&str| match name.split_once('=') {

@@ -4,10 +4,10 @@ use std::{cmp::Reverse, sync::Arc};
 
 use crate::{
     Rejection, State, Time,
-    command::Code,
     event::Kind,
     frontend::Frontend,
     ids::{AppName, EnvironmentKey},
+    rejection::Code,
     report::Waiting,
     status::Problem,
 };

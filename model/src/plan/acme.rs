@@ -9,7 +9,8 @@ use super::{Draft, ingress::Ingresses};
 use crate::{
     State, Time,
     acme::{MAX_CONCURRENT_ORDERS, Managed, ORDER_TIMEOUT, Order},
-    certificate::{Certificate, SELF_SIGNED},
+    builtin::SELF_SIGNED,
+    certificate::Certificate,
     command::{AcmeChange, AcmeFailed, CertificateChange, Command},
     environment::Environment,
 };

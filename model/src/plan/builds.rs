@@ -6,7 +6,7 @@ use super::Draft;
 use crate::{
     State,
     build::{Build, BuildStep, STEP_ATTEMPTS, STEP_DEADLINE, STEPS_PER_NODE},
-    command::{Command, builds_newest_first},
+    command::Command,
     ids::NodeId,
     image::{BUILDER, CONTAINERS},
     node::{Lease, Node, Role},
@@ -82,7 +82,7 @@ fn choose(
 ) -> Result<NodeId, Vec<Refusal>> {
     let mut refused: BTreeMap<&'static str, u32> = BTreeMap::new();
     let mut best: Option<Score> = None;
-    let earlier = builds_newest_first(state, &build.app);
+    let earlier = state.builds_newest_first(&build.app);
     let cache = earlier.iter().find_map(|earlier| earlier.builder);
     for node in state.nodes_with(Role::Worker) {
         if let Some(why) = unfit(node, build, running) {

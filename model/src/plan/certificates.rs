@@ -3,7 +3,8 @@
 use super::Draft;
 use crate::{
     State,
-    certificate::{Certificate, SELF_SIGNED},
+    builtin::SELF_SIGNED,
+    certificate::Certificate,
     command::{CertificateChange, Command},
 };
 

@@ -4,7 +4,7 @@ use super::{
     Draft, Observations, guard,
     ingress::Ingresses,
     loading, rolling,
-    rollout::{confirmed, wait},
+    waits::{confirmed, wait},
     warm_up, withdrawal,
 };
 use crate::{
@@ -84,7 +84,7 @@ fn rolling(
         };
         return revert(loading::with_cause(what, slot));
     }
-    if rollout.guard(state).0 > 0
+    if state.guard_period(rollout).0 > 0
         && let Some(errors) = guard::sudden_errors(observations, rollout)
     {
         return revert(errors);

@@ -13,74 +13,21 @@
 //! Frontends that autoscaling adds ([`crate::rollout::AutoscaledCounts`]) raise the maximum but not
 //! the minimum, and the update does not wait for them. A rollback swaps the two releases.
 
+mod bounds;
+
 use std::collections::BTreeSet;
 
 use imbl::OrdMap;
 
+pub use self::bounds::{Bounds, bounds};
 use crate::{
     State,
     environment::Loaded,
     ids::{LoadedKey, ServiceName},
-    manifest::Deployment,
     plan::{placement, standby},
     rollout::{Phase, Rollout},
     state::Group,
 };
-
-/// Bounds of the frontends of one service during a rollout.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Bounds {
-    /// The final count.
-    pub count: u32,
-    /// The minimum of healthy frontends.
-    pub minimum: u32,
-    /// The maximum of all frontends.
-    pub maximum: u32,
-}
-
-/// The bounds of a service of `count` frontends.
-#[must_use]
-pub fn bounds(deployment: Deployment, count: u32) -> Bounds {
-    let percent = |share: u32| u64::from(count) * u64::from(share);
-    let minimum = percent(deployment.minimum).div_ceil(100);
-    let maximum = percent(deployment.maximum) / 100;
-    Bounds {
-        count,
-        minimum: u32::try_from(minimum).unwrap_or(u32::MAX).min(count),
-        maximum: u32::try_from(maximum).unwrap_or(u32::MAX).max(count),
-    }
-}
-
-impl Bounds {
-    /// Whether a frontend can be replaced at all: a new one may be added first, or an old one
-    /// stopped first.
-    #[must_use]
-    pub fn allow_replacement(self) -> bool {
-        self.count == 0 || self.maximum > self.count || self.minimum < self.count
-    }
-
-    /// Returns how many rounds of old frontends must stop before the last new one can start.
-    #[must_use]
-    pub fn stop_rounds(self) -> u32 {
-        let beyond = self.maximum - self.count;
-        match (beyond, self.count - self.minimum) {
-            // A promotion with these bounds is rejected. A rollback may use one extra frontend.
-            (0, 0) => self.count.saturating_sub(1),
-            (0, missing) => self.count.div_ceil(missing),
-            // The first round uses the surge capacity.
-            _ => self.count.div_ceil(beyond).saturating_sub(1),
-        }
-    }
-
-    /// Returns how many frontends must be healthy before another old one may stop.
-    fn floor(self) -> u32 {
-        if self.maximum > self.count {
-            self.count
-        } else {
-            self.minimum
-        }
-    }
-}
 
 /// A new count for a service of one of the two releases.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,11 +1,17 @@
 //! Plans the steps of activations: warm up, switch, wait for confirmation, and drain.
 
-use super::{Draft, Observations, ingress::Ingresses, promotion, warm_up};
+use super::{
+    Draft, Observations,
+    ingress::Ingresses,
+    promotion,
+    waits::{confirmed, wait},
+    warm_up,
+};
 use crate::{
     State,
     command::{Advance, Command},
     environment::LoadedStatus,
-    report::{Reason, Waiting},
+    report::Reason,
     rollout::{Phase, Rollout},
 };
 
@@ -140,41 +146,7 @@ fn draining(
     None
 }
 
-/// Whether every live ingress has confirmed `route_version`. If not, reports the missing ones.
-pub(super) fn confirmed(
-    rollout: &Rollout,
-    route_version: u64,
-    ingresses: &Ingresses<'_>,
-    draft: &mut Draft,
-) -> bool {
-    let nodes = ingresses.unconfirmed(route_version);
-    if nodes.is_empty() {
-        return true;
-    }
-    if let Some(at) = ingresses.next_change() {
-        draft.wake(at);
-    }
-    wait(
-        rollout,
-        Reason::Unconfirmed {
-            route_version,
-            nodes,
-        },
-        draft,
-    );
-    false
-}
-
 /// How many frontends of the outgoing release may still have requests in flight.
 fn leaving(state: &State, rollout: &Rollout) -> u32 {
     rollout.outgoing_key().map_or(0, |key| state.count_of(&key))
-}
-
-pub(super) fn wait(rollout: &Rollout, reason: Reason, draft: &mut Draft) {
-    draft.waiting.push(Waiting {
-        environment: Some(rollout.environment.clone()),
-        release: rollout.incoming.clone(),
-        since: rollout.since,
-        reason,
-    });
 }

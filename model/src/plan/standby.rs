@@ -6,7 +6,7 @@
 
 use imbl::OrdMap;
 
-use super::{placement, rolling};
+use super::{placement, rolling::bounds};
 use crate::{
     State,
     environment::Loaded,
@@ -75,7 +75,7 @@ pub fn is_bypassed(state: &State, key: &LoadedKey, service: &ServiceName) -> boo
             let spec = state.loaded.get(key).map(|l| &l.manifest.services);
             let spec = spec.and_then(|services| services.get(service));
             let deployment = spec.map(|s| s.deployment).unwrap_or_default();
-            routable(rollout.outgoing_key()) >= rolling::bounds(deployment, new).minimum.max(1)
+            routable(rollout.outgoing_key()) >= bounds(deployment, new).minimum.max(1)
         }
     }
 }
@@ -97,7 +97,7 @@ pub fn warnings(state: &State, rollout: &Rollout) -> Vec<String> {
         let before = roll.outgoing.get(name)?.saturating_sub(autoscaled);
         let kept = *old.desired.get(name).filter(|kept| **kept < before)?;
         let deployment = new.manifest.services.get(name).map(|s| s.deployment);
-        let limit = deployment.filter(|d| kept + target >= rolling::bounds(*d, *target).maximum);
+        let limit = deployment.filter(|d| kept + target >= bounds(*d, *target).maximum);
         let why = limit.map_or("the cluster has no free capacity".to_owned(), |limit| {
             format!("deployment.maximum is {} %", limit.maximum)
         });

@@ -5,8 +5,6 @@ use std::fmt;
 use fleet_wire::Wire;
 
 use crate::{
-    environment::{Loaded, Settings},
-    ids::ServiceName,
     manifest::{Resources, Targets},
     time::Millis,
 };
@@ -213,13 +211,6 @@ impl Policy {
             Self::Target(_) => PolicyKind::Target,
         }
     }
-}
-
-/// Returns the policy of a service of a loaded release.
-pub(crate) fn policy_of(loaded: &Loaded, service: &ServiceName, settings: &Settings) -> Policy {
-    let spec = loaded.manifest.services.get(service);
-    let own = spec.map(|service| service.targets).unwrap_or_default();
-    Policy::of(&settings.autoscaling, &own)
 }
 
 /// The resources that count as 100 % of a frontend.

@@ -4,14 +4,14 @@ use std::{borrow::Cow, fmt};
 
 use super::{
     Coverage, Decision, DecisionInput, Gate, Gates, MAX_SAMPLE_AGE, Policy, ScalingHistory,
-    ServiceSignals, Size, decide, policy_of,
+    ServiceSignals, Size, decide,
 };
 use crate::{
     State, Time,
-    environment::{Limits, Loaded, LoadedStatus},
+    environment::{Limits, Loaded, LoadedStatus, Settings},
     ids::{LoadedKey, NodeId, ServiceName},
     plan::{Observations, ingress::Ingresses},
-    rollout::{Phase, Rollout, Strategy},
+    rollout::Rollout,
     state::Group,
     time::Millis,
 };
@@ -117,7 +117,7 @@ impl<'a> Subject<'a> {
             }
         };
         let desired = promotion.map_or(Some(counted), |promotion| {
-            target_counts(promotion)?.get(service).copied()
+            promotion.target_counts()?.get(service).copied()
         });
         let mut groups = vec![state.group(key, service)];
         let mut signals = observations.signals.of(key, service).map(Cow::Borrowed);
@@ -176,15 +176,6 @@ fn refuse_unless_settled(loaded: &Loaded) -> Result<(), Unscaled> {
         LoadedStatus::Active | LoadedStatus::Running => Ok(()),
         LoadedStatus::Activating => Err(Unscaled::WarmingUp),
         _ => Err(Unscaled::Status(loaded.status.as_str())),
-    }
-}
-
-/// Returns the counts that a promotion, or its rollback, is moving towards.
-pub(crate) fn target_counts(promotion: &Rollout) -> Option<&imbl::OrdMap<ServiceName, u32>> {
-    match (&promotion.strategy, &promotion.phase) {
-        (Strategy::Roll(roll), Phase::Reverting { .. }) => Some(&roll.outgoing),
-        (Strategy::Roll(roll), _) => Some(&roll.targets),
-        (Strategy::Switch { .. }, _) => None,
     }
 }
 
@@ -263,4 +254,11 @@ fn ingresses(observations: &Observations, ingresses: &Ingresses<'_>, now: Time) 
         first: since.map(|(first, _)| first),
         complete_since: since.map(|(_, whole)| whole),
     }
+}
+
+/// Returns the policy of a service of a loaded release.
+pub(crate) fn policy_of(loaded: &Loaded, service: &ServiceName, settings: &Settings) -> Policy {
+    let spec = loaded.manifest.services.get(service);
+    let own = spec.map(|service| service.targets).unwrap_or_default();
+    Policy::of(&settings.autoscaling, &own)
 }

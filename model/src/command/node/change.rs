@@ -10,7 +10,7 @@ use fleet_wire::Wire;
 use super::{find, forget, plain};
 use crate::{
     State,
-    command::{Code, Detail, Rejection, build},
+    command::{Code, Detail, Rejection, build, checks::refuse_if_used_by_jobs},
     event::Kind,
     ids::NodeId,
     node::{Lease, Node, Role, Vote},
@@ -309,7 +309,7 @@ fn refuse_if_in_use(state: &State, node: &Node, force: bool) -> Result<(), Rejec
     let running = state.frontends_on(node.id).filter(|f| f.is_live()).count();
     let silent = node.lease == Lease::Lost || force && node.lease == Lease::Suspect;
     if running == 0 && !silent {
-        crate::command::job::refuse_if_any(state.jobs.active_on(node.id), "node")?;
+        refuse_if_used_by_jobs(state.jobs.active_on(node.id), "node")?;
     }
     if running == 0 || silent {
         return Ok(());

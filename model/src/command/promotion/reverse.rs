@@ -7,15 +7,14 @@ use crate::{
     State,
     command::{
         Code, Detail, Rejection,
-        environment::{refuse_if_destroying, refuse_if_rolling},
+        checks::{refuse_if_destroying, refuse_if_rolling},
         release, rollout,
     },
     environment::Environment,
     ids::{EnvironmentKey, ReleaseId},
     reference,
     release::{Outcome, Release},
-    rollout::Phase,
-    rollout::Rollout,
+    rollout::{Phase, Rollout},
 };
 
 /// Promotes a copy of an earlier release, so that the release history is append-only.

@@ -6,10 +6,9 @@ use super::{max_stop_time, status};
 use crate::{
     State,
     command::{
-        Advance, Rejection, base,
-        load::{change_status, set_status, touch},
-        release,
-        rollout::{move_pointer, set_phase},
+        Advance, Rejection, base, release,
+        rollout::move_pointer,
+        status::{change_status, set_phase, set_status, touch},
         system_actor,
     },
     environment::LoadedStatus,
@@ -92,7 +91,7 @@ fn settle(state: &mut State, key: &EnvironmentKey, rollout: &Rollout) -> Result<
     touch(state, key);
     let route_version = state.reroute(key);
     status(state, key, "Updating", "Running");
-    let guard = rollout.guard(state);
+    let guard = state.guard_period(rollout);
     if guard.0 > 0 {
         let message = match state.is_v2() {
             true => format!("Checking the new release for {guard}"),

@@ -133,7 +133,7 @@ fn a_departing_leader_transfers_leadership_first() {
     ] {
         let mut cluster = Cluster::of(&[""; 4]);
         let changes = cluster.change(1, go).settle();
-        assert_eq!(changes[0], "HandOver(NodeId(2))");
+        assert_eq!(changes[0], "TransferLeadership(NodeId(2))");
         assert_eq!(cluster.membership.leader, Some(NodeId(2)));
     }
 }

@@ -1,0 +1,46 @@
+//! When a certificate is renewed, and for which hosts.
+
+use std::collections::BTreeSet;
+
+use super::{MAX_NAMES, Managed, jitter_within};
+use crate::{
+    Time,
+    certificate::{Certificate, Issued},
+    time::Millis,
+};
+
+/// Returns when a certificate is renewed: after two thirds of its lifetime, plus a jitter of up to
+/// 1/24 of the lifetime. A certificate that was already old when it was stored is kept for half of
+/// its remaining time; otherwise it would be ordered again immediately.
+#[must_use]
+pub fn renewal(name: &str, issued: &Issued, stored: Time) -> Time {
+    let ends = issued.ends();
+    let life = ends.since(issued.begins);
+    let two_thirds = Millis(life.0 / 3 * 2);
+    let jitter = jitter_within(name, issued.begins, Millis(life.0 / 24));
+    let regular = issued.begins.plus(two_thirds).plus(jitter);
+    regular.max(stored.plus(Millis(ends.since(stored).0 / 2)))
+}
+
+/// Returns as many of `names` as fit in one certificate. Hosts that are already covered come first,
+/// so that a new host never displaces one.
+pub(crate) fn names_that_fit(
+    names: BTreeSet<&String>,
+    issued: Option<&Issued>,
+) -> BTreeSet<String> {
+    let has = |name: &&String| issued.is_some_and(|issued| issued.covers(name));
+    let (old, new): (Vec<_>, Vec<_>) = names.into_iter().partition(has);
+    let all = old.into_iter().chain(new);
+    all.take(MAX_NAMES).cloned().collect()
+}
+
+impl Managed {
+    /// Returns when the current content must be replaced.
+    pub(crate) fn replace_at(&self, certificate: &Certificate, issued: &Issued) -> Time {
+        match (self.needs_reissue, self.renewal_window) {
+            (true, _) => Time::default(),
+            (false, Some(window)) => window.renewal(certificate, issued),
+            (false, None) => renewal(&certificate.name, issued, certificate.uploaded),
+        }
+    }
+}

@@ -1,0 +1,53 @@
+//! Applies the planner's next step of a rollout.
+
+use super::{
+    Advance, Detail, Rejection, promotion,
+    rollout::{complete, fail, switch},
+    status::set_phase,
+};
+use crate::{
+    State,
+    ids::{EnvironmentKey, RolloutId},
+    plan::warm_up,
+    release::Outcome,
+    rollout::Phase,
+};
+
+/// From the planner: the next step of a rollout.
+pub(super) fn advance(
+    state: &mut State,
+    key: &EnvironmentKey,
+    id: RolloutId,
+    assumed: u64,
+    step: Advance,
+) -> Result<Detail, Rejection> {
+    let rollout = state
+        .rollouts
+        .get(key)
+        .filter(|rollout| rollout.id == id && rollout.revision == assumed)
+        .cloned()
+        .ok_or_else(|| Rejection::stale(format_args!("the rollout of {key}")))?;
+    let route_version = rollout.phase.route_version().unwrap_or_default();
+    match step {
+        _ if rollout.roll().is_some() => promotion::advance(state, key, &rollout, step)?,
+        Advance::Switch => {
+            let incoming = rollout.incoming_key();
+            if !incoming.is_some_and(|incoming| warm_up::of(state, &incoming).is_warm()) {
+                return Err(Rejection::stale("the warmth of the release"));
+            }
+            switch(state, key)?;
+        }
+        Advance::Confirmed => set_phase(state, key, Phase::Draining { route_version })?,
+        Advance::Drained => {
+            set_phase(state, key, Phase::Complete { route_version })?;
+            complete(state, key, &rollout);
+        }
+        Advance::Fail { reason } => fail(state, key, &rollout, &reason, Outcome::Failed)?,
+        Advance::Roll
+        | Advance::Settle
+        | Advance::Guarded
+        | Advance::Revert { .. }
+        | Advance::Reverted => return Err(Rejection::stale(format_args!("the rollout of {key}"))),
+    }
+    Ok(Detail::Done)
+}

@@ -1,0 +1,133 @@
+//! The arguments of ACME commands.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use fleet_wire::{Wire, with};
+
+use crate::{
+    Time,
+    acme::{ChallengeResponse, Method, renewal_info::RenewalWindow},
+    certificate::Issued,
+};
+
+/// A change of an ACME certificate, account or order.
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
+pub enum Change {
+    /// Obtains a certificate through ACME from now on.
+    #[wire(1)]
+    Manage(NewManaged),
+    /// From the leader: an account was registered.
+    #[wire(2)]
+    Register {
+        #[wire(1)]
+        directory: Arc<str>,
+        #[wire(2)]
+        sealed: Arc<[u8]>,
+        /// The account revision that the registration assumed.
+        #[wire(3)]
+        assumed: u64,
+    },
+    /// From the planner: an order is due.
+    #[wire(3)]
+    Begin { name: Arc<str> },
+    /// From the leader: the ACME server accepted an order.
+    #[wire(4)]
+    Place {
+        #[wire(1)]
+        name: Arc<str>,
+        #[wire(2)]
+        order: u64,
+        #[wire(flatten)]
+        placed: NewPlaced,
+    },
+    /// From the planner: all ingresses have the challenge responses, so validation may begin.
+    #[wire(5)]
+    MarkReady {
+        #[wire(1)]
+        name: Arc<str>,
+        #[wire(2)]
+        order: u64,
+    },
+    /// From the leader: the ACME server issued the certificate.
+    #[wire(6)]
+    Issue {
+        #[wire(1)]
+        name: Arc<str>,
+        #[wire(2)]
+        order: u64,
+        #[wire(3)]
+        issued: Issued,
+    },
+    /// From the leader or the planner: an order failed.
+    #[wire(7)]
+    Fail(Failed),
+    /// From the leader: the ACME server suggests another renewal window. Needs format level 2.
+    #[wire(8)]
+    SetRenewalWindow {
+        #[wire(1)]
+        name: Arc<str>,
+        /// The route version of the certificate that was queried.
+        #[wire(2)]
+        route_version: u64,
+        #[wire(3)]
+        window: RenewalWindow,
+        /// The server's `explanationURL`, or empty.
+        #[wire(4)]
+        explanation: String,
+    },
+}
+
+/// The settings of an ACME certificate.
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
+pub struct NewManaged {
+    #[wire(1)]
+    pub name: Arc<str>,
+    #[wire(2)]
+    pub directory: Arc<str>,
+    /// The contact address of the account; `None` keeps it.
+    #[wire(3)]
+    pub email: Option<String>,
+    /// The CA certificates of the account; `None` keeps them.
+    #[wire(4, with = with::wrapped)]
+    pub roots: Option<Vec<Arc<[u8]>>>,
+    /// If empty, the domains of the environments that use the certificate.
+    #[wire(5)]
+    pub domains: BTreeSet<String>,
+    #[wire(6)]
+    pub method: Method,
+    /// Replaces an existing certificate, whose content is served until the new one is issued.
+    #[wire(7)]
+    pub replace: bool,
+}
+
+/// An order as the ACME server accepted it.
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
+pub struct NewPlaced {
+    #[wire(3)]
+    pub url: String,
+    #[wire(4)]
+    pub sealed_key: Arc<[u8]>,
+    #[wire(5)]
+    pub challenges: Vec<ChallengeResponse>,
+}
+
+/// A failed order.
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
+pub struct Failed {
+    #[wire(1)]
+    pub name: Arc<str>,
+    #[wire(2)]
+    pub order: u64,
+    /// The error message.
+    #[wire(3)]
+    pub problem: String,
+    /// The `Retry-After` time of the ACME server.
+    #[wire(4)]
+    pub not_before: Option<Time>,
+    /// The server does not know the account, so the next order registers a new one.
+    #[wire(5)]
+    pub unknown_account: bool,
+    /// The hosts that failed validation.
+    #[wire(6)]
+    pub refused: BTreeSet<String>,
+}

@@ -1,0 +1,112 @@
+//! Preconditions and rejections that several commands share.
+
+use super::{Code, Rejection};
+use crate::{
+    State,
+    environment::Environment,
+    ids::{AppName, EnvironmentKey, NodeId},
+    job::Job,
+    rollout::Phase,
+};
+
+pub(super) fn refuse_if_protected(environment: &Environment, what: &str) -> Result<(), Rejection> {
+    if !environment.settings.protected {
+        return Ok(());
+    }
+    let key = &environment.key;
+    Err(Rejection::new(
+        Code::Protected,
+        format!("environment {} is protected and cannot {what}", key.name),
+    )
+    .hint(format!(
+        "fleet env protected {} OFF -a {}",
+        key.name, key.app
+    )))
+}
+
+pub(super) fn refuse_if_destroying(environment: &Environment) -> Result<(), Rejection> {
+    if !environment.destroying {
+        return Ok(());
+    }
+    let name = &environment.key.name;
+    Err(Rejection::new(
+        Code::Destroying,
+        format!("environment {name} is being destroyed"),
+    ))
+}
+
+/// An environment has one rollout at a time. The rejection names the current one and its phase.
+pub(super) fn refuse_if_rolling(state: &State, key: &EnvironmentKey) -> Result<(), Rejection> {
+    let Some(rollout) = state
+        .rollouts
+        .get(key)
+        .filter(|rollout| !rollout.phase.has_ended())
+    else {
+        return Ok(());
+    };
+    let incoming = rollout.incoming_key();
+    let what = match incoming.and_then(|incoming| state.loaded.get(&incoming)) {
+        Some(loaded) if rollout.roll().is_some() => {
+            format!("the promotion of {} ({})", loaded.release, loaded.name)
+        }
+        Some(loaded) => {
+            let label = state.stored_label(&loaded.release, &loaded.name);
+            format!("the activation of {label}")
+        }
+        None => "the deactivation".to_owned(),
+    };
+    let (app, name) = (&key.app, &key.name);
+    let cancel = format!("fleet apps cancel -e {name} -a {app}");
+    let describe = format!("fleet env describe {name} -a {app}");
+    let (doing, hint) = match rollout.phase {
+        _ if !state.is_v2() => (rollout.phase.as_str(), format!("watch it: {describe}")),
+        Phase::Guarding { until, .. } if until > state.now => (
+            "being checked",
+            format!(
+                "it ends in {}; to roll it back now: {cancel}",
+                until.since(state.now)
+            ),
+        ),
+        Phase::Warming | Phase::Rolling => (
+            "in progress",
+            format!("try again when it has ended, or stop it: {cancel}"),
+        ),
+        _ => (
+            "finishing",
+            format!("it ends by itself; to see what it waits for: {describe}"),
+        ),
+    };
+    let message = format!("{what} in environment {name} is {doing}");
+    Err(Rejection::new(Code::RolloutInProgress, message).hint(hint))
+}
+
+pub(super) fn refuse_if_deleting(state: &State, app: &AppName) -> Result<(), Rejection> {
+    if !state.is_deleting(app) {
+        return Ok(());
+    }
+    let message = format!("app {app} is being deleted");
+    Err(Rejection::new(Code::Destroying, message).hint("try again when its frontends have stopped"))
+}
+
+pub(super) fn invalid(error: crate::ids::InvalidName) -> Rejection {
+    Rejection::new(Code::InvalidName, error.to_string())
+        .hint("lowercase letters, digits and dashes, beginning with a letter")
+}
+
+/// Refuses to delete something that one of `jobs` needs.
+pub(super) fn refuse_if_used_by_jobs<'a>(
+    mut jobs: impl Iterator<Item = &'a Job>,
+    what: &str,
+) -> Result<(), Rejection> {
+    let Some(job) = jobs.next() else {
+        return Ok(());
+    };
+    let (name, key) = (job.name(), &job.spec.environment);
+    let message = format!("job {name} in {key} is using this {what}");
+    let hint = format!("wait, or stop it: fleet ps stop {name} -a {}", key.app);
+    Err(Rejection::new(Code::InUse, message).hint(hint))
+}
+
+pub(super) fn unknown_node(node: NodeId) -> Rejection {
+    Rejection::new(Code::UnknownNode, format!("there is no node {node}"))
+}

@@ -1,0 +1,444 @@
+//! Log entries and the commands that they carry.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use fleet_wire::Wire;
+
+use super::{
+    AccessChange, Advance, AutoscalingChange, BackupResult, BuildReport, CertificateChange,
+    EnvironmentOptions, GitChange, JobCommand, KeyChange, LoadResult, LogChange, NewBuild,
+    NewSession, NodeChange, Placement, Recovered, Registration, RegistryChange, Report, Rescale,
+    Restored, Scale, Step, TimerCommand, TrustChange, VariableChange,
+};
+use crate::{
+    Time,
+    backup::Schedule,
+    environment::Limits,
+    format::FormatLevel,
+    ids::{
+        AppName, BuildId, Digest, EnvironmentKey, FrontendId, LoadedKey, NodeId, RequestId,
+        RolloutId, ServiceName,
+    },
+    node::{Facts, Lease},
+    time::Millis,
+};
+
+/// A committed command with its log metadata.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Entry {
+    pub index: u64,
+    /// Stamped by the leader that proposed it.
+    pub time: Time,
+    /// `None` for system commands, which carry the revision that they assume instead.
+    pub request: Option<RequestId>,
+    /// The user; `fleet` for system commands.
+    pub actor: Arc<str>,
+    pub command: Command,
+}
+
+/// A change of the state.
+///
+/// A `reference` is the text that the user typed. It is resolved against the committed state, so
+/// all nodes resolve it in the same way.
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
+pub enum Command {
+    // Cluster and nodes.
+    #[wire(10)]
+    InitCluster {
+        #[wire(1)]
+        id: String,
+        #[wire(2)]
+        name: String,
+        #[wire(3)]
+        domain: String,
+    },
+    /// The first command of a log that is restored from a backup.
+    #[wire(200)]
+    RestoreCluster(Restored),
+    /// The first command of a log that is recovered from a single control node.
+    #[wire(201)]
+    RecoverCluster(Recovered),
+    #[wire(700)]
+    RaiseFormatLevel {
+        #[wire(1)]
+        level: FormatLevel,
+        /// The control nodes that confirmed that they support it.
+        #[wire(2)]
+        confirmed: BTreeSet<NodeId>,
+    },
+    /// `None` disables scheduled backups.
+    #[wire(202)]
+    SetBackupSchedule {
+        #[wire(1)]
+        schedule: Option<Schedule>,
+    },
+    /// From the leader: the result of a scheduled backup.
+    #[wire(203)]
+    RecordBackup {
+        #[wire(1)]
+        node: NodeId,
+        #[wire(2)]
+        at: Time,
+        #[wire(flatten)]
+        result: BackupResult,
+    },
+    #[wire(11)]
+    RegisterNode(Registration),
+    #[wire(160)]
+    ChangeNode {
+        #[wire(1)]
+        node: NodeId,
+        #[wire(flatten)]
+        change: NodeChange,
+    },
+    /// From the planner: a lease expired, or a worker reconnected.
+    #[wire(14)]
+    MarkNode {
+        #[wire(1)]
+        node: NodeId,
+        #[wire(2)]
+        from: Lease,
+        #[wire(3)]
+        to: Lease,
+        /// The node revision that the plan assumed.
+        #[wire(80)]
+        assumed: u64,
+    },
+    /// From a worker, when it connects.
+    #[wire(15)]
+    RecordFacts {
+        #[wire(1)]
+        node: NodeId,
+        #[wire(2)]
+        facts: Facts,
+    },
+    /// Authorities, join tokens and node certificates. Large commands are boxed.
+    #[wire(140)]
+    Trust(Box<TrustChange>),
+    /// The TLS certificates of the ingress.
+    #[wire(400)]
+    Certificate(Box<CertificateChange>),
+    /// Whitelists and request limits.
+    #[wire(500)]
+    Access(Box<AccessChange>),
+    #[wire(1120)]
+    Key(KeyChange),
+    #[wire(600)]
+    SetRegistry(RegistryChange),
+    #[wire(601)]
+    RemoveRegistry { server: String },
+    #[wire(1000)]
+    Logs(Box<LogChange>),
+
+    // Apps, builds.
+    #[wire(20)]
+    CreateApp {
+        #[wire(1)]
+        name: String,
+    },
+    #[wire(21)]
+    DeleteApp {
+        #[wire(1)]
+        app: AppName,
+    },
+    #[wire(26)]
+    SetLocked {
+        #[wire(1)]
+        app: AppName,
+        #[wire(2)]
+        on: bool,
+    },
+    #[wire(22)]
+    SetDefaultEnvironment {
+        #[wire(1)]
+        environment: EnvironmentKey,
+    },
+    #[wire(23)]
+    CreateBuild(NewBuild),
+    #[wire(1140)]
+    Git(#[wire(1)] AppName, #[wire(flatten)] Box<GitChange>),
+    /// A control node verified its copy.
+    #[wire(24)]
+    RecordCopy {
+        #[wire(1)]
+        digest: Digest,
+        #[wire(2)]
+        node: NodeId,
+    },
+    #[wire(25)]
+    DestroyBuild {
+        #[wire(1)]
+        app: AppName,
+        #[wire(2)]
+        reference: String,
+    },
+    /// From the planner: assigns a build step to a worker.
+    #[wire(27)]
+    AssignBuild {
+        #[wire(1)]
+        build: BuildId,
+        #[wire(2)]
+        assumed: u64,
+        #[wire(3)]
+        node: NodeId,
+    },
+    /// From the planner: a build step timed out or lost too many workers.
+    #[wire(28)]
+    FailBuild {
+        #[wire(1)]
+        build: BuildId,
+        #[wire(2)]
+        assumed: u64,
+        #[wire(3)]
+        reason: String,
+    },
+    /// From a worker: the step of a build has ended.
+    #[wire(29)]
+    ReportBuild(BuildReport),
+
+    // Environments.
+    #[wire(30)]
+    CreateEnvironment {
+        #[wire(1)]
+        app: AppName,
+        #[wire(2)]
+        name: String,
+        #[wire(flatten)]
+        options: EnvironmentOptions,
+    },
+    #[wire(31)]
+    DestroyEnvironment {
+        #[wire(1)]
+        environment: EnvironmentKey,
+    },
+    #[wire(32)]
+    SetLimits {
+        #[wire(1)]
+        environment: EnvironmentKey,
+        #[wire(2)]
+        limits: Limits,
+    },
+    #[wire(300)]
+    SetAutoscaling {
+        #[wire(1)]
+        environment: EnvironmentKey,
+        #[wire(flatten)]
+        change: AutoscalingChange,
+    },
+    #[wire(33)]
+    SetDesired {
+        #[wire(1)]
+        environment: EnvironmentKey,
+        #[wire(2)]
+        reference: Option<String>,
+        #[wire(3)]
+        count: u32,
+    },
+    #[wire(34)]
+    SetProtected {
+        #[wire(1)]
+        environment: EnvironmentKey,
+        #[wire(2)]
+        on: bool,
+    },
+    #[wire(35)]
+    SetRecycling {
+        #[wire(1)]
+        environment: EnvironmentKey,
+        #[wire(2)]
+        on: bool,
+    },
+    #[wire(36)]
+    SetMaintenance {
+        #[wire(1)]
+        environment: EnvironmentKey,
+        #[wire(2)]
+        on: bool,
+    },
+    #[wire(38)]
+    SetGuard {
+        #[wire(1)]
+        environment: EnvironmentKey,
+        #[wire(2)]
+        guard: Millis,
+    },
+    #[wire(37)]
+    SetVariables {
+        #[wire(1)]
+        environment: EnvironmentKey,
+        #[wire(flatten)]
+        change: VariableChange,
+    },
+    /// Selects the variables whose values are hidden on a terminal.
+    #[wire(39)]
+    SetMasked {
+        #[wire(1)]
+        environment: EnvironmentKey,
+        #[wire(2)]
+        set: BTreeSet<Arc<str>>,
+        #[wire(3)]
+        unset: BTreeSet<Arc<str>>,
+    },
+    /// Sets the count and resources of a service manually.
+    #[wire(70)]
+    Scale(Scale),
+    #[wire(1060)]
+    RecordSession(NewSession),
+    /// Replaces every frontend of the active release, or of one service of it.
+    #[wire(71)]
+    Restart {
+        #[wire(1)]
+        environment: EnvironmentKey,
+        #[wire(2)]
+        service: Option<String>,
+    },
+    #[wire(1100)]
+    Timer(TimerCommand),
+
+    // Releases in environments.
+    #[wire(40)]
+    Load {
+        #[wire(1)]
+        environment: EnvironmentKey,
+        #[wire(2)]
+        reference: String,
+    },
+    #[wire(41)]
+    Activate {
+        #[wire(1)]
+        environment: EnvironmentKey,
+        #[wire(2)]
+        reference: String,
+        #[wire(3)]
+        now: bool,
+    },
+    #[wire(42)]
+    Deactivate {
+        #[wire(1)]
+        environment: EnvironmentKey,
+    },
+    #[wire(43)]
+    Unload {
+        #[wire(1)]
+        environment: EnvironmentKey,
+        #[wire(2)]
+        reference: String,
+    },
+
+    /// Replaces the frontends of the active release with those of another in a rolling update.
+    #[wire(44)]
+    Promote {
+        #[wire(1)]
+        environment: EnvironmentKey,
+        /// `None`: the active release with the pending changes.
+        #[wire(2)]
+        reference: Option<String>,
+        /// If the release is already active, restarts its frontends.
+        #[wire(3)]
+        force: bool,
+    },
+    /// Promotes a copy of an earlier release.
+    #[wire(45)]
+    Rollback {
+        #[wire(1)]
+        environment: EnvironmentKey,
+        /// `None`: the last one that was active and healthy.
+        #[wire(2)]
+        reference: Option<String>,
+    },
+    /// Creates a release with the build of one release and the variables of another.
+    #[wire(46)]
+    CreateFrom {
+        #[wire(1)]
+        environment: EnvironmentKey,
+        #[wire(2)]
+        build_from: String,
+        #[wire(3)]
+        variables_from: String,
+    },
+    #[wire(47)]
+    CancelRollout {
+        #[wire(1)]
+        environment: EnvironmentKey,
+    },
+
+    #[wire(1080)]
+    Job(Box<JobCommand>),
+
+    // From the planner; each item carries the revision it assumed.
+    #[wire(50)]
+    Place(#[wire(1)] Vec<Placement>),
+    #[wire(51)]
+    Step(#[wire(1)] Vec<Step>),
+    #[wire(52)]
+    SettleLoaded {
+        #[wire(1)]
+        loaded: LoadedKey,
+        #[wire(2)]
+        assumed: u64,
+        #[wire(flatten)]
+        verdict: LoadResult,
+    },
+    #[wire(53)]
+    AdvanceRollout {
+        #[wire(1)]
+        environment: EnvironmentKey,
+        #[wire(2)]
+        rollout: RolloutId,
+        #[wire(3)]
+        assumed: u64,
+        #[wire(flatten)]
+        step: Advance,
+    },
+    #[wire(54)]
+    RemoveEnvironment {
+        #[wire(1)]
+        environment: EnvironmentKey,
+        #[wire(2)]
+        assumed: u64,
+    },
+    /// Moves a frontend to rebalance its service.
+    #[wire(161)]
+    Move {
+        #[wire(1)]
+        frontend: FrontendId,
+        #[wire(2)]
+        assumed: u64,
+    },
+    /// Steps cluster time. Running timeouts keep their remaining time.
+    #[wire(710)]
+    SetClock {
+        #[wire(1)]
+        to: Time,
+    },
+    /// Sets the rate limit of rebalancing.
+    #[wire(162)]
+    SetRebalanceRate {
+        #[wire(1)]
+        per_minute: u32,
+    },
+    /// Sets the count of an agent service to the number of nodes that it can run on.
+    #[wire(55)]
+    Recount {
+        #[wire(1)]
+        loaded: LoadedKey,
+        #[wire(2)]
+        assumed: u64,
+        #[wire(3)]
+        service: ServiceName,
+        #[wire(4)]
+        count: u32,
+    },
+    /// Records autoscaling decisions.
+    #[wire(301)]
+    Rescale(#[wire(1)] Vec<Rescale>),
+
+    // From workers.
+    #[wire(60)]
+    Observe {
+        #[wire(1)]
+        node: NodeId,
+        #[wire(2)]
+        reports: Vec<Report>,
+    },
+}

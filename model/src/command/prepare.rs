@@ -1,0 +1,195 @@
+//! Prepares a release to run: its manifest, name and initial counts.
+
+use std::sync::Arc;
+
+use super::{Code, Rejection, release};
+use crate::{
+    State,
+    build::Build,
+    environment::{Environment, Loaded, LoadedStatus, Slot},
+    format::FormatLevel,
+    ids::{EnvironmentKey, ReleaseId, ServiceName},
+    manifest::{Manifest, Service},
+    plan::placement,
+    reference,
+    release::Release,
+};
+
+type Slots = imbl::OrdMap<(ServiceName, u32), Slot>;
+
+/// Returns the release with this build and the environment's current variables. It is created only
+/// if no such release exists.
+pub(super) fn release_of(
+    state: &mut State,
+    environment: &Environment,
+    build: &Build,
+    actor: &Arc<str>,
+) -> ReleaseId {
+    let existing = state
+        .releases
+        .values()
+        .filter(|release| {
+            release.environment == environment.key
+                && release.build.as_ref() == Some(&build.id)
+                && release.variables == environment.variables
+        })
+        .max_by_key(|release| (release.created, release.id.clone()));
+    if let Some(release) = existing {
+        return release.id.clone();
+    }
+    let description = super::build::describe(&build.name, &build.message);
+    let variables = environment.variables.clone();
+    release::make(
+        state,
+        &environment.key,
+        Some(build.id.clone()),
+        variables,
+        description,
+        actor,
+    )
+}
+
+/// Returns the entry for a release that is not loaded yet, without counts.
+pub(super) fn prepare(
+    state: &State,
+    environment: &Environment,
+    id: &ReleaseId,
+) -> Result<Loaded, Rejection> {
+    let release = state
+        .releases
+        .get(id)
+        .ok_or_else(|| Rejection::stale("the release"))?;
+    let build = release
+        .build
+        .as_ref()
+        .and_then(|build| state.builds.get(build))
+        .ok_or_else(|| {
+            Rejection::new(
+                Code::BuildNotAvailable,
+                format!("release {id} has no build to run"),
+            )
+            .hint(format!(
+                "create one: fleet release create OBJECT -a {}",
+                environment.key.app
+            ))
+        })?;
+    reference::available(build)?;
+    let label = state.stored_label(id, id);
+    let manifest = manifest_of(build, release, &label, state.format_level())?;
+    Ok(Loaded {
+        release: id.clone(),
+        build: build.id.clone(),
+        name: free_name(state, &environment.key, &build.name),
+        status: LoadedStatus::Loading,
+        loaded: state.now,
+        updated: state.now,
+        since: state.now,
+        manifest: Arc::new(manifest),
+        variables: release.variables.clone(),
+        desired: imbl::OrdMap::new(),
+        slots: imbl::OrdMap::new(),
+        failures: 0,
+        restarts: imbl::OrdMap::new(),
+        scaling: imbl::OrdMap::new(),
+        revision: state.index,
+    })
+}
+
+/// Returns the interpolated manifest of a release, or rejects a release that cannot run.
+fn manifest_of(
+    build: &Build,
+    release: &Release,
+    label: &str,
+    level: FormatLevel,
+) -> Result<Manifest, Rejection> {
+    if level == FormatLevel::V1
+        && build.images.is_empty()
+        && let Some(message) = build.manifest.unsupported_service_at_v1()
+    {
+        return Err(Rejection::new(Code::Unsupported, message));
+    }
+    // Builds of stored format 1 may name an image or a Dockerfile, and have no images.
+    for (name, service) in &build.manifest.services {
+        let needs_image = service.image.is_some() || service.command.is_none();
+        if needs_image && build.image_of(name).is_none() {
+            let message = format!("build {} has no image for service {name}", build.name);
+            return Err(
+                Rejection::new(Code::Unsupported, message).hint("build it again: fleet build")
+            );
+        }
+    }
+    if level > FormatLevel::V1 && !build.manifest.v1_timers.is_empty() {
+        let message = format!(
+            "build {} has timers, but was made by fleet 0.1.0",
+            build.name
+        );
+        return Err(Rejection::new(Code::Unsupported, message).hint("build it again: fleet build"));
+    }
+    if let Some(message) = build.manifest.unsupported() {
+        return Err(Rejection::new(Code::Unsupported, message));
+    }
+    let missing = build.manifest.missing(&release.variables);
+    if let Some(first) = missing.first() {
+        let key = &release.environment;
+        let names = missing.join(", ");
+        return Err(Rejection::new(
+            Code::MissingVariables,
+            format!(
+                "release {} needs variables that are not set: {names}",
+                label
+            ),
+        )
+        .hint(format!(
+            "set them: fleet env set {first}=VALUE -a {} -e {}",
+            key.app, key.name
+        ))
+        .candidates(missing.iter().map(ToString::to_string).collect()));
+    }
+    build
+        .manifest
+        .interpolate(&release.variables)
+        .map_err(|message| Rejection::new(Code::InvalidValue, message))
+}
+
+/// `8ef9d2f`, or `8ef9d2f-2` and so on while that is taken in this environment.
+fn free_name(state: &State, key: &EnvironmentKey, build: &str) -> String {
+    let taken = |name: &str| state.loaded_in(key).any(|(_, loaded)| loaded.name == name);
+    std::iter::once(build.to_owned())
+        .chain((2_u32..).map(|number| format!("{build}-{number}")))
+        .find(|name| !taken(name))
+        .unwrap_or_else(|| build.to_owned())
+}
+
+/// Clears the failures of slots. Incarnations are kept, because a frontend of the previous attempt
+/// may still be stopping.
+pub(super) fn without_failures(slots: &Slots) -> Slots {
+    let forget_failures = |slot: &Slot| Slot {
+        incarnation: slot.incarnation,
+        ..Slot::default()
+    };
+    slots
+        .iter()
+        .map(|(key, slot)| (key.clone(), forget_failures(slot)))
+        .collect()
+}
+
+/// Returns the initial counts of a release.
+pub(super) fn first_counts(
+    state: &State,
+    loaded: &Loaded,
+    environment: &Environment,
+) -> imbl::OrdMap<ServiceName, u32> {
+    let count = |name: &ServiceName, service: &Service| {
+        if service.agent {
+            return placement::agents(state, loaded, name);
+        }
+        let bounds = loaded.bounds(name, &environment.settings);
+        bounds.clamp(service.scale.map_or(bounds.min, |scale| scale.count))
+    };
+    loaded
+        .manifest
+        .services
+        .iter()
+        .map(|(name, service)| (name.clone(), count(name, service)))
+        .collect()
+}

@@ -1,0 +1,269 @@
+//! Releases that are loaded into an environment.
+
+use std::sync::Arc;
+
+use fleet_wire::Wire;
+use imbl::OrdMap;
+
+use super::{Limits, MAX_FRONTENDS, Settings};
+use crate::{
+    Time,
+    ids::{BuildId, ReleaseId, ServiceName},
+    manifest::{Manifest, Resources},
+    release::Variables,
+    scaling::ScalingHistory,
+};
+
+/// A release that is loaded into an environment and has frontends there.
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
+#[wire(finish = count_failures)]
+pub struct Loaded {
+    #[wire(1, with = release_in_key)]
+    pub release: ReleaseId,
+    #[wire(2)]
+    pub build: BuildId,
+    /// Its name in this environment, a DNS label: the build's name, with a suffix such as `-2` if
+    /// that is taken.
+    #[wire(3)]
+    pub name: String,
+    #[wire(4)]
+    pub status: LoadedStatus,
+    #[wire(5)]
+    pub loaded: Time,
+    #[wire(6)]
+    pub updated: Time,
+    /// When `status` began.
+    #[wire(7)]
+    pub since: Time,
+    #[wire(8)]
+    pub manifest: Arc<Manifest>,
+    #[wire(9)]
+    pub variables: Variables,
+    /// The desired count of each service.
+    #[wire(10)]
+    pub desired: OrdMap<ServiceName, u32>,
+    #[wire(11, with = slot_list)]
+    pub slots: OrdMap<(ServiceName, u32), Slot>,
+    /// The sum of [`Slot::failures`], cached to avoid a scan of `slots`.
+    #[wire(skip)]
+    pub failures: u32,
+    /// For each restarted service: frontends placed before this time must be replaced.
+    #[wire(13)]
+    pub restarts: OrdMap<ServiceName, Time>,
+    /// The scaling history of each service.
+    #[wire(300)]
+    pub scaling: OrdMap<ServiceName, ScalingHistory>,
+    /// Log index of the last change of `status` or `desired`.
+    #[wire(12)]
+    pub revision: u64,
+}
+
+fn count_failures(mut loaded: Loaded) -> fleet_wire::Result<Loaded> {
+    let failures = loaded.slots.values().map(|slot| slot.failures);
+    loaded.failures = failures.fold(0, u32::saturating_add);
+    Ok(loaded)
+}
+
+/// In a snapshot, field 1 is the key of the loaded release, which contains the release id.
+mod release_in_key {
+    use fleet_wire::{Field, Fields, Result, Writer};
+
+    use crate::ids::{LoadedKey, ReleaseId};
+
+    pub(super) fn write(_: &ReleaseId, _: u32, _: &mut Writer) {}
+
+    pub(super) fn read(number: u32, fields: &Fields<'_>) -> Result<ReleaseId> {
+        Ok(LoadedKey::read_field(number, fields)?.release)
+    }
+}
+
+/// Encodes each slot as one message, with the service as field 1 and the number as field 2.
+mod slot_list {
+    use fleet_wire::{Fields, Raw, Result, Wire, Writer};
+
+    use super::{OrdMap, ServiceName, Slot};
+
+    type Slots = OrdMap<(ServiceName, u32), Slot>;
+
+    pub(super) fn write(slots: &Slots, number: u32, out: &mut Writer) {
+        for (key, slot) in slots {
+            out.message(number, |out| {
+                key.write_fields(out);
+                slot.write_fields(out);
+            });
+        }
+    }
+
+    pub(super) fn read(number: u32, fields: &Fields<'_>) -> Result<Slots> {
+        let entry = |raw: Raw<'_>| {
+            let entry = raw.message()?;
+            Ok((
+                <(ServiceName, u32)>::read_fields(&entry)?,
+                Slot::read_fields(&entry)?,
+            ))
+        };
+        fields.all(number).map(entry).collect()
+    }
+}
+
+/// The history of a slot across the frontends that occupied it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Wire)]
+pub struct Slot {
+    /// The incarnation of its newest frontend, counted from 1.
+    #[wire(3)]
+    pub incarnation: u64,
+    /// The number of consecutive failures.
+    #[wire(4)]
+    pub failures: u32,
+    #[wire(5)]
+    pub last_failure: Option<Failure>,
+}
+
+/// The last failure of a frontend in a slot.
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
+pub struct Failure {
+    #[wire(1)]
+    pub at: Time,
+    #[wire(2)]
+    pub reason: String,
+    /// The last lines it wrote.
+    #[wire(3)]
+    pub output: Vec<String>,
+}
+
+/// The status of a loaded release. [`LoadedStatus::may_become`] defines the transitions.
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
+pub enum LoadedStatus {
+    #[wire(1)]
+    Loading,
+    #[wire(2)]
+    Running,
+    #[wire(3)]
+    Activating,
+    #[wire(4)]
+    Active,
+    /// No longer active, but an ingress may still send to it or requests are in flight.
+    #[wire(5)]
+    Deactivating,
+    #[wire(6)]
+    Unloading,
+    #[wire(7)]
+    Failed { reason: String },
+}
+
+impl LoadedStatus {
+    /// Returns the name that the CLI prints.
+    #[must_use]
+    pub fn as_str(&self) -> &'static str {
+        match self {
+            Self::Loading => "LOADING",
+            Self::Running => "RUNNING",
+            Self::Activating => "ACTIVATING",
+            Self::Active => "ACTIVE",
+            Self::Deactivating => "DEACTIVATING",
+            Self::Unloading => "UNLOADING",
+            Self::Failed { .. } => "FAILED",
+        }
+    }
+
+    /// The transition table.
+    #[must_use]
+    pub fn may_become(&self, next: &Self) -> bool {
+        use LoadedStatus::{Activating, Active, Deactivating, Failed, Loading, Running, Unloading};
+        matches!(
+            (self, next),
+            (Loading, Running | Activating | Failed { .. })
+                | (Running, Activating | Active)
+                | (Activating, Active | Running)
+                // A promotion is being rolled back.
+                | (Activating, Deactivating)
+                | (Active, Deactivating)
+                // Activated again while its last requests were still in flight.
+                | (Deactivating, Running | Activating | Active)
+                // The first release of an environment failed, so there is nothing to roll back to.
+                | (Deactivating, Failed { .. })
+                | (Failed { .. } | Unloading, Loading | Activating)
+                | (Loading | Running | Deactivating | Failed { .. }, Unloading)
+        )
+    }
+
+    /// Whether its frontends should run.
+    #[must_use]
+    pub fn wants_frontends(&self) -> bool {
+        !matches!(self, Self::Unloading | Self::Failed { .. })
+    }
+}
+
+impl Loaded {
+    /// Returns the bounds of a service's count: from `scale`, else the manifest, else the
+    /// environment.
+    #[must_use]
+    pub fn bounds(&self, service: &ServiceName, settings: &Settings) -> Limits {
+        let spec = self.manifest.services.get(service);
+        if spec.is_some_and(|service| service.agent) {
+            // The number of workers determines the count.
+            return Limits {
+                min: 0,
+                max: MAX_FRONTENDS,
+            };
+        }
+        let own = match spec.and_then(|service| service.scale) {
+            Some(scale) => Limits {
+                min: scale.min,
+                max: scale.max,
+            },
+            None => settings.limits,
+        };
+        let manual = settings.scale.get(service).copied().unwrap_or_default();
+        let min = manual.min.unwrap_or(own.min);
+        Limits {
+            min,
+            max: manual.max.unwrap_or(own.max).max(min),
+        }
+    }
+
+    /// Returns the resource limits of each frontend: from `scale`, else the manifest. The CPU value
+    /// of `scale` is a limit only if the manifest has a CPU limit.
+    #[must_use]
+    pub fn limits(&self, service: &ServiceName, settings: &Settings) -> Resources {
+        let spec = self.manifest.services.get(service);
+        let own = spec.map(|service| service.limits).unwrap_or_default();
+        let manual = settings.scale.get(service).copied().unwrap_or_default();
+        Resources {
+            cpu_millicores: own
+                .cpu_millicores
+                .map(|cpu| manual.cpu_millicores.unwrap_or(cpu)),
+            memory_bytes: manual.memory_bytes.or(own.memory_bytes),
+        }
+    }
+
+    /// Returns the resource requests of each frontend: from `scale`, else the manifest.
+    #[must_use]
+    pub fn requests(&self, service: &ServiceName, settings: &Settings) -> Resources {
+        let spec = self.manifest.services.get(service);
+        let own = spec.map(|service| service.requests).unwrap_or_default();
+        let manual = settings.scale.get(service).copied().unwrap_or_default();
+        Resources {
+            cpu_millicores: manual.cpu_millicores.or(own.cpu_millicores),
+            memory_bytes: manual.memory_bytes.or(own.memory_bytes),
+        }
+    }
+
+    /// Whether a service can be autoscaled: it is not an agent, and its minimum is below its
+    /// maximum.
+    #[must_use]
+    pub fn is_elastic(&self, service: &ServiceName, settings: &Settings) -> bool {
+        let Limits { min, max } = self.bounds(service, settings);
+        let spec = self.manifest.services.get(service);
+        min < max && spec.is_some_and(|service| !service.agent)
+    }
+
+    /// Whether the service uses the environment's bounds because its manifest has no `scale`.
+    #[must_use]
+    pub fn scaled_by_environment(&self, service: &ServiceName) -> bool {
+        self.manifest
+            .services
+            .get(service)
+            .is_some_and(|s| s.scale.is_none())
+    }
+}

@@ -1,0 +1,23 @@
+//! Queries about rebalancing.
+
+use crate::{
+    State,
+    balance::SETTLE_TIME,
+    frontend::{Desired, Frontend},
+};
+
+impl State {
+    /// Whether rebalancing is moving this frontend. A rollout in its environment suspends the move.
+    #[must_use]
+    pub fn is_moving(&self, frontend: &Frontend) -> bool {
+        self.balance.moving == Some(frontend.id)
+            && frontend.desired == Desired::Run
+            && !self.is_rolling(&frontend.loaded.environment)
+    }
+
+    /// Postpones rebalancing after a node has become available.
+    pub(crate) fn settle_balance(&mut self) {
+        let settled = self.now.plus(SETTLE_TIME);
+        self.balance.not_before = self.balance.not_before.max(settled);
+    }
+}

@@ -1,0 +1,17 @@
+//! Queries about the format level.
+
+use crate::{State, format::FormatLevel};
+
+impl State {
+    /// The level of the cluster. Every control node supports it, and it never decreases.
+    #[must_use]
+    pub fn format_level(&self) -> FormatLevel {
+        self.format
+    }
+
+    /// Whether behaviour that 0.1.0 does not have is in effect.
+    #[must_use]
+    pub fn is_v2(&self) -> bool {
+        self.format >= FormatLevel::V2
+    }
+}

@@ -1,0 +1,26 @@
+//! Queries about Git repositories.
+
+use crate::{
+    State,
+    git::{BranchName, Repository},
+    ids::{AppName, EnvironmentKey},
+};
+
+impl State {
+    /// Empty for an app that has never used Git.
+    #[must_use]
+    pub fn repository(&self, app: &AppName) -> Repository {
+        self.repositories.get(app).cloned().unwrap_or_default()
+    }
+
+    /// The environments that get a release of each commit of a branch.
+    #[must_use]
+    pub fn tracking(&self, app: &AppName, branch: &BranchName) -> Vec<EnvironmentKey> {
+        let trackers = self.repository(app).trackers;
+        self.environments_of(app)
+            .filter(|environment| !environment.destroying)
+            .map(|environment| environment.key.clone())
+            .filter(|key| trackers.get(&key.name).is_some_and(|t| t.branch == *branch))
+            .collect()
+    }
+}

@@ -1,0 +1,23 @@
+//! Queries about rollouts.
+
+use crate::{State, ids::EnvironmentKey, rollout::Rollout, time::Millis};
+
+impl State {
+    /// Whether a rollout is in progress in an environment.
+    #[must_use]
+    pub fn is_rolling(&self, environment: &EnvironmentKey) -> bool {
+        let rollout = self.rollouts.get(environment);
+        rollout.is_some_and(|rollout| !rollout.phase.has_ended())
+    }
+
+    /// Returns the guard period of a promotion. It is zero for a first or known good release.
+    #[must_use]
+    pub fn guard_period(&self, rollout: &Rollout) -> Millis {
+        let guarded =
+            rollout.outgoing.is_some() && rollout.roll().is_some_and(|roll| !roll.known_good);
+        let environment = self.environments.get(&rollout.environment);
+        environment
+            .filter(|_| guarded)
+            .map_or(Millis(0), |environment| environment.settings.guard)
+    }
+}

@@ -29,12 +29,12 @@ pub(super) async fn init(
 ) -> Result<Arc<Node>, MembershipError> {
     let _lock = agent.membership_lock.lock().await;
     let settings = &agent.settings;
-    let or = |given: &str, default: &str| match given {
+    let or_default = |given: &str, default: &str| match given {
         "" => default.to_owned(),
         given => given.to_owned(),
     };
-    let name = or(name, &settings.name);
-    let domain = or(domain, &settings.domain);
+    let name = or_default(name, &settings.name);
+    let domain = or_default(domain, &settings.domain);
     let domain = check::cluster_domain(&domain).map_err(|_| MembershipError::Domain(domain))?;
     if let Some(node) = agent.node.borrow().clone() {
         let same = node.identity.node_id == FIRST_NODE
@@ -64,41 +64,41 @@ pub(super) async fn init(
         log_epoch: 0,
     };
     let control = vec![settings.advertise.clone()];
-    let (certified, authority) = create_credentials(agent, &identity, &ClusterKey::generate())?;
+    let (certificate, authority) = create_credentials(agent, &identity, &ClusterKey::generate())?;
     become_member(
         agent,
         identity,
-        &certified,
+        &certificate,
         &[authority.certificate().clone()],
         control,
         FirstStart::Bootstrap,
     )
 }
 
-/// Generates the cluster's CA, this node's certificate and the operator token, and stores `seal` as
-/// the cluster key. The CA key is written encrypted; the control process later moves it into the
+/// Generates the CA, this node's certificate and the operator token, and stores them with
+/// `cluster_key`. The CA key is written encrypted; the control process later moves it into the
 /// replicated state.
 pub(super) fn create_credentials(
     agent: &Agent,
     identity: &Identity,
-    seal: &ClusterKey,
+    cluster_key: &ClusterKey,
 ) -> Result<(CertificateWithKey, Authority), MembershipError> {
     let now = SystemTime::now();
     let authority = Authority::generate(&identity.cluster_id, now)?;
     let key = NodeKey::generate().map_err(fleet_trust::AuthorityError::from)?;
     let roles = identity.roles.iter().cloned();
     let signed = authority.sign(identity.node_id, roles, &key.public(), now)?;
-    let sealed_key = seal.seal(AUTHORITY_KEY, &authority.to_pkcs8());
-    write_cluster_key(&agent.paths, seal)?;
+    let sealed_key = cluster_key.seal(AUTHORITY_KEY, &authority.to_pkcs8());
+    write_cluster_key(&agent.paths, cluster_key)?;
     write_operator_token(&agent.paths, &operator_token())?;
     InitialAuthority::new(authority.certificate(), &sealed_key).write(&agent.paths)?;
-    let certified = CertificateWithKey {
+    let certificate = CertificateWithKey {
         certificate: signed.certificate,
         key,
         begins: signed.begins,
         expires: signed.expires,
     };
-    Ok((certified, authority))
+    Ok((certificate, authority))
 }
 
 /// 256 random bits.

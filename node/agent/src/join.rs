@@ -118,11 +118,11 @@ pub(super) async fn join(
     if control.is_empty() {
         control = addresses;
     }
-    let certified = CertificateWithKey::from_wire(certificate, key);
+    let certificate = CertificateWithKey::from_wire(certificate, key);
     let node = become_member(
         agent,
         identity,
-        &certified,
+        &certificate,
         &authorities,
         control,
         FirstStart::Join,
@@ -137,8 +137,8 @@ pub(super) async fn join(
 fn store_secrets(agent: &Agent, response: &wire::RegisterResponse) -> Result<(), MembershipError> {
     if !response.cluster_key.is_empty() {
         let damaged = |_| MembershipError::NoCertificate;
-        let seal = fleet_trust::ClusterKey::parse(&response.cluster_key).map_err(damaged)?;
-        trust::write_cluster_key(&agent.paths, &seal)?;
+        let cluster_key = fleet_trust::ClusterKey::parse(&response.cluster_key).map_err(damaged)?;
+        trust::write_cluster_key(&agent.paths, &cluster_key)?;
     }
     if !response.operator_token.is_empty() {
         trust::write_operator_token(&agent.paths, &response.operator_token)?;

@@ -95,9 +95,9 @@ async fn stop_frontends(agent: &Agent) -> Result<(), MembershipError> {
 }
 
 /// Deletes the identity last, so that an interrupted call can be repeated.
-fn delete_data(paths: &Paths, generation: u64) -> Result<(), MembershipError> {
+fn delete_data(paths: &Paths, log_epoch: u64) -> Result<(), MembershipError> {
     // A restore or recovery leaves the logs of earlier epochs behind.
-    let logs = (0..=generation).flat_map(|g| [paths.raft_of(g), paths.snapshots_of(g)]);
+    let logs = (0..=log_epoch).flat_map(|e| [paths.raft_of(e), paths.snapshots_of(e)]);
     for directory in logs.chain([paths.blobs(), paths.git(), paths.worker(), paths.trust()]) {
         remove(&directory, |path| std::fs::remove_dir_all(path))?;
     }

@@ -206,7 +206,7 @@ impl Local for Service {
                 .map(|(id, address)| format!("{id} at {address}"))
                 .collect(),
             set_aside: recovered
-                .set_aside
+                .old_directories
                 .iter()
                 .map(|path| path.display().to_string())
                 .collect(),
@@ -292,8 +292,10 @@ async fn wait_ready(node: &Node) {
 /// Returns the fingerprints of the trusted CAs.
 fn authorities(node: &Node) -> Vec<String> {
     let credentials = node.trust.credentials();
-    let prints = credentials.authorities().iter().map(Fingerprint::of);
-    prints.map(|print| print.to_string()).collect()
+    let fingerprints = credentials.authorities().iter().map(Fingerprint::of);
+    fingerprints
+        .map(|fingerprint| fingerprint.to_string())
+        .collect()
 }
 
 fn expires(node: &Node) -> Option<v1::Instant> {

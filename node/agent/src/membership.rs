@@ -89,14 +89,14 @@ fn quorum(answering: &[String], voters: usize) -> String {
 pub(super) fn become_member(
     agent: &Agent,
     identity: Identity,
-    certified: &CertificateWithKey,
+    certificate: &CertificateWithKey,
     authorities: &[CertificateDer<'static>],
     control: Vec<Endpoint>,
     first_start: FirstStart,
 ) -> Result<Arc<Node>, MembershipError> {
     let paths = &agent.paths;
     write_authorities(paths, authorities)?;
-    certified.write(paths)?;
+    certificate.write(paths)?;
     Peers { control }
         .write(paths)
         .map_err(MembershipError::Peers)?;

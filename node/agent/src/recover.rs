@@ -24,7 +24,7 @@ pub(super) struct Recovered {
     pub(super) damage: Option<Damage>,
     /// The voters that are no longer members.
     pub(super) removed: Vec<(u64, String)>,
-    pub(super) set_aside: Vec<std::path::PathBuf>,
+    pub(super) old_directories: Vec<std::path::PathBuf>,
 }
 
 /// Makes this node the only voter of its cluster.
@@ -96,8 +96,8 @@ async fn start_new_epoch(agent: &Agent, node: &Arc<Node>) -> Result<Recovered, M
     })
     .await?;
     let paths = node.paths();
-    let generation = next.identity.log_epoch;
-    FirstStart::Recovery { generation }
+    let log_epoch = next.identity.log_epoch;
+    FirstStart::Recovery { log_epoch }
         .write(&paths)
         .map_err(MembershipError::FirstStart)?;
     next.identity.replace(&paths)?;
@@ -107,7 +107,7 @@ async fn start_new_epoch(agent: &Agent, node: &Arc<Node>) -> Result<Recovered, M
         last_index,
         damage,
         removed: others,
-        set_aside: recovery::log_directories(node),
+        old_directories: recovery::log_directories(node),
     })
 }
 

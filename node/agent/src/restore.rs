@@ -108,15 +108,15 @@ async fn create_cluster(
         .await
         .map_err(|error| MembershipError::NewLog(error.into()))??;
     let control = vec![agent.settings.advertise.clone()];
-    let generation = identity.log_epoch;
-    let first = FirstStart::Recovery { generation };
+    let log_epoch = identity.log_epoch;
+    let first = FirstStart::Recovery { log_epoch };
     // The new cluster has its own id and CA, so it trusts no node of the old one. If the operator
     // has copied the old cluster key here, it is kept, because it decrypts the certificate keys in
     // the backup.
-    let seal = read_cluster_key(&agent.paths).unwrap_or_else(|_| ClusterKey::generate());
-    let (certified, authority) = create_credentials(agent, &identity, &seal)?;
+    let cluster_key = read_cluster_key(&agent.paths).unwrap_or_else(|_| ClusterKey::generate());
+    let (certificate, authority) = create_credentials(agent, &identity, &cluster_key)?;
     let authorities = [authority.certificate().clone()];
-    let node = become_member(agent, identity, &certified, &authorities, control, first)?;
+    let node = become_member(agent, identity, &certificate, &authorities, control, first)?;
     Ok(RestoredCluster {
         node,
         restored_from: header.cluster_id,

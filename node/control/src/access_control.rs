@@ -86,9 +86,9 @@ where
                 let call = fingerprint::scope(request.uri().clone(), self.inner.call(request));
                 Either::Left(user::scope(user, call))
             }
-            Some(places) => {
+            Some(permits) => {
                 let call = self.inner.call(request);
-                Either::Right(limit_anonymous(places, ANONYMOUS_TIMEOUT, call).boxed())
+                Either::Right(limit_anonymous(permits, ANONYMOUS_TIMEOUT, call).boxed())
             }
         }
     }
@@ -96,11 +96,11 @@ where
 
 /// Runs an anonymous call with a concurrency limit and a time limit.
 async fn limit_anonymous<E>(
-    places: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
     time_limit: Duration,
     call: impl Future<Output = Result<Response<Body>, E>>,
 ) -> Result<Response<Body>, E> {
-    let Ok(_permit) = places.try_acquire_owned() else {
+    let Ok(_permit) = permits.try_acquire_owned() else {
         let status = Status::resource_exhausted("too many calls at once without a certificate");
         return Ok(status.into_http());
     };

@@ -44,8 +44,8 @@ pub(super) fn sign(
     now: SystemTime,
 ) -> Result<NodeCertificate, SignError> {
     let (_, authority) = state.trust.signing().ok_or(SignError::None)?;
-    let seal = context.cluster_key()?;
-    let pkcs8 = seal.open(AUTHORITY_KEY, &authority.sealed_key)?;
+    let cluster_key = context.cluster_key()?;
+    let pkcs8 = cluster_key.open(AUTHORITY_KEY, &authority.sealed_key)?;
     let certificate = CertificateDer::from(authority.certificate.to_vec());
     let authority = Authority::restore(&state.cluster.id, certificate, &pkcs8)?;
     let roles = roles.iter().map(|role| role.as_str());
@@ -62,11 +62,13 @@ pub(super) fn generate(
     context: &Context,
     state: &State,
 ) -> Result<(NewAuthority, Fingerprint), SignError> {
-    let seal = context.cluster_key()?;
+    let cluster_key = context.cluster_key()?;
     let authority = Authority::generate(&state.cluster.id, SystemTime::now())?;
     let new = NewAuthority {
         certificate: authority.certificate().as_ref().into(),
-        sealed_key: seal.seal(AUTHORITY_KEY, &authority.to_pkcs8()).into(),
+        sealed_key: cluster_key
+            .seal(AUTHORITY_KEY, &authority.to_pkcs8())
+            .into(),
     };
     Ok((new, authority.fingerprint()))
 }

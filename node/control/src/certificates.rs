@@ -25,7 +25,7 @@ use crate::{
 };
 
 /// Encrypts the key of a certificate for the state.
-pub(super) fn encrypt_key(certificate: WebCertificate, seal: &ClusterKey) -> Issued {
+pub(super) fn encrypt_key(certificate: WebCertificate, cluster_key: &ClusterKey) -> Issued {
     let WebCertificate {
         chain,
         key,
@@ -38,7 +38,7 @@ pub(super) fn encrypt_key(certificate: WebCertificate, seal: &ClusterKey) -> Iss
     } = certificate;
     Issued {
         chain: chain.into_iter().map(Arc::from).collect(),
-        sealed_key: seal.seal(WEB_KEY, &key).into(),
+        sealed_key: cluster_key.seal(WEB_KEY, &key).into(),
         common_name,
         organization,
         names,
@@ -54,11 +54,11 @@ pub(super) struct KeyDecryptor(Option<ClusterKey>);
 impl KeyDecryptor {
     /// Without the cluster key nothing can be decrypted, but ingresses still serve plain HTTP.
     pub(super) fn new(context: &Context) -> Self {
-        let seal = context.cluster_key();
-        let seal = seal.inspect_err(
+        let cluster_key = context.cluster_key();
+        let cluster_key = cluster_key.inspect_err(
             |error| tracing::error!(%error, "cannot read the cluster key; TLS is unavailable"),
         );
-        Self(seal.ok())
+        Self(cluster_key.ok())
     }
 
     /// Returns everything that an ingress needs for TLS.
@@ -67,7 +67,7 @@ impl KeyDecryptor {
         ServedTls {
             certificates: all.filter_map(|one| self.certificate(state, one)).collect(),
             tickets: Some(self.tickets(state)),
-            answers: answers(state),
+            answers: challenge_responses(state),
         }
     }
 
@@ -84,7 +84,7 @@ impl KeyDecryptor {
                 .collect(),
             names: state.certificates.keys().map(ToString::to_string).collect(),
             tickets: Some(self.tickets(state)),
-            answers: answers(state),
+            answers: challenge_responses(state),
         })
     }
 
@@ -130,11 +130,11 @@ impl KeyDecryptor {
 }
 
 /// Returns the responses to pending ACME challenges.
-fn answers(state: &State) -> Vec<AcmeAnswer> {
-    let wire = |(method, answer): (Method, &ChallengeResponse)| AcmeAnswer {
-        host: answer.host.clone(),
-        token: answer.token.clone(),
-        proof: answer.key_authorization.clone(),
+fn challenge_responses(state: &State) -> Vec<AcmeAnswer> {
+    let wire = |(method, response): (Method, &ChallengeResponse)| AcmeAnswer {
+        host: response.host.clone(),
+        token: response.token.clone(),
+        proof: response.key_authorization.clone(),
         tls_alpn: method == Method::TlsAlpn,
     };
     state.challenge_responses().map(wire).collect()
@@ -195,7 +195,7 @@ fn due_change(
     state: &State,
     now: Time,
 ) -> Result<Option<CertificateChange>, GenerateError> {
-    let seal = context.cluster_key()?;
+    let cluster_key = context.cluster_key()?;
     let date = date(now);
     if state.self_signed_due(date) {
         let domain = state.cluster.domain.clone();
@@ -206,7 +206,7 @@ fn due_change(
         let before = state.certificates.get(SELF_SIGNED);
         return Ok(Some(CertificateChange::SelfSigned {
             domain,
-            issued: encrypt_key(own, &seal),
+            issued: encrypt_key(own, &cluster_key),
             assumed: before.map_or(0, |before| before.route_version),
         }));
     }
@@ -216,7 +216,7 @@ fn due_change(
     }
     let secret: [u8; 32] = rand::random();
     Ok(Some(CertificateChange::Ticket {
-        sealed: seal.seal(TICKET_KEY, &secret).into(),
+        sealed: cluster_key.seal(TICKET_KEY, &secret).into(),
         assumed: tickets.keys.last().map_or(0, |key| key.id),
     }))
 }

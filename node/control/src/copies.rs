@@ -30,14 +30,14 @@ const GRACE: Duration = Duration::from_secs(3600);
 pub(super) async fn run(context: Arc<Context>, mut stopped: watch::Receiver<bool>) {
     let mut state = context.state.clone();
     let mut compare = tokio::time::interval(COMPARE_INTERVAL);
-    let mut lacking = MissingCopies::default();
+    let mut missing_copies = MissingCopies::default();
     let mut lost = Vec::new();
     loop {
         let snapshot = state.borrow_and_update().clone();
         let full_disks = context.monitor.full_disks(&snapshot);
-        let due = lacking.due(&snapshot, context.id(), &full_disks, context.now());
+        let due = missing_copies.due(&snapshot, context.id(), &full_disks, context.now());
         // A copy that another node fails to fetch can be reassigned to this node.
-        let missing = fetch_all(&context, &snapshot, due).await || !lacking.is_empty();
+        let missing = fetch_all(&context, &snapshot, due).await || !missing_copies.is_empty();
         // One at a time, so that the copies of new builds are not delayed.
         if let Some(digest) = lost.pop() {
             replace(&context, &snapshot, &digest).await;
@@ -129,11 +129,11 @@ async fn size_at(
             digests: vec![digest.to_string()],
         };
         let response = BlobsClient::new(peer).has(request).await;
-        let held = response
+        let stored = response
             .ok()
             .and_then(|response| response.into_inner().held.pop());
-        if let Some(held) = held {
-            return Ok(held.size);
+        if let Some(stored) = stored {
+            return Ok(stored.size);
         }
     }
     Err(CopyError::NotFound)
@@ -166,8 +166,8 @@ async fn replace(context: &Context, state: &State, digest: &Digest) {
 
 /// Returns the objects that the state records for this node but that are damaged or deleted.
 fn lost(store: &fleet_blobs::Store, state: &State, node: NodeId) -> Vec<Digest> {
-    let held = copies::stored_on(state, node).into_iter();
-    held.filter(|digest| !store.has(digest)).collect()
+    let stored = copies::stored_on(state, node).into_iter();
+    stored.filter(|digest| !store.has(digest)).collect()
 }
 
 async fn collect(context: &Context, state: &State) {
@@ -196,7 +196,7 @@ mod tests {
 
     use super::*;
 
-    fn build(index: u64, content: &[u8], holder: NodeId) -> (BuildId, Build) {
+    fn build(index: u64, content: &[u8], replica: NodeId) -> (BuildId, Build) {
         let id = BuildId::from_index(index);
         let build = Build {
             id: id.clone(),
@@ -212,7 +212,7 @@ mod tests {
             images: Vec::new(),
             layers: Vec::new(),
             builder: None,
-            replicas: std::iter::once(holder).collect(),
+            replicas: std::iter::once(replica).collect(),
             created: Time::default(),
             updated: Time::default(),
             revision: index,
@@ -224,18 +224,18 @@ mod tests {
     fn a_damaged_copy_counts_as_lost() {
         let dir = tempfile::tempdir().unwrap();
         let store = fleet_blobs::Store::open(dir.path(), 1 << 20).unwrap();
-        for content in [b"whole", b"holed"] {
+        for content in [b"correct", b"damaged"] {
             store.put(&content[..]).unwrap();
         }
         let (own, other) = (NodeId(1), NodeId(2));
         let mut state = State::genesis();
         state.builds.extend([
-            build(1, b"whole", own),
-            build(2, b"holed", own),
+            build(1, b"correct", own),
+            build(2, b"damaged", own),
             build(3, b"never here", other),
         ]);
         assert_eq!(lost(&store, &state, own), Vec::<Digest>::new());
-        let damaged = fleet_blobs::digest::of(b"holed");
+        let damaged = fleet_blobs::digest::of(b"damaged");
         store.quarantine(&damaged).unwrap();
         assert_eq!(lost(&store, &state, own), [damaged]);
     }

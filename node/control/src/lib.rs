@@ -131,8 +131,8 @@ pub async fn run(node: &config::Node) -> anyhow::Result<()> {
 }
 
 /// Restricts directories that an earlier version, or the agent during a restore, has created.
-fn restrict_permissions(paths: &config::Paths, generation: u64) -> io::Result<()> {
-    let logs = (0..=generation).flat_map(|g| [paths.raft_of(g), paths.snapshots_of(g)]);
+fn restrict_permissions(paths: &config::Paths, log_epoch: u64) -> io::Result<()> {
+    let logs = (0..=log_epoch).flat_map(|e| [paths.raft_of(e), paths.snapshots_of(e)]);
     for directory in logs.chain([paths.blobs()]) {
         match fs::set_permissions(&directory, Permissions::from_mode(0o700)) {
             // Owned by another user, as a mounted volume can be.

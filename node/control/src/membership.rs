@@ -26,7 +26,7 @@ const STEP_DOWN_TIMEOUT: Duration = Duration::from_secs(3);
 pub(super) async fn run(context: Arc<Context>, mut stopped: watch::Receiver<bool>) {
     let mut leadership = context.consensus.leadership();
     let mut state = context.state.clone();
-    let mut led: Option<(u64, Instant)> = None;
+    let mut leader_since: Option<(u64, Instant)> = None;
     loop {
         let term = tokio::select! {
             _ = stopped.changed() => return,
@@ -35,11 +35,11 @@ pub(super) async fn run(context: Arc<Context>, mut stopped: watch::Receiver<bool
                 Err(_) => return,
             },
         };
-        let since = match led {
+        let since = match leader_since {
             Some((before, since)) if before == term => since,
             _ => Instant::now(),
         };
-        led = Some((term, since));
+        leader_since = Some((term, since));
         let pending = step(&context, since).await;
         let pause = if pending {
             PENDING_INTERVAL
@@ -125,8 +125,8 @@ fn current(context: &Context, since: Instant) -> Membership {
     let others = all.map(|id| NodeId(*id)).filter(|id| *id != own);
     let silent = others.map(|id| {
         // A new leader restarts the timeout of every member.
-        let answered = members.since_last_response.get(&id.0).copied();
-        let silence = answered.unwrap_or(Duration::MAX).min(since.elapsed());
+        let last_response = members.since_last_response.get(&id.0).copied();
+        let silence = last_response.unwrap_or(Duration::MAX).min(since.elapsed());
         let millis = u64::try_from(silence.as_millis()).unwrap_or(u64::MAX);
         (id, Millis(millis))
     });

@@ -135,8 +135,8 @@ mod tests {
     fn every_family_is_shown_and_documented() {
         let text = page(&Consensus::default(), &State::default(), &Process::start());
         let read = fleet_metrics::read(&text).unwrap();
-        let text = include_str!("../../../docs/operating.md");
-        let section = text.split("## Metrics").nth(1).unwrap();
+        let text = include_str!("../../../docs/metrics.md");
+        let section = text.split("## Control metrics").nth(1).unwrap();
         let section = section.split("\n## ").next().unwrap();
         let rows = section.lines().filter_map(|row| row.strip_prefix("| `"));
         let documented: Vec<_> = rows

@@ -43,7 +43,7 @@ pub(super) async fn run(context: Arc<Context>, mut stopped: watch::Receiver<bool
             biased;
             _ = stopped.changed() => return,
             _ = leadership.wait_for(|l| !l.is_self || l.term != term) => {}
-            () = lead(&context) => {}
+            () = plan_continuously(&context) => {}
             () = cluster_time::enable_steps(&context) => {}
         }
         context.waiting.send_replace(Arc::default());
@@ -51,7 +51,7 @@ pub(super) async fn run(context: Arc<Context>, mut stopped: watch::Receiver<bool
     }
 }
 
-async fn lead(context: &Context) {
+async fn plan_continuously(context: &Context) {
     // Planning must wait until all entries of earlier leaders are applied.
     while let Err(error) = context.consensus.read_barrier().await {
         tracing::debug!(%error, "waiting for a quorum before planning");

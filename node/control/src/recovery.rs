@@ -91,17 +91,17 @@ pub fn restore(
 /// See [`OpenError`].
 pub fn read_surviving_log(node: &Node) -> Result<SurvivingLog, OpenError> {
     let (mut machine, state) = ReplicatedState::new();
-    let remains =
+    let stored =
         fleet_raft::read_stored_state(&start::store(&node.settings, &node.identity), &mut machine)?;
     let state = state.borrow().clone();
     Ok(SurvivingLog {
-        voters: remains.voters,
-        last_index: remains.last.index,
-        damage: remains.damage,
+        voters: stored.voters,
+        last_index: stored.last.index,
+        damage: stored.damage,
         machine,
         state,
-        at: remains.last,
-        term: remains.term,
+        at: stored.last,
+        term: stored.term,
     })
 }
 
@@ -163,8 +163,8 @@ fn write_and_verify(
     })
 }
 
-fn clear(paths: &Paths, generation: u64) -> io::Result<()> {
-    for directory in [paths.raft_of(generation), paths.snapshots_of(generation)] {
+fn clear(paths: &Paths, log_epoch: u64) -> io::Result<()> {
+    for directory in [paths.raft_of(log_epoch), paths.snapshots_of(log_epoch)] {
         match std::fs::remove_dir_all(&directory) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
             _ => {}

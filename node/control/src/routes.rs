@@ -28,8 +28,8 @@ pub(super) fn full(state: &State, decryptor: &KeyDecryptor) -> RouteTable {
 }
 
 /// Returns whether the route version and digest that an ingress reports are those of `table`.
-pub(super) fn is_held(table: &RouteTable, generation: u64, digest: &[u8]) -> bool {
-    generation == table.generation && Sha256::digest(table.encode_to_vec()).as_slice() == digest
+pub(super) fn is_current(table: &RouteTable, version: u64, digest: &[u8]) -> bool {
+    version == table.generation && Sha256::digest(table.encode_to_vec()).as_slice() == digest
 }
 
 /// Returns the changes since route version `base`, if there are any.
@@ -40,7 +40,7 @@ pub(super) fn delta(state: &State, base: u64, decryptor: &KeyDecryptor) -> Optio
     let changed = state
         .route_changes
         .iter()
-        .filter(|(_, generation)| **generation > base)
+        .filter(|(_, version)| **version > base)
         .map(|(key, _)| key);
     let (mut upsert, mut remove) = (Vec::new(), Vec::new());
     for key in changed {
@@ -78,7 +78,7 @@ fn routes(state: &State, key: &EnvironmentKey) -> Option<EnvironmentRoutes> {
         redirect,
         hosts,
         backends,
-        options: manners,
+        options,
     } = route::environment(state, key)?;
     let hosts = hosts.into_iter().map(|(host, target)| HostRoute {
         host,
@@ -86,7 +86,7 @@ fn routes(state: &State, key: &EnvironmentKey) -> Option<EnvironmentRoutes> {
         service: target.service.to_string(),
     });
     let pools = backends.into_iter().map(|(target, backends)| {
-        let options = manners.get(&target).cloned().unwrap_or_default();
+        let options = options.get(&target).cloned().unwrap_or_default();
         ReleasePool {
             release: release_of(&target),
             service: target.service.to_string(),

@@ -9,6 +9,7 @@ mod worker;
 
 use std::sync::Arc;
 
+use fleet_local::leader::LEADER_METADATA;
 use fleet_model::{ids::NodeId, node::Role};
 use fleet_proto::internal::{
     ingress_sessions_server::IngressSessionsServer, worker_sessions_server::WorkerSessionsServer,
@@ -21,9 +22,6 @@ use crate::{
     context::Context,
     limits::MAX_MESSAGE_BYTES,
 };
-
-/// The metadata key with the address of the leader.
-const LEADER_METADATA: &str = "fleet-leader";
 
 /// The number of orders buffered for a slow receiver.
 const QUEUE: usize = 16;

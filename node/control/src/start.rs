@@ -153,8 +153,8 @@ async fn commit_authority(context: &Context) -> anyhow::Result<()> {
         return Ok(());
     };
     let token = trust::read_operator_token(&paths).context("failed reading the operator token")?;
-    let certified = trust::CertificateWithKey::read(&paths)?;
-    let found = TrustChange::Init {
+    let node_certificate = trust::CertificateWithKey::read(&paths)?;
+    let init = TrustChange::Init {
         authority: NewAuthority {
             certificate: Arc::from(&*certificate),
             sealed_key: sealed_key.into(),
@@ -163,10 +163,10 @@ async fn commit_authority(context: &Context) -> anyhow::Result<()> {
     };
     let issue = TrustChange::Issue {
         node: context.id(),
-        key: key_digest(&certified.key.public()),
-        expires: instant(certified.expires),
+        key: key_digest(&node_certificate.key.public()),
+        expires: instant(node_certificate.expires),
     };
-    for change in [issue, found] {
+    for change in [issue, init] {
         commit_if(context, &Command::Trust(Box::new(change)), true).await?;
     }
     Ok(())
@@ -186,20 +186,20 @@ async fn start_new_epoch(context: &Context) -> anyhow::Result<()> {
         });
         return commit_if(context, &recover, needed).await;
     }
-    let held = context
+    let stored = context
         .blobs
         .list()
         .context("failed listing the artefacts")?;
-    let mut held = held.into_iter().map(|object| object.digest);
+    let mut stored = stored.into_iter().map(|object| object.digest);
     let restore = Command::RestoreCluster(Restored {
         id: identity.cluster_id.clone(),
         log_epoch,
         taken: state.now,
         first_node: registration(&context.node),
-        artefacts: held.by_ref().take(MAX_ARTEFACTS_PER_COMMAND).collect(),
+        artefacts: stored.by_ref().take(MAX_ARTEFACTS_PER_COMMAND).collect(),
     });
     commit_if(context, &restore, needed).await?;
-    for digest in held {
+    for digest in stored {
         let node = context.id();
         commit_if(context, &Command::RecordCopy { digest, node }, true).await?;
     }
@@ -209,8 +209,9 @@ async fn start_new_epoch(context: &Context) -> anyhow::Result<()> {
 /// Waits for the election, which this node wins as the only voter.
 async fn wait_for_leadership(context: &Context) -> anyhow::Result<()> {
     let mut leadership = context.consensus.leadership();
-    let led = leadership.wait_for(|leadership| leadership.is_self).await;
-    led.map(|_| ())
+    let elected = leadership.wait_for(|leadership| leadership.is_self).await;
+    elected
+        .map(|_| ())
         .context("consensus stopped while creating the cluster")
 }
 

@@ -53,7 +53,7 @@ impl ReplicatedState {
             time_ms,
             payload,
         } = *committed;
-        let answer = match codec::decode_command(payload, index, time_ms) {
+        let result = match codec::decode_command(payload, index, time_ms) {
             Ok((entry, fingerprint)) => self.state.apply_request(entry, fingerprint),
             // A known command with an invalid value is rejected by every node alike. Stopping here
             // would let one bad request stop the whole cluster.
@@ -72,7 +72,7 @@ impl ReplicatedState {
                 return Err(ApplyError { index, reason });
             }
         };
-        Ok(codec::encode_answer(&answer))
+        Ok(codec::encode_answer(&result))
     }
 }
 
@@ -86,9 +86,9 @@ fn unreadable(error: &fleet_wire::Error) -> Rejection {
 
 impl StateMachine for ReplicatedState {
     fn apply(&mut self, entries: &[Committed<'_>]) -> Result<Vec<Bytes>, ApplyError> {
-        let answers = entries.iter().map(|entry| self.apply_one(entry)).collect();
+        let results = entries.iter().map(|entry| self.apply_one(entry)).collect();
         self.publish();
-        answers
+        results
     }
 
     fn view(&self) -> Box<dyn SnapshotView> {

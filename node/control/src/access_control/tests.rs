@@ -34,14 +34,14 @@ fn state() -> State {
         architecture: "x86_64".to_owned(),
         id,
     };
-    let found = TrustChange::Init {
+    let init = TrustChange::Init {
         authority: NewAuthority {
             certificate: [1].into(),
             sealed_key: [2].into(),
         },
         operator: digest(b"sesame"),
     };
-    apply(Command::Trust(Box::new(found)));
+    apply(Command::Trust(Box::new(init)));
     let first = registration("n1", Role::Control, Some(NodeId(1)));
     apply(Command::RegisterNode(first));
     apply(Command::RegisterNode(registration(

@@ -20,7 +20,7 @@ use super::{
 pub(super) struct AccountClient {
     pub(super) account: Account,
     pub(super) retry_after: RetryAfter,
-    pub(super) seal: ClusterKey,
+    pub(super) cluster_key: ClusterKey,
 }
 
 impl AccountClient {
@@ -42,15 +42,19 @@ impl AcmeClient {
         &self,
         managed: &Managed,
     ) -> Result<AccountClient, AcmeError> {
-        let seal = self.context.cluster_key();
-        let seal = seal.map_err(|error| AcmeError::Local(error.to_string()))?;
+        let cluster_key = self.context.cluster_key();
+        let cluster_key = cluster_key.map_err(|error| AcmeError::Local(error.to_string()))?;
         let _lock = self.accounts.lock().await;
         let record = self.record(managed)?;
         let retry_after = RetryAfter::default();
         let http = Http::new(connector(&record)?, retry_after.clone());
         let builder = Account::builder_with_http(Box::new(http));
         let account = match &record.sealed {
-            Some(sealed) => builder.from_credentials(credentials(&seal, sealed)?).await,
+            Some(sealed) => {
+                builder
+                    .from_credentials(credentials(&cluster_key, sealed)?)
+                    .await
+            }
             None => {
                 let contact = format!("mailto:{}", record.email);
                 let contacts = [contact.as_str()];
@@ -67,7 +71,7 @@ impl AcmeClient {
                     .create(&new_account, record.directory.to_string(), None)
                     .await
                     .map_err(|error| AcmeError::from_response(&error, retry_after.until()))?;
-                self.register(&record, &seal, &created.1).await?;
+                self.register(&record, &cluster_key, &created.1).await?;
                 Ok(created.0)
             }
         };
@@ -76,7 +80,7 @@ impl AcmeClient {
         Ok(AccountClient {
             account,
             retry_after,
-            seal,
+            cluster_key,
         })
     }
 
@@ -90,14 +94,14 @@ impl AcmeClient {
     async fn register(
         &self,
         record: &Record,
-        seal: &ClusterKey,
+        cluster_key: &ClusterKey,
         credentials: &AccountCredentials,
     ) -> Result<(), AcmeError> {
         let text = serde_json::to_vec(credentials);
         let text = text.map_err(|error| AcmeError::Local(error.to_string()))?;
         self.commit(AcmeChange::Register {
             directory: record.directory.clone(),
-            sealed: seal.seal(ACCOUNT_KEY, &text).into(),
+            sealed: cluster_key.seal(ACCOUNT_KEY, &text).into(),
             assumed: record.revision,
         })
         .await
@@ -105,8 +109,11 @@ impl AcmeClient {
 }
 
 /// A key that cannot be decrypted is treated like an unknown account, so a new account is created.
-fn credentials(seal: &ClusterKey, sealed: &Arc<[u8]>) -> Result<AccountCredentials, AcmeError> {
-    let opened = seal.open(ACCOUNT_KEY, sealed).ok();
+fn credentials(
+    cluster_key: &ClusterKey,
+    sealed: &Arc<[u8]>,
+) -> Result<AccountCredentials, AcmeError> {
+    let opened = cluster_key.open(ACCOUNT_KEY, sealed).ok();
     let read = opened.and_then(|text| serde_json::from_slice(&text).ok());
     read.ok_or_else(|| AcmeError::Order {
         problem: "cannot decrypt the key of the ACME account".to_owned(),

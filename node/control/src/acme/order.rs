@@ -44,14 +44,14 @@ impl AcmeClient {
         let mut placed = placed.map_err(|error| {
             AcmeError::from_new_order(&error, client.retry_after.until(), &order.names)
         })?;
-        let challenges = answers(&client, &mut placed, managed.method).await?;
+        let challenges = challenge_responses(&client, &mut placed, managed.method).await?;
         let key = new_key()?;
         Ok(AcmeChange::Place {
             name: certificate.name.clone(),
             order: order.id,
             placed: PlacedOrder {
                 url: placed.url().to_owned(),
-                sealed_key: client.seal.seal(WEB_KEY, &key.to_pkcs8()).into(),
+                sealed_key: client.cluster_key.seal(WEB_KEY, &key.to_pkcs8()).into(),
                 challenges,
             },
         })
@@ -67,7 +67,7 @@ impl AcmeClient {
         placed: &AcceptedOrder,
     ) -> Result<AcmeChange, AcmeError> {
         let client = self.account_client(managed).await?;
-        let key = client.seal.open(WEB_KEY, &placed.sealed_key).ok();
+        let key = client.cluster_key.open(WEB_KEY, &placed.sealed_key).ok();
         let key = key.and_then(|key| NodeKey::from_pkcs8(&key).ok());
         let key =
             key.ok_or_else(|| AcmeError::order_failed("cannot decrypt the key of the order"))?;
@@ -108,7 +108,7 @@ impl AcmeClient {
         Ok(AcmeChange::Issue {
             name: pending.name.clone(),
             order: pending.order,
-            issued: encrypt_key(given, &client.seal),
+            issued: encrypt_key(given, &client.cluster_key),
         })
     }
 }
@@ -145,12 +145,12 @@ fn kind(method: Method) -> ChallengeType {
 }
 
 /// Returns the challenge responses for the hosts that the CA has not validated yet.
-async fn answers(
+async fn challenge_responses(
     client: &AccountClient,
     order: &mut Order,
     method: Method,
 ) -> Result<Vec<ChallengeResponse>, AcmeError> {
-    let mut answers = Vec::new();
+    let mut challenge_responses = Vec::new();
     let mut hosts = order.authorizations();
     while let Some(host) = hosts.next().await {
         let mut host = client.check(host)?;
@@ -169,13 +169,13 @@ async fn answers(
                 "the authority does not offer the challenge {method} for {name}"
             )));
         };
-        answers.push(ChallengeResponse {
+        challenge_responses.push(ChallengeResponse {
             host: name,
             token: challenge.token.clone(),
             key_authorization: challenge.key_authorization().as_str().to_owned(),
         });
     }
-    Ok(answers)
+    Ok(challenge_responses)
 }
 
 /// Tells the CA that each pending challenge is ready for validation.

@@ -75,8 +75,8 @@ pub(super) async fn describe(
 ) -> Reply<v1::DescribeAutoscalingResponse> {
     if let Some(peer) = forward::leader(context).await? {
         let mut client = v1::environments_client::EnvironmentsClient::new(peer);
-        let answer = client.describe_autoscaling(request).await;
-        return answer.map_err(forward::relayed);
+        let response = client.describe_autoscaling(request).await;
+        return response.map_err(forward::relayed);
     }
     let state = context.read(false).await?;
     let key = resolve::environment(&state, &request.app, &request.environment)?;

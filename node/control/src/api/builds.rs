@@ -181,8 +181,8 @@ impl Api {
         if !present.map_err(|error| unreadable(digest, &error))? {
             // In a separate task: a large layer takes longer than the client waits before it
             // retries.
-            let (context, state, wanted) = (self.0.clone(), state.clone(), digest.clone());
-            tokio::spawn(async move { copies::fetch(&context, &state, &wanted).await })
+            let (context, state, blob) = (self.0.clone(), state.clone(), digest.clone());
+            tokio::spawn(async move { copies::fetch(&context, &state, &blob).await })
                 .await
                 .map_err(|_| Status::internal("fetching the artefact panicked"))?
                 .map_err(|error| {
@@ -213,7 +213,7 @@ struct Source {
     warnings: Vec<String>,
 }
 
-fn inspect(store: &fleet_blobs::Store, digest: &Digest, wanted: &str) -> Result<Source, Status> {
+fn inspect(store: &fleet_blobs::Store, digest: &Digest, requested: &str) -> Result<Source, Status> {
     let file = store
         .open_verified(digest)
         .map_err(|error| unreadable(digest, &error))?
@@ -225,8 +225,8 @@ fn inspect(store: &fleet_blobs::Store, digest: &Digest, wanted: &str) -> Result<
         )
     })?;
     let name = inspection.manifest_name;
-    if !wanted.is_empty() && wanted != name {
-        let text = format!("the manifest would be {name}, not {wanted}");
+    if !requested.is_empty() && requested != name {
+        let text = format!("the manifest would be {name}, not {requested}");
         let hint = "it is fleet.yml at the top of the archive, or convox.yml where there is none";
         return Err(invalid(text, hint));
     }

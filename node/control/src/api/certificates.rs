@@ -102,13 +102,13 @@ impl Api {
             key: request.private_key.to_vec(),
         };
         let parsed = WebCertificate::read(&blocks).map_err(|error| bad_certificate(&error))?;
-        let seal = self.0.cluster_key().map_err(|error| {
+        let cluster_key = self.0.cluster_key().map_err(|error| {
             tracing::error!(%error, "cannot read the cluster key");
             Status::internal("this node cannot encrypt keys; see its log")
         })?;
         Ok(CertificateChange::Add(NewCertificate {
             name: request.name.as_str().into(),
-            issued: encrypt_key(parsed, &seal),
+            issued: encrypt_key(parsed, &cluster_key),
             replace: request.replace,
             force: request.force,
         }))

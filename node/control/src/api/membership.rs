@@ -98,19 +98,21 @@ impl Membership for Service {
         // A replica that lags would return outdated authorities and addresses.
         let state = self.context.read(false).await?;
         let node = NodeId(peer.name.node);
-        let shown = fingerprints(&state).find(|(_, fingerprint)| *fingerprint == peer.authority);
-        let shown = shown.map_or(0, |(number, _)| number);
+        let issuer = fingerprints(&state).find(|(_, fingerprint)| *fingerprint == peer.authority);
+        let issuer = issuer.map_or(0, |(number, _)| number);
         let is_trusted = |(_, fingerprint): &(u64, Fingerprint)| {
             request.believes.contains(&fingerprint.to_string())
         };
-        let believes = fingerprints(&state).filter(is_trusted);
-        let believes: BTreeSet<u64> = believes.map(|(number, _)| number).collect();
-        let held = state.trust.node_certificates.get(&node);
-        if held.is_some_and(|held| held.issuer != shown || held.trusted_authorities != believes) {
+        let trusted = fingerprints(&state).filter(is_trusted);
+        let trusted: BTreeSet<u64> = trusted.map(|(number, _)| number).collect();
+        let recorded = state.trust.node_certificates.get(&node);
+        if recorded.is_some_and(|recorded| {
+            recorded.issuer != issuer || recorded.trusted_authorities != trusted
+        }) {
             let confirm = TrustChange::Confirm {
                 node,
-                issuer: shown,
-                trusted_authorities: believes,
+                issuer,
+                trusted_authorities: trusted,
             };
             let command = Command::Trust(Box::new(confirm));
             self.context.propose(&command).await?;
@@ -124,7 +126,7 @@ impl Membership for Service {
             renew: state
                 .trust
                 .signing()
-                .is_some_and(|(number, _)| number != shown),
+                .is_some_and(|(number, _)| number != issuer),
         })
     }
 
@@ -233,11 +235,11 @@ impl Service {
     async fn register_response(&self, node: NodeId, key: &PublicKey) -> Reply<RegisterResponse> {
         let context = &self.context;
         let state = context.read(false).await?;
-        let held = state.trust.node_certificates.get(&node);
+        let recorded = state.trust.node_certificates.get(&node);
         let known = state
             .nodes
             .get(&node)
-            .filter(|_| held.is_some_and(|held| held.key == key_digest(key)))
+            .filter(|_| recorded.is_some_and(|recorded| recorded.key == key_digest(key)))
             .ok_or_else(|| not_a_member(&state, node))?;
         let now = SystemTime::now();
         let certificate = sign(context, &state, node.0, &known.roles, key, now)?;

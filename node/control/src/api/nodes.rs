@@ -228,7 +228,7 @@ impl Api {
                 .trust
                 .node_certificates
                 .get(&node.id)
-                .map(|held| instant(held.expires)),
+                .map(|certificate| instant(certificate.expires)),
             advertise_host: node
                 .address
                 .rsplit_once(':')

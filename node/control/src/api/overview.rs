@@ -1,4 +1,5 @@
-//! `fleet.v1.Overview`. Only the leader has rates and waits, but every node answers without one.
+//! `fleet.v1.Overview`. Only the leader has request rates and reasons for waiting, but every node
+//! responds even without a leader.
 
 use std::time::Duration;
 
@@ -91,13 +92,13 @@ impl Api {
         if stale {
             return None;
         }
-        let ask = async {
+        let forwarded = async {
             let leader = OverviewClient::new(forward::leader(&self.0).await.ok()??);
             call(leader.max_decoding_message_size(MAX_MESSAGE_BYTES))
                 .await
                 .ok()
         };
-        tokio::time::timeout(TIMEOUT, ask).await.ok()?
+        tokio::time::timeout(TIMEOUT, forwarded).await.ok()?
     }
 
     /// Returns the state, and whether the response may be outdated or incomplete.

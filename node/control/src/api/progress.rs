@@ -186,8 +186,8 @@ fn waiting_line(
     let relevant = waiting
         .iter()
         .filter(|waiting| waiting.environment.as_ref() == goal.environment());
-    let waiting_for: Vec<String> = match goal.left(state) {
-        Some(left) => left,
+    let waiting_for: Vec<String> = match goal.remaining(state) {
+        Some(remaining) => remaining,
         None => relevant.map(|w| describe::waiting_to_api(w).text).collect(),
     };
     let (done, total) = match progress {

@@ -32,9 +32,9 @@ impl Variables for Api {
             "" => (environment.newest.clone(), &environment.variables),
             named => {
                 let id = reference::release(&state, environment, named).map_err(rejected)?;
-                let found = state.releases.get(&id);
-                let found = found.ok_or_else(|| Status::not_found("the release is gone"))?;
-                (Some(id), &found.variables)
+                let record = state.releases.get(&id);
+                let record = record.ok_or_else(|| Status::not_found("the release is gone"))?;
+                (Some(id), &record.variables)
             }
         };
         let active = environment

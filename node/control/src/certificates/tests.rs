@@ -10,14 +10,14 @@ use super::*;
 /// A state and its cluster key.
 struct Cluster {
     state: State,
-    seal: ClusterKey,
+    cluster_key: ClusterKey,
 }
 
 impl Cluster {
     fn new() -> Self {
         Self {
             state: State::genesis(),
-            seal: ClusterKey::generate(),
+            cluster_key: ClusterKey::generate(),
         }
     }
 
@@ -38,7 +38,7 @@ impl Cluster {
         let key = generated.key.clone();
         self.change(CertificateChange::Add(NewCertificate {
             name: name.into(),
-            issued: encrypt_key(generated, &self.seal),
+            issued: encrypt_key(generated, &self.cluster_key),
             replace: true,
             force: false,
         }));
@@ -49,7 +49,7 @@ impl Cluster {
         let keys = &self.state.tls.tickets.keys;
         let assumed = keys.last().map_or(0, |key| key.id);
         self.change(CertificateChange::Ticket {
-            sealed: self.seal.seal(TICKET_KEY, &[secret; 32]).into(),
+            sealed: self.cluster_key.seal(TICKET_KEY, &[secret; 32]).into(),
             assumed,
         });
     }
@@ -71,7 +71,7 @@ fn changed(before: &ServedTls, change: TlsChange) -> ServedTls {
 #[test]
 fn applying_deltas_gives_the_full_configuration() {
     let mut cluster = Cluster::new();
-    let decryptor = KeyDecryptor(Some(cluster.seal.clone()));
+    let decryptor = KeyDecryptor(Some(cluster.cluster_key.clone()));
     let (mut applied, mut base) = (decryptor.full(&cluster.state), cluster.state.route_version);
     assert!(
         applied.certificates.is_empty(),
@@ -120,7 +120,7 @@ fn only_the_cluster_key_decrypts_stored_keys() {
             .windows(middle.len())
             .any(|window| window == middle)
     );
-    let served = KeyDecryptor(Some(cluster.seal.clone())).full(&cluster.state);
+    let served = KeyDecryptor(Some(cluster.cluster_key.clone())).full(&cluster.state);
     assert_eq!(served.certificates[0].key, key);
     for wrong_key in [
         KeyDecryptor(Some(ClusterKey::generate())),

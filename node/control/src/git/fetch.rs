@@ -31,14 +31,14 @@ const SSH: &str = "ssh -F /dev/null -i deploy-key -o IdentitiesOnly=yes -o Batch
 pub(super) async fn run(context: &Arc<Context>) {
     // A killed process can leave temporary repositories behind.
     let _ = tokio::fs::remove_dir_all(root(context)).await;
-    context.while_leader(|| lead(context)).await;
+    context.while_leader(|| serve_requests(context)).await;
 }
 
 fn root(context: &Context) -> PathBuf {
     context.node.paths().git().join("fetch")
 }
 
-async fn lead(context: &Arc<Context>) {
+async fn serve_requests(context: &Arc<Context>) {
     let mut states = context.state.clone();
     let (mut fetches, mut busy) = (FuturesUnordered::new(), BTreeSet::new());
     loop {
@@ -165,8 +165,14 @@ impl Fetch<'_> {
         ];
         repo.git(&fetch).await.map_err(explain)?;
         if remote.host_key.is_none() && known_hosts.exists() {
-            let seen = Remote::parse(&remote.url, &fs::read_to_string(known_hosts)?)?;
-            propose(self.context, USER, &self.app, GitChange::PinHostKey(seen)).await?;
+            let observed = Remote::parse(&remote.url, &fs::read_to_string(known_hosts)?)?;
+            propose(
+                self.context,
+                USER,
+                &self.app,
+                GitChange::PinHostKey(observed),
+            )
+            .await?;
         }
         Ok(repo)
     }

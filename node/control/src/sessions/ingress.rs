@@ -136,7 +136,7 @@ async fn send_orders(
     let decryptor = KeyDecryptor::new(context);
     let table = routes::full(&state, &decryptor);
     let mut sent = table.generation;
-    let is_current = routes::is_held(&table, hello.applied_generation, &hello.table_digest);
+    let is_current = routes::is_current(&table, hello.applied_generation, &hello.table_digest);
     let first = IngressOrder {
         fence: Some(context.fence(&state)),
         control_addresses: addresses.clone(),
@@ -198,11 +198,11 @@ fn response_counts<'a>(
 ) -> impl Iterator<Item = (LoadedKey, ResponseCounts)> + 'a {
     status.load.iter().filter_map(|load| {
         let frontend = state.frontends.get(&FrontendId(load.frontend_id))?;
-        let answers = ResponseCounts {
+        let counts = ResponseCounts {
             all: load.requests + load.connection_errors,
             failed: load.server_errors + load.connection_errors,
         };
-        Some((frontend.loaded.clone(), answers))
+        Some((frontend.loaded.clone(), counts))
     })
 }
 

@@ -28,15 +28,15 @@ fn create_app(name: &str, request: Option<&str>) -> Bytes {
 fn a_batch_is_published_once_and_as_a_whole() {
     let (mut machine, receiver) = ReplicatedState::new();
     let (shop, blog) = (create_app("shop", None), create_app("blog", None));
-    let answers = machine
+    let results = machine
         .apply(&[committed(4, &shop), committed(7, &blog)])
         .unwrap();
-    assert_eq!(answers.len(), 2);
+    assert_eq!(results.len(), 2);
     assert!(receiver.has_changed().unwrap());
     let state = receiver.borrow().clone();
     assert_eq!((state.index, state.now), (7, Time(7_000)));
     assert_eq!(state.apps.len(), 2);
-    let last = codec::decode_answer(&answers[1]).unwrap().unwrap();
+    let last = codec::decode_answer(&results[1]).unwrap().unwrap();
     assert_eq!((last.index, last.detail), (7, Detail::Done));
 }
 
@@ -81,8 +81,8 @@ fn an_invalid_value_is_rejected_and_changes_nothing_but_the_index() {
     };
     let mut payload = codec::encode_command(None, "ada", &command).to_vec();
     *payload.last_mut().unwrap() = b'!';
-    let answers = machine.apply(&[committed(6, &payload)]).unwrap();
-    let rejection = codec::decode_answer(&answers[0]).unwrap().unwrap_err();
+    let results = machine.apply(&[committed(6, &payload)]).unwrap();
+    let rejection = codec::decode_answer(&results[0]).unwrap().unwrap_err();
     assert_eq!(rejection.code, Code::InvalidValue);
     let mut expected = before;
     expected.index = 6;

@@ -39,8 +39,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 impl Service {
     pub(super) async fn remove_node(&self, request: LeaveRequest) -> Result<LeaveResponse, Status> {
         if let Some(peer) = forward::leader(&self.context).await? {
-            let answer = MembershipClient::new(peer).leave(request).await;
-            return answer
+            let response = MembershipClient::new(peer).leave(request).await;
+            return response
                 .map(tonic::Response::into_inner)
                 .map_err(forward::relayed);
         }
@@ -102,10 +102,10 @@ impl Service {
         match tokio::time::timeout(DRAIN_TIMEOUT, drained).await {
             Ok(outcome) => outcome,
             Err(_) => {
-                let left = drain::remaining(&self.context.snapshot(), node);
-                let left = strings::<Vec<_>>(left).join("; ");
+                let remaining = drain::remaining(&self.context.snapshot(), node);
+                let remaining = strings::<Vec<_>>(remaining).join("; ");
                 let hint = "stop the remaining frontends after a deadline: fleet node drain NODE --deadline 60";
-                let message = format!("not empty after {DRAIN_TIMEOUT:?}: {left}");
+                let message = format!("not empty after {DRAIN_TIMEOUT:?}: {remaining}");
                 Err(failed_precondition("IN_USE", message, hint))
             }
         }

@@ -18,7 +18,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// older route table.
 pub(super) async fn send_progress(
     context: Arc<Context>,
-    generation: u64,
+    route_version: u64,
     lines: mpsc::Sender<Result<ProgressLine, Status>>,
 ) {
     let mut leadership = context.consensus.leadership();
@@ -33,7 +33,7 @@ pub(super) async fn send_progress(
                 return;
             }
         }
-        let line = current_line(&context, generation);
+        let line = current_line(&context, route_version);
         let is_final = line.r#final;
         if is_final || line.text != last {
             last.clone_from(&line.text);
@@ -44,7 +44,7 @@ pub(super) async fn send_progress(
     }
 }
 
-fn current_line(context: &Context, generation: u64) -> ProgressLine {
+fn current_line(context: &Context, route_version: u64) -> ProgressLine {
     let (state, observations, now) = (
         context.snapshot(),
         context.observations.snapshot(),
@@ -57,10 +57,10 @@ fn current_line(context: &Context, generation: u64) -> ProgressLine {
         log_index: state.index,
         ..ProgressLine::default()
     };
-    let nodes = ingresses.unconfirmed(generation);
+    let nodes = ingresses.unconfirmed(route_version);
     if !nodes.is_empty() {
         let text = Reason::Unconfirmed {
-            route_version: generation,
+            route_version,
             nodes,
         }
         .to_string();
@@ -70,7 +70,7 @@ fn current_line(context: &Context, generation: u64) -> ProgressLine {
             ..line
         };
     }
-    let unresponsive = ingresses.silent_unconfirmed(generation);
+    let unresponsive = ingresses.silent_unconfirmed(route_version);
     let unresponsive: Vec<&str> = unresponsive.iter().map(|node| node.name.as_str()).collect();
     let text = match unresponsive.is_empty() {
         true => "every ingress has confirmed it".to_owned(),

@@ -61,12 +61,12 @@ impl Target {
 
     /// For a drain, returns what is still on the node. Other goals take their reasons from the
     /// plan.
-    pub(super) fn left(&self, state: &State) -> Option<Vec<String>> {
+    pub(super) fn remaining(&self, state: &State) -> Option<Vec<String>> {
         let Goal::Drained(node) = self.goal else {
             return None;
         };
-        let left = fleet_model::plan::drain::remaining(state, node);
-        Some(left.iter().map(ToString::to_string).collect())
+        let remaining = fleet_model::plan::drain::remaining(state, node);
+        Some(remaining.iter().map(ToString::to_string).collect())
     }
 
     pub(super) fn reports_steps(&self) -> bool {
@@ -120,11 +120,11 @@ fn restarting(state: &State, key: &LoadedKey) -> Option<Progress> {
         let since = loaded.restarts.get(&f.service);
         since.is_some_and(|since| f.placed < *since)
     };
-    let left = state.frontends_of(key).filter(outdated).count() as u32;
+    let remaining = state.frontends_of(key).filter(outdated).count() as u32;
     let total: u32 = loaded.desired.values().sum();
-    (left > 0).then(|| Progress::Pending {
+    (remaining > 0).then(|| Progress::Pending {
         phase: "restarting",
-        done: total.saturating_sub(left),
+        done: total.saturating_sub(remaining),
         total,
     })
 }

@@ -1,0 +1,82 @@
+//! Keeps a long-running call open to every control node.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use fleet_trust::ExpectedPeer;
+use tokio_util::task::AbortOnDropHandle;
+use tonic::{
+    Code, Status,
+    transport::{self, Channel},
+};
+
+use crate::{config::Endpoint, trust::Trust};
+
+/// The time limit for connecting and for the response to a ping.
+const TIMEOUT: Duration = Duration::from_secs(5);
+
+/// One task per control node. Dropping it cancels the tasks.
+#[derive(Default)]
+pub struct ControlStreams(BTreeMap<Endpoint, AbortOnDropHandle<()>>);
+
+impl ControlStreams {
+    /// Cancels the tasks of addresses that are not in `targets`, and spawns `run` for new ones.
+    pub fn update<F>(
+        &mut self,
+        trust: &Trust,
+        targets: Vec<Endpoint>,
+        run: impl Fn(Connection) -> F,
+    ) where
+        F: Future<Output = ()> + Send + 'static,
+    {
+        self.0.retain(|target, _| targets.contains(target));
+        for target in targets {
+            if !self.0.contains_key(&target)
+                && let Some(connection) = Connection::new(trust, &target)
+            {
+                let task = tokio::spawn(run(connection));
+                self.0.insert(target, AbortOnDropHandle::new(task));
+            }
+        }
+    }
+}
+
+/// A connection to one control node that is opened on first use.
+pub struct Connection {
+    trust: Trust,
+    endpoint: transport::Endpoint,
+    channel: Channel,
+}
+
+impl Connection {
+    fn new(trust: &Trust, target: &Endpoint) -> Option<Self> {
+        let endpoint = transport::Endpoint::from_shared(target.uri()).ok()?;
+        let endpoint = endpoint
+            .connect_timeout(TIMEOUT)
+            .http2_keep_alive_interval(TIMEOUT)
+            .keep_alive_timeout(TIMEOUT);
+        let channel = trust.connect_lazy(&endpoint, ExpectedPeer::Control);
+        Some(Self {
+            trust: trust.clone(),
+            endpoint,
+            channel,
+        })
+    }
+
+    pub fn channel(&self) -> Channel {
+        self.channel.clone()
+    }
+
+    /// Takes the result of a call. After an error, the next call uses a new connection, which
+    /// presents the certificate that may have been renewed since.
+    pub fn call_ended(&mut self, name: &str, result: Result<(), Status>) {
+        // Version 0.1.0 lacks these services, and a new connection would not change that.
+        if let Err(status) = result
+            && status.code() != Code::Unimplemented
+        {
+            tracing::debug!(target = %self.endpoint.uri(), %status, "the {name} stream has ended");
+            self.channel = self
+                .trust
+                .connect_lazy(&self.endpoint, ExpectedPeer::Control);
+        }
+    }
+}

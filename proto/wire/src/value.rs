@@ -1,6 +1,6 @@
 //! Scalar values.
 
-use std::sync::Arc;
+use std::{path::PathBuf, sync::Arc, time::Duration};
 
 use crate::{Error, Kind, Raw, Result, Writer};
 
@@ -44,6 +44,10 @@ macro_rules! text_value {
 text_value!(String, |value| value, |text| Some(text.to_owned()));
 text_value!(Arc<str>, |value| value, |text| Some(text.into()));
 
+text_value!(PathBuf, |path| path.to_string_lossy(), |text| Some(
+    text.into()
+));
+
 macro_rules! integers {
     ($($type:ty as $wide:ty),+) => {$(
         impl Value for $type {
@@ -72,6 +76,19 @@ impl Value for bool {
 
     fn read(raw: Raw<'_>) -> Result<Self> {
         Ok(raw.varint()? != 0)
+    }
+}
+
+/// Encoded in whole milliseconds.
+impl Value for Duration {
+    const KIND: Kind = Kind::Varint;
+
+    fn write(&self, out: &mut Writer) {
+        out.varint(u64::try_from(self.as_millis()).unwrap_or(u64::MAX));
+    }
+
+    fn read(raw: Raw<'_>) -> Result<Self> {
+        raw.varint().map(Self::from_millis)
     }
 }
 
